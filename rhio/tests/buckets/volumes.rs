@@ -4,8 +4,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
 
-use common::buckets::{Kind, ask, bucket_pair, content, keys, pair_of, put, sync, wait_for_object, wait_until_gone};
-use common::{SOON, finish, start};
+use common::buckets::{
+    Kind, ask, bucket_pair, content, keys, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
+};
+use common::{SOON, expect_departures, expect_outages, finish, start, waits_with};
 use tempfile::TempDir;
 use testkit::{Cluster, eventually};
 
@@ -79,6 +81,86 @@ async fn a_volume_that_is_lost_with_its_state_is_refilled() {
     fs::create_dir(&inbox).unwrap();
     b.start().await;
     wait_for_object(&b, "inbox", "k", b"v").await;
+    finish(a, b).await;
+}
+
+const REPLACED: &str = "source-folder-replaced";
+const FILES: [&str; 3] = ["d/_SUCCESS", "d/one", "two"];
+
+/// A pair that follows deletes, and has replicated [`FILES`].
+async fn replicated_drive() -> (Cluster, Cluster) {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    a.rhio.allow_events([REPLACED, "bucket-lists-empty", "bucket-missing"]);
+    expect_departures(&mut a);
+    for key in FILES {
+        put(&a, "out", key, key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &FILES).await;
+    (a, b)
+}
+
+/// Leaves an empty folder in the bucket's place, as an unmount does.
+fn unmount(a: &Cluster) {
+    fs::rename(a.folder().join("out"), a.folder().join("drive")).unwrap();
+    fs::create_dir(a.folder().join("out")).unwrap();
+}
+
+/// Asserts that B has lost nothing, once what A publishes now has arrived.
+async fn assert_nothing_deleted(a: &Cluster, b: &Cluster, round: &str) {
+    sync(a, b, round).await;
+    waits_with(a, REPLACED, "confirm-deletes").await;
+    let catalog = a.rhio.get("/api/v1/blobs").await.body;
+    let stored = keys(b, "inbox").await;
+    for key in FILES {
+        assert!(catalog.contains(key) && stored.iter().any(|stored| stored == key), "{key} in {stored:?}, {catalog}");
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_source_folder_holds_its_deletes_until_they_are_confirmed() {
+    let (mut a, mut b) = replicated_drive().await;
+    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    unmount(&a);
+    put(&a, "out", "d/job", "job").await;
+    assert_nothing_deleted(&a, &b, "unmounted").await;
+
+    // A reboot also starts a new catalog epoch, whose end deletes what it omits.
+    a.rhio.terminate().await;
+    a.nats.restart().await;
+    let mark = a.rhio.log_mark();
+    a.start().await;
+    a.rhio.wait_for_event_after(mark, "catalog_complete", SOON).await;
+    assert_nothing_deleted(&a, &b, "rebooted").await;
+
+    a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
+    let left = keys(&a, "out").await;
+    wait_for_keys(&b, "inbox", &left.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    a.rhio.restart().await;
+    fs::remove_file(a.folder().join("out/d/job")).unwrap();
+    wait_until_gone(&b, "inbox", "d/job").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_source_folder_that_returns_or_is_restored_needs_no_confirmation() {
+    let (mut a, b) = replicated_drive().await;
+    let out = a.folder().join("out");
+    unmount(&a);
+    assert_nothing_deleted(&a, &b, "unmounted").await;
+    fs::rename(&out, a.folder().join("mount-point")).unwrap();
+    fs::rename(a.folder().join("drive"), &out).unwrap();
+    wait_for_keys(&b, "inbox", &FILES).await;
+
+    a.rhio.terminate().await;
+    unmount(&a);
+    for key in FILES {
+        put(&a, "out", key, key).await;
+    }
+    a.start().await;
+    sync(&a, &b, "restored").await;
+    fs::remove_file(out.join("two")).unwrap();
+    wait_until_gone(&b, "inbox", "two").await;
     finish(a, b).await;
 }
 

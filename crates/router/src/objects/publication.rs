@@ -32,8 +32,10 @@ use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
+use source_folder::SourceFolder;
 use unserved::Unserved;
 
+pub mod source_folder;
 pub mod unserved;
 
 /// Requests that wait for the task that writes a catalog.
@@ -107,6 +109,8 @@ pub struct Location {
 pub struct BucketPublication {
     /// The bucket.
     pub bucket: Arc<dyn Bucket>,
+    /// Whether a missing file may count as deleted.
+    pub folder: Arc<SourceFolder>,
     /// The keys that are published. Changing it takes a new publication.
     pub filter: KeyFilter,
     /// The keys that are published after the data written before them. `None`: the defaults.
@@ -147,6 +151,7 @@ impl BucketPublication {
         let status = EntryStatus::new(id, format!("publication of bucket '{name}'"), span);
         let publication = Self {
             bucket,
+            folder: Arc::default(),
             filter: KeyFilter::default(),
             commit_markers: None,
             oldest_epoch: OnceLock::new(),

@@ -43,7 +43,7 @@ pub enum Command {
         /// How long to wait for its end.
         wait: Duration,
     },
-    /// Applies the deletes that are held for this local bucket, `bucket/prefix`, or subscription name or id.
+    /// Applies the deletes that are held for this local bucket, `bucket/prefix`, or entry name or id.
     ConfirmDeletes(String),
     /// Keeps `NODE/BUCKET/PREFIX` of an on-demand subscription replicated.
     Pin(String),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use rhio_api::CommandError;
+use rhio_api::{CommandError, ErrorKind};
 use rhio_nats::state::StateError;
 use rhio_nats::survey::{Retention, Survey};
 use tokio::time::timeout;
@@ -197,8 +197,33 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
     }
 }
 
-/// Applies the held deletes of one subscription. A bucket's name wins over a subscription's.
+/// Applies the held deletes of one publication or subscription.
 pub fn confirm_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let publication = layers.objects.registry.publications().into_iter().find(|entry| {
+        entry.bucket.name() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
+    });
+    let Some(publication) = publication else { return confirm_subscription_deletes(layers, name) };
+    if !publication.folder.holds_deletes() {
+        return confirm_subscription_deletes(layers, name).map_err(|error| match error.kind {
+            ErrorKind::NotFound => CommandError::conflict(format!("no deletes are held for bucket '{name}'")),
+            _ => error,
+        });
+    }
+    let subscriptions = layers.objects.registry.subscriptions();
+    if let Some(other) = subscriptions.iter().find(|entry| entry.bucket.name() == name && entry.holds_deletes()) {
+        return Err(CommandError::conflict(format!(
+            "a publication and a subscription hold deletes; give '{}' or '{}'",
+            publication.status.id(),
+            other.status.id()
+        )));
+    }
+    publication.folder.confirm();
+    publication.look();
+    Ok(format!("publishing the held deletes of bucket '{}'", publication.bucket.name()))
+}
+
+/// A bucket's name wins over a subscription's.
+fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
     let mut found = layers.objects.registry.subscriptions();
     if found.iter().any(|entry| entry.bucket.name() == name) {
         found.retain(|entry| entry.bucket.name() == name);

@@ -357,6 +357,10 @@ causes! {
         "A published bucket that had objects now lists as empty.",
         "if it was emptied on purpose, put any object into the bucket (under the prefix, if there is one) to publish \
          the deletes; otherwise repair its storage";
+    SourceReplaced: "source-folder-replaced" =>
+        "A published folder is another one than before, as after an unmount, and lacks published files.",
+        "mount or restore the original folder; to publish the deletes instead, run 'rhio confirm-deletes BUCKET' on \
+         this node";
     SameBucket: "destination-is-source" =>
         "A subscription writes to the bucket or folder that its author publishes.",
         "correct 's3.endpoint', 'local_bucket' or 'local_prefix' at the subscriber; if the buckets do differ, delete the \

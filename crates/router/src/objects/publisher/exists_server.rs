@@ -54,7 +54,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
     timeout(RESPONSE_TIMEOUT, responding).await.map_err(|_| StreamError::Timeout)?
 }
 
-/// `None` while the bucket looks empty, as an unmounted one does. Like the scanner, this needs two HEADs without the object,
+/// `None` while the bucket looks empty, as an unmounted one does, or is a replaced folder. Like the scanner, this needs two HEADs without the object,
 /// and proof between them that the bucket is there.
 async fn check(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) -> Result<Option<bool>, BucketError> {
     if is_published(publication, key, owner).await? {
@@ -63,7 +63,10 @@ async fn check(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) 
     if !has_objects(publication).await? {
         return Ok(None);
     }
-    is_published(publication, key, owner).await.map(Some)
+    if is_published(publication, key, owner).await? {
+        return Ok(Some(true));
+    }
+    Ok(publication.folder.allows_delete(&*publication.bucket).await.then_some(false))
 }
 
 async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketError> {

@@ -23,6 +23,7 @@ use crate::objects::bucket_probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::markers::commit_markers;
 use crate::objects::publication::BucketPublication;
+use crate::objects::publication::source_folder::Generation;
 use crate::objects::side_files::SideFiles;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -34,6 +35,8 @@ mod table_listing;
 const MAX_SLEEP_MS: u64 = 1_000;
 /// The most skipped entries that a listing reports. It leaves space among the failures for objects.
 const MAX_SKIPPED: usize = 9_000;
+/// Why a file that a replaced folder lacks does not count as deleted.
+const REASON_REPLACED: &str = "the published folder was replaced";
 
 /// What a listing has found besides objects.
 #[derive(Default)]
@@ -58,6 +61,8 @@ pub struct Scanner<'a> {
     side_files: Arc<SideFiles>,
     /// Of the running listing.
     skipped: Skipped,
+    /// Of the folder, when the running listing started. `None` on S3.
+    generation: Option<Generation>,
     /// [`Skipped::missing`] of the last complete listing.
     unreplicable: u64,
     has_logged_replicas: bool,
@@ -79,6 +84,7 @@ impl<'a> Scanner<'a> {
             rescan,
             side_files: Arc::new(SideFiles::new(&cx.store, publication.bucket.name(), &publication.filter.prefix)),
             skipped,
+            generation: None,
             unreplicable: 0,
             has_logged_replicas: false,
         }
@@ -125,6 +131,10 @@ impl<'a> Scanner<'a> {
             let owner = Owner { key: self.cx.me, state: Arc::clone(&self.cx.state) };
             let is_tagged = probe::is_tagged(&self.publication.inventory(), request.key());
             let side_files = Arc::clone(&self.side_files);
+            // A commit marker is withdrawn after a `Glance`.
+            let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
+                && (self.publication.inventory().holds(request.key()) || self.census.remembered().holds(request.key()));
+            let folder = Arc::clone(&self.publication.folder);
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
@@ -132,7 +142,10 @@ impl<'a> Scanner<'a> {
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
-                let result = probe::run(&store, &owner, &*bucket, &side_files, &request, is_tagged).await;
+                let mut result = probe::run(&store, &owner, &*bucket, &side_files, &request, is_tagged).await;
+                if may_delete && matches!(result, Ok(ScanResult::Gone)) && !folder.allows_delete(&*bucket).await {
+                    result = Ok(ScanResult::Failed(REASON_REPLACED.to_owned()));
+                }
                 (request, result, started)
             });
         }
@@ -156,6 +169,9 @@ impl<'a> Scanner<'a> {
                     %error,
                     "cannot watch the bucket for changes; detecting them by periodic listing"
                 );
+            }
+            if self.cx.store.buckets().are_folders() {
+                self.generation = Some(Generation::of(&*self.publication.bucket).await);
             }
             self.publication.inventory_mut().begin_listing();
             self.skipped = Skipped::default();
@@ -264,6 +280,13 @@ impl<'a> Scanner<'a> {
             );
             return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }
+        if let (Some(generation), ListingOutcome::Gone(gone)) = (self.generation.take(), &ended) {
+            // A new epoch repeats the entries of held deletes, and what is logged during a listing counts as listed.
+            let is_intact = gone.is_empty()
+                && self.census.remembered().keys().next().is_none()
+                && self.census.unread().all(|(_, reason)| reason != REASON_REPLACED);
+            self.publication.folder.on_listed(generation, is_intact);
+        }
         let Skipped { mut reasons, missing, .. } = std::mem::take(&mut self.skipped);
         self.unreplicable = missing;
         // In a watched folder, every change of metadata makes a new version.
@@ -273,7 +296,7 @@ impl<'a> Scanner<'a> {
             let message = format!("listing and GET report different versions of '{key}'{more}; not reading it again");
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectChanging, message));
         }
-        for (key, reason) in self.census.unread() {
+        for (key, reason) in self.census.unread().filter(|(_, reason)| *reason != REASON_REPLACED) {
             let message = format!("failed to read '{key}': {reason}");
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectUnread, message));
         }
@@ -294,13 +317,28 @@ impl<'a> Scanner<'a> {
                 status.diagnostic(diagnostic);
             }
         }
-        status.active();
+        if self.publication.folder.holds_deletes() {
+            self.report_replaced();
+        } else {
+            status.active();
+        }
+    }
+
+    fn report_replaced(&self) {
+        let message = format!(
+            "the folder of bucket '{}' is not the one that was published, and lacks some of its files; no deletes are published",
+            self.publication.bucket.name()
+        );
+        self.publication.status.waiting(Diagnostic::new(ErrorCode::SourceReplaced, message));
     }
 
     fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, ImportError>, started: u64) {
         let key = request.key();
         if matches!((&request, &result), (ScanRequest::Glance(_), Ok(ScanResult::Gone))) {
             self.listings.on_deleted();
+        }
+        if self.publication.folder.holds_deletes() && !self.publication.status.is_waiting() {
+            self.report_replaced();
         }
         let is_resolved = result.as_ref().is_ok_and(|result| match result {
             ScanResult::Changed(_) | ScanResult::There(_) | ScanResult::Hidden(_) => false,
