@@ -1,5 +1,8 @@
 //! `backup_prefix` keeps what replication replaces or deletes.
 
+use std::fs;
+use std::time::{Duration, SystemTime};
+
 use common::buckets::{Kind, content, delete, get, keys, pair_of, put, sync, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, expect_departures, finish, start};
@@ -83,6 +86,55 @@ async fn every_version_is_kept_and_none_is_published_on_seaweedfs() {
 #[ignore = "needs MinIO: make test-all"]
 async fn every_version_is_kept_and_none_is_published_on_minio() {
     every_version_is_kept_and_none_is_published(Kind::Minio).await;
+}
+
+/// The date by which a lifecycle rule or `find -mtime` expires an object.
+async fn date(b: &Cluster, key: &str) -> SystemTime {
+    let Some(bucket) = b.bucket("inbox") else {
+        return fs::metadata(b.folder().join("inbox").join(key)).unwrap().modified().unwrap();
+    };
+    let (headers, _) = bucket.head(key).await.unwrap();
+    let format = &time::format_description::well_known::Rfc2822;
+    time::OffsetDateTime::parse(&headers["last-modified"], format).unwrap().into()
+}
+
+async fn a_backup_is_dated_when_it_is_taken(destination: Kind) {
+    // S3 dates have whole seconds.
+    const PRECISION: Duration = Duration::from_secs(1);
+    let (mut a, mut b) = pair(destination).await;
+    start(&mut a, &mut b).await;
+    let mut earliest = SystemTime::now() - PRECISION;
+    for round in ["delete", "restore and delete again"] {
+        let staged = a.folder().join("staged");
+        fs::write(&staged, "from 1970").unwrap();
+        fs::File::open(&staged).unwrap().set_modified(SystemTime::UNIX_EPOCH + PRECISION).unwrap();
+        fs::rename(staged, a.folder().join("out/k")).unwrap();
+        wait_for_object(&b, "inbox", "k", b"from 1970").await;
+        delete(&a, "out", "k").await;
+        wait_until_gone(&b, "inbox", "k").await;
+        assert_stored(&b, ".old/k", b"from 1970").await;
+        let dated = date(&b, ".old/k").await;
+        assert!(dated >= earliest, "{round}: {dated:?} is before {earliest:?}");
+        earliest = dated + PRECISION;
+        eventually!(SOON, "the next second", SystemTime::now() > earliest);
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_backup_is_dated_when_it_is_taken_in_a_folder() {
+    a_backup_is_dated_when_it_is_taken(Kind::Folder).await;
+}
+
+#[tokio::test]
+async fn a_backup_is_dated_when_it_is_taken_on_seaweedfs() {
+    a_backup_is_dated_when_it_is_taken(Kind::S3).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn a_backup_is_dated_when_it_is_taken_on_minio() {
+    a_backup_is_dated_when_it_is_taken(Kind::Minio).await;
 }
 
 #[tokio::test]

@@ -2,21 +2,27 @@
 //!
 //! A backup is overwritten only once it has a verified copy under a versioned name, and every step can be repeated after a
 //! crash. Each backup has an origin mark for its own key, so no release publishes it, with or without the setting.
+//!
+//! Backups expire by their date, so each is dated when it is taken, even if its content was backed up before.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Denied, Labels, Object};
 use rhio_core::id::BlobHash;
-use rhio_core::object::ObjectKey;
+use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::writer::bucket::is_folder_marker;
 use tracing::{debug, info, warn};
 
 use super::destination::Destination;
 use super::error::WriteError;
 use super::inspect::has_content;
+use crate::runtime::clock::now_millis;
 use copier::Copier;
 use names::Names;
 
 mod copier;
 mod names;
+
+/// How long the retries of a replacement reuse its backup, in milliseconds.
+const MAX_REUSE_MS: u64 = 3_600_000;
 
 /// Backs up a replica that was just inspected, unless its `successor` has the same content. After an error it must stay.
 ///
@@ -40,7 +46,7 @@ pub async fn keep(
     }
     let bucket = destination.backups.as_deref().unwrap_or(destination.bucket());
     let backups = Backups { destination, bucket, names: Names { prefix, key } };
-    match Box::pin(backups.store(Version { key, object, hash })).await {
+    match Box::pin(backups.store(Version { key, object, hash, backed_up: None })).await {
         Ok(Outcome::Stored) => Ok(()),
         Ok(Outcome::CorruptSource) => {
             warn!(
@@ -79,6 +85,8 @@ struct Version<'a> {
     key: &'a ObjectKey,
     object: &'a Object,
     hash: BlobHash,
+    /// The date of an earlier backup. A folder can keep it when that backup is moved aside.
+    backed_up: Option<u64>,
 }
 
 enum Outcome {
@@ -121,7 +129,8 @@ impl Backups<'_> {
             && let Some(hash) = marked_hash(object)
             && hash != version.hash
         {
-            return match self.store_versioned(Version { key: name, object, hash }).await? {
+            let previous = Version { key: name, object, hash, backed_up: Some(object.modified) };
+            return match self.store_versioned(previous).await? {
                 Outcome::Stored => self.write(version, name, Condition::Is(object.etag.clone())).await,
                 Outcome::CorruptSource => Err(taken(name)),
             };
@@ -140,25 +149,30 @@ impl Backups<'_> {
         Err(failure)
     }
 
-    /// Overwrites nothing but a corrupt backup of the same version.
+    /// Overwrites nothing but a corrupt or earlier backup of the same version.
     async fn store_at(&self, version: Version<'_>, name: &ObjectKey) -> Result<Outcome, WriteError> {
         let Some(found) = self.bucket.head(name).await? else {
             self.bucket.check_nested(name).await?;
             return self.write(version, name, Condition::Absent).await;
         };
-        if self.is_copy(version, name, &found).await? {
-            Ok(Outcome::Stored)
-        } else if marked_hash(&found) == Some(version.hash) {
-            self.write(version, name, Condition::Is(found.etag)).await
-        } else {
-            Err(taken(name))
+        let is_copy = self.is_copy(version, name, &found).await?;
+        let is_current =
+            found.modified > version.object.modified && now_millis().saturating_sub(found.modified) < MAX_REUSE_MS;
+        if is_copy && is_current {
+            return Ok(Outcome::Stored);
         }
+        if marked_hash(&found) != Some(version.hash) {
+            return Err(taken(name));
+        }
+        // An intact backup is copied onto itself, because the replica may be corrupt.
+        let source = if is_copy { Version { key: name, object: &found, ..version } } else { version };
+        self.write(source, name, Condition::Is(found.etag.clone())).await
     }
 
     /// Copies a version, and verifies the copy.
     async fn write(&self, version: Version<'_>, to: &ObjectKey, condition: Condition) -> Result<Outcome, WriteError> {
         let (destination, bucket) = (self.destination, self.bucket);
-        let Version { key: from, object, hash } = version;
+        let Version { key: from, object, hash, .. } = version;
         let copier = Copier { destination, bucket, from, object, to, labels: self.labels(version).await? };
         let written = Box::pin(copier.run(&condition)).await?;
         let not_kept = || BucketError::NotKept(format!("'{to}' is missing or corrupt after a successful write"));
@@ -186,8 +200,17 @@ impl Backups<'_> {
             described => described?.ok_or(BucketError::Changed)?.attributes,
         };
         let author = self.destination.subscription.author.to_string();
-        let labels = Labels::of_author(attributes, version.hash.to_string(), author);
-        Ok(Labels { modified: Some(version.object.modified), ..labels })
+        let hash = version.hash.to_string();
+        if !self.destination.cx.store.buckets().are_folders() {
+            return Ok(Labels {
+                modified: Some(version.object.modified),
+                ..Labels::of_author(attributes, hash, author)
+            });
+        }
+        // In a folder, `mtime` would become the backup's date.
+        let undated = attributes.iter().filter(|(name, _)| *name != MTIME_ATTRIBUTE);
+        let undated = Attributes::keep(undated.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        Ok(Labels { modified: version.backed_up, ..Labels::of_author(undated, hash, author) })
     }
 
     /// Whether the object under `name` has this version's content. A match is cached, because the replacement may be retried.
