@@ -449,3 +449,31 @@ async fn a_folder_on_a_full_disk() {
     finish(a, b).await;
     drop(disk);
 }
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_full_blobs_dir_at_the_author_is_named() {
+    let disk = Mount::new("1m");
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    a.rhio.allow_event("blobs-dir");
+    b.rhio.allow_event("object-unread");
+    a.rhio.rewrite_config(|config| config.blobs_dir = Some(disk.path().join("blobs").display().to_string()));
+    start(&mut a, &mut b).await;
+    let ballast = disk.path().join("ballast");
+    std::fs::write(&ballast, vec![0; 2 << 20]).expect_err("the disk is full");
+    let object = content(1, 100_000);
+    put(&a, "out", "k", object.clone()).await;
+    for (cluster, list, code) in [(&a, "publications", "blobs-dir"), (&b, "subscriptions", "object-unread")] {
+        let obstacle = eventually!(SOON, format!("'k' among the {list}"), {
+            let obstacle = cluster.rhio.get("/api/v1/status").await.json()[list][0]["obstacles"][0].clone();
+            (obstacle["name"] == "k").then_some(obstacle)
+        });
+        assert_eq!(obstacle["code"], code, "{obstacle}");
+        assert!(obstacle["problem"].to_string().contains("No space left"), "{obstacle}");
+        assert!(obstacle["remedy"].to_string().contains("'blobs_dir'"), "{obstacle}");
+    }
+    std::fs::remove_file(&ballast).expect("it can be removed");
+    wait_for_object(&b, "inbox", "k", &object).await;
+    finish(a, b).await;
+    drop(disk);
+}

@@ -391,8 +391,8 @@ causes! {
         "replace it with a regular file if it should be replicated";
     ObjectUnread: "object-unread" =>
         "The author cannot read the object.",
-        "on the author, grant rhio read access to the object, restore it from the archive, or finish writing it; rhio resumes \
-         automatically";
+        "on the author, fix the cause that the error names: grant rhio read access to the object, restore it from the \
+         archive, finish writing it, or free space in 'blobs_dir'; rhio resumes automatically";
     ContentFailed: "object-content-failed" =>
         "The object's content was truncated or could not be read.",
         "rhio retries automatically; if this repeats, check the logs of rhio and the S3 server";

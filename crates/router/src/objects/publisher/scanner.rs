@@ -1,6 +1,6 @@
 //! Detects the changes of a source bucket. [`ScanScheduler`] decides which objects to request; this runs the listings and requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ pub struct Scanner<'a> {
     generation: Option<Generation>,
     /// [`Skipped::missing`] of the last complete listing.
     unreplicable: u64,
+    /// The objects whose last request failed on `blobs_dir`, not on the bucket.
+    uncached: BTreeSet<ObjectKey>,
     has_logged_replicas: bool,
 }
 
@@ -86,6 +88,7 @@ impl<'a> Scanner<'a> {
             skipped,
             generation: None,
             unreplicable: 0,
+            uncached: BTreeSet::new(),
             has_logged_replicas: false,
         }
     }
@@ -297,8 +300,12 @@ impl<'a> Scanner<'a> {
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectChanging, message));
         }
         for (key, reason) in self.census.unread().filter(|(_, reason)| *reason != REASON_REPLACED) {
-            let message = format!("failed to read '{key}': {reason}");
-            reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectUnread, message));
+            let diagnostic = if self.uncached.contains(key) {
+                Diagnostic::new(ErrorCode::BlobsDir, format!("cannot publish '{key}': {reason}"))
+            } else {
+                Diagnostic::new(ErrorCode::ObjectUnread, format!("failed to read '{key}': {reason}"))
+            };
+            reasons.insert(key.to_string(), diagnostic);
         }
         let replicas = self.publication.inventory().foreign_count();
         if replicas > 0 && !std::mem::replace(&mut self.has_logged_replicas, true) {
@@ -348,6 +355,11 @@ impl<'a> Scanner<'a> {
         });
         if is_resolved {
             self.publication.failures.clear(key.as_str());
+        }
+        if matches!(result, Err(ImportError::Outboard(_))) {
+            self.uncached.insert(key.clone());
+        } else if !matches!(result, Ok(ScanResult::There(_) | ScanResult::Described(..))) {
+            self.uncached.remove(key);
         }
         let result = result.unwrap_or_else(|error| {
             debug!(parent: self.publication.status.span(), %key, %error, "failed to read an object");
