@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use common::buckets::{Kind, content, get, keys, linked, pair_of, put, wait_for_object};
-use common::s3_proxy::S3Proxy;
+use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, expect_departures, finish, start};
 use serde_json::{Value, json};
 use testkit::{Bucket, Cluster, eventually};
@@ -105,6 +105,83 @@ async fn multipart_overwrite_of_a_replica_is_published() {
     assert_safe(&b, "inbox", &a).await;
     assert!(get(&a, "echo", "edited").await == Some(edit), "the wait has passed without a copy of the edit");
     assert!(get(&a, "echo", "intact").await.is_none());
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn edit_of_the_same_size_is_not_up_to_date() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
+    expect_departures(&mut a);
+    put(&a, "out", "k", "original").await;
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "out", &b).await;
+    assert!(b.rhio.cli_ok(&["resync", "inbox"]).await.contains("up to date"));
+
+    let copy = b.folder().join("inbox/k");
+    let modified = std::fs::metadata(&copy).unwrap().modified().unwrap();
+    std::fs::write(&copy, "modified").unwrap();
+    std::fs::File::open(&copy).unwrap().set_modified(modified).unwrap();
+    let reply = b.rhio.cli_ok(&["resync", "inbox"]).await;
+    assert!(reply.contains("1 altered object"), "{reply}");
+    assert_eq!(verify(&b, "inbox").await["altered"], 1);
+    assert_unsafe(&a, "out", &b, "missing or changed").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn mistyped_prefix_is_not_equal() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
+    expect_departures(&mut a);
+    b.rhio.rewrite_config(|config| config.subscribe_bucket_options = vec![(0, "prefix: scnas/".to_owned())]);
+    put(&a, "out", "scans/1", "scan").await;
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "the catalog", b.rhio.get("/api/v1/status").await.body.contains("prefix-matches-nothing"));
+    let found = verify(&b, "inbox").await;
+    assert!(found["result"] == "unknown" && found["reason"].to_string().contains("no object was compared"), "{found}");
+    let reply = b.rhio.cli_ok(&["resync", "inbox"]).await;
+    assert!(reply.contains("no replicated objects"), "{reply}");
+    assert_unsafe(&a, "out/scans/", &b, "does not subscribe to this target").await;
+    assert_unsafe(&a, "out/scnas/", &b, "check the name and the prefix").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn file_that_the_author_cannot_publish_is_not_equal() {
+    use std::os::unix::ffi::OsStrExt as _;
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
+    expect_departures(&mut a);
+    a.rhio.allow_event("object-unsuitable");
+    b.rhio.set_env("RHIO_TEST_AWAITED_SECONDS", "1");
+    put(&a, "out", "k", "content").await;
+    std::fs::write(a.folder().join("out").join(std::ffi::OsStr::from_bytes(b"caf\xe9")), "content").unwrap();
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "k", b"content").await;
+    eventually!(SOON, "the author's backlog", b.rhio.get("/api/v1/status").await.body.contains("(at the author)"));
+    assert_eq!(verify(&b, "inbox").await["result"], "unknown");
+    assert_unsafe(&a, "out", &b, "unreadable at the author").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn failing_s3_server_at_either_end_is_no_success() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, None).await;
+    expect_departures(&mut a);
+    let source = S3Proxy::of(&mut a).await;
+    let destination = S3Proxy::of(&mut b).await;
+    a.rhio.allow_text("AccessDenied");
+    b.rhio.allow_text("AccessDenied");
+    put(&a, "out", "k", "content").await;
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "out", &b).await;
+
+    destination.set(|_| Fate::refusal(403, "AccessDenied"));
+    assert_unsafe(&a, "out", &b, "failed to check its destination").await;
+    assert_eq!(verify(&b, "inbox").await["result"], "unknown");
+    destination.heal();
+
+    source.set(|_| Fate::refusal(403, "AccessDenied"));
+    assert_unsafe(&a, "out", &b, "AccessDenied").await;
+    eventually!(SOON, "an unknown state", a.rhio.get("/api/v1/receipts").await.json()[0]["state"] == "unknown");
     finish(a, b).await;
 }
 

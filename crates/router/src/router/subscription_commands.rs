@@ -20,6 +20,8 @@ use crate::status::{EntryStatus, State};
 
 /// How long a resync is awaited for its result. It continues after that.
 const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a bucket's resync waits for the audit that follows it.
+const AUDIT_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a worker may take to stop after its drain timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -186,7 +188,7 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
     let bucket = subscription.destination();
     let when = subscription.control.starts_when();
     match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
-        Some(0) => format!("bucket '{bucket}' is up to date; no objects are missing"),
+        Some(0) => audit_bucket(subscription).await,
         Some(1) => format!(
             "1 object is missing from bucket '{bucket}' or differs; re-fetching it{when}, unless another writer's object has the key"
         ),
@@ -194,6 +196,29 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
             "{missing} objects are missing from bucket '{bucket}' or differ; re-fetching them{when}, except where another writer's object has the key"
         ),
         None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched{when}"),
+    }
+}
+
+/// The reply to a resync whose listing has every object. A listing does not show every overwrite, so an audit follows.
+async fn audit_bucket(subscription: &BucketSubscription) -> String {
+    let bucket = subscription.destination();
+    if subscription.here().messages == 0 {
+        return format!("bucket '{bucket}' has no replicated objects, and the subscription selects none");
+    }
+    let outcome = subscription.losses.audits.push(&subscription.keys.prefix);
+    subscription.losses.changed.notify_one();
+    match timeout(AUDIT_REPLY_TIMEOUT, outcome).await {
+        Ok(Ok(Ok(0))) => format!("bucket '{bucket}' is up to date; no objects are missing"),
+        Ok(Ok(Ok(changed))) => format!(
+            "bucket '{bucket}' has {}; delete what `rhio verify` names, and resync again",
+            counted(changed, "altered object")
+        ),
+        Ok(Ok(Err(error))) => {
+            format!("no objects are missing from bucket '{bucket}', but checking them failed: {error}")
+        }
+        Ok(Err(_)) | Err(_) => {
+            format!("no objects are missing from bucket '{bucket}'; `rhio verify` finds altered ones")
+        }
     }
 }
 

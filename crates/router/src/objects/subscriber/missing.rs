@@ -98,6 +98,11 @@ impl AuthorBacklog {
     }
 }
 
+/// Why the author has had unpublished objects for too long, if it has.
+pub fn author_backlog(subscription: &BucketSubscription) -> Option<Diagnostic> {
+    subscription.failures.get(AT_AUTHOR)
+}
+
 /// Keeps a notice while the prefix selects nothing. The plan must have the provider's whole catalog.
 pub fn check_prefix(subscription: &BucketSubscription, plan: &TransferPlan) {
     const NAME: &str = "prefix";

@@ -15,6 +15,7 @@ use rhio_core::objects::writer::bucket::is_folder_marker;
 
 use super::context::Context;
 use super::integrity::{fingerprint, query};
+use super::subscriber::missing::author_backlog;
 use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
 use super::writer::same_bucket;
@@ -51,9 +52,10 @@ async fn compare(
     progress.phase("waiting for the catalog", None);
     match cut::await_catalog(cx, subscription).await {
         Ok(0) => {}
-        Ok(unsigned) => {
-            report.verification.notes.push(format!("changes that the author has yet to publish: {unsigned}"))
-        }
+        Ok(unsigned) => match author_backlog(subscription) {
+            Some(stuck) => report.inconclusive(stuck.to_string()),
+            None => report.verification.notes.push(format!("changes that the author has yet to publish: {unsigned}")),
+        },
         // The last known catalog still shows damage.
         Err(error) => report.inconclusive(format!("{error:#}")),
     }

@@ -92,6 +92,9 @@ impl Report {
         } else if behind > 0 {
             self.inconclusive(format!("the copy is still catching up; objects to transfer: {behind}"));
         }
+        if self.verification.compared == 0 {
+            self.inconclusive("no object was compared; check the bucket, prefixes and pins at both ends".to_owned());
+        }
         if kept > 0 {
             self.verification.notes.push(format!("copies that the source no longer has ('deletes: keep'): {kept}"));
         }
