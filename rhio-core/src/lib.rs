@@ -37,6 +37,8 @@ pub mod receipts;
 pub mod secret;
 #[cfg(feature = "unstable")]
 pub mod settings;
+#[cfg(feature = "unstable")]
+pub mod shell;
 pub mod sources;
 pub mod statement;
 pub mod subject;

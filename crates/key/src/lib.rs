@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
+use rhio_core::shell::operand;
 use thiserror::Error;
 
 /// Most bytes of a key file that are read: the digits and some white space.
@@ -202,7 +203,7 @@ fn others_can_read(file: &File, path: &Path) -> io::Result<Option<String>> {
     let own = std::fs::metadata("/proc/self").is_ok_and(|me| me.uid() == metadata.uid());
     let warning = || {
         let path = path.display();
-        format!("private key {path} is accessible to other users (mode {mode:04o}); run chmod 600 {path}")
+        format!("private key {path} is accessible to other users (mode {mode:04o}); run chmod 600 {}", operand(&path))
     };
     Ok(is_loose(mode, own).then(warning))
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use futures_util::{StreamExt, stream};
 use rhio_core::settings::nats::State;
+use rhio_core::shell;
 
 use crate::creation::{FAULT_TOLERANT, preferred};
 use crate::survey::Survey;
@@ -41,8 +42,8 @@ pub struct Shortfall {
 impl Shortfall {
     /// The command that adds the replicas, in this JetStream domain.
     pub fn command(&self, domain: Option<&str>) -> String {
-        let domain = domain.map(|domain| format!(" --js-domain {domain}")).unwrap_or_default();
-        format!("nats stream edit {} --replicas {}{domain}", self.stream, self.wanted)
+        let domain = domain.map(|domain| format!(" --js-domain {}", shell::quoted(domain))).unwrap_or_default();
+        shell::command("nats stream edit", &self.stream, &format!("--replicas {}{domain}", self.wanted))
     }
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use rhio_core::id::PublicKey;
+use rhio_core::shell::quoted;
 use rhio_core::text::visible;
 
 use super::console::{Console, Failure, to_json};
@@ -109,8 +110,7 @@ impl Ls {
 fn as_glob(text: &str) -> Option<String> {
     let (node, bucket, pattern) = address::split(text);
     let (prefix, _) = pattern.split_once(['*', '?', '['])?;
-    let quote = |word: &str| format!("'{}'", word.replace('\'', r"'\''"));
-    Some(format!("{} --glob {}", quote(&format!("{node}/{bucket}/{prefix}")), quote(pattern)))
+    Some(format!("{} --glob {}", quoted(format_args!("{node}/{bucket}/{prefix}")), quoted(pattern)))
 }
 
 /// The hex digits shown of a node without a name.

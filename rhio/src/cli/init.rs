@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use rhio_config::{Config, DEFAULT_BIND_PORT, Overrides};
 use rhio_core::settings::router::check_name;
+use rhio_core::shell::quoted;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 
@@ -215,7 +216,9 @@ fn api_section(token_file: &Path) -> String {
 
 fn summary(file: &Path, identity: &NodeKey, token_file: Option<&Path>, needs_option: bool) -> String {
     let shown = |path: &Path| terminal::line(&path.to_string_lossy());
-    let (file, public_key) = (shown(file), identity.public_key());
+    let rhio = if needs_option { format!("rhio -c {}", quoted(file.display())) } else { "rhio".to_owned() };
+    let file = shown(file);
+    let public_key = identity.public_key();
     let key = match &identity.source {
         Source::File(path) if identity.generated => format!("Generated the private key {}; back it up", shown(path)),
         Source::File(path) => format!("Kept the existing private key {}; back it up", shown(path)),
@@ -223,7 +226,6 @@ fn summary(file: &Path, identity: &NodeKey, token_file: Option<&Path>, needs_opt
     };
     let token = token_file.map(|path| format!("API token: in {}; the API and the dashboard require it\n", shown(path)));
     let token = token.unwrap_or_default();
-    let rhio = if needs_option { format!("rhio -c '{}'", file.replace('\'', r"'\''")) } else { "rhio".to_owned() };
     format!(
         "Wrote {file}\n\
          {key}\n\

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use rhio_core::shell::operand;
 use rhio_key::IdentityError;
 
 use super::output::{self, failed};
@@ -32,7 +33,7 @@ pub fn print(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
         }
         Err(error) => match &error {
             KeyError::File(IdentityError::Missing(path)) => {
-                failed(&format!("{error}; generate one with `rhio keygen {}`", path.display()), json)
+                failed(&format!("{error}; generate one with `rhio keygen {}`", operand(path.display())), json)
             }
             _ => failed(&error, json),
         },

@@ -140,7 +140,8 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
                     cause.collection_remedy().to_owned()
                 }
                 ErrorCode::StreamMissing => {
-                    format!("create it: nats stream add {} --subjects …; rhio resumes automatically", check.name)
+                    let command = rhio_core::shell::command("nats stream add", &check.name, "--subjects …");
+                    format!("create it: {command}; rhio resumes automatically")
                 }
                 cause => cause.remedy().to_owned(),
             };
@@ -306,7 +307,7 @@ mod tests {
     fn a_missing_stream_is_not_ready_and_names_the_command() {
         let health = judged(&checks(CheckState::Ok, CheckState::Failing), &[]);
         assert_eq!((health.status, health.ready), (Verdict::Degraded, false));
-        assert!(health.problems[0].remedy.contains("nats stream add s"), "{:?}", health.problems);
+        assert!(health.problems[0].remedy.contains("nats stream add 's'"), "{:?}", health.problems);
     }
 
     #[test]

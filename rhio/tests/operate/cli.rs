@@ -80,7 +80,7 @@ fn id_makes_no_key() {
     let folder = tempfile::tempdir().unwrap();
     let missing = rhio(folder.path(), &["id"]);
     assert_eq!(missing.status.code(), Some(1));
-    let words = "no private key file at private-key.txt; generate one with `rhio keygen private-key.txt`";
+    let words = "no private key file at private-key.txt; generate one with `rhio keygen 'private-key.txt'`";
     assert!(err(&missing).contains(words), "{}", err(&missing));
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
@@ -95,7 +95,7 @@ fn a_key_that_others_can_read_is_warned_about() {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644)).unwrap();
     let shown = rhio(folder.path(), &["id"]);
     assert!(shown.status.success());
-    assert!(err(&shown).contains("chmod 600 private-key.txt"), "{}", err(&shown));
+    assert!(err(&shown).contains("chmod 600 'private-key.txt'"), "{}", err(&shown));
 }
 
 #[test]

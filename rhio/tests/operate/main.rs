@@ -23,6 +23,7 @@ mod lifecycle;
 mod names;
 mod original;
 mod panics;
+mod quoting;
 mod relay;
 mod relay_logins;
 mod reload;

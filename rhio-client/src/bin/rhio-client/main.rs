@@ -76,7 +76,10 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         Some(Command::Id) => {
             let key = rhio_key::load(&options.key_path()).map_err(|error| match &error {
                 IdentityError::Missing(path) => {
-                    format!("{error}; create one with `rhio-client keygen {}`", path.display())
+                    format!(
+                        "{error}; create one with `rhio-client keygen {}`",
+                        rhio_core::shell::operand(path.display())
+                    )
                 }
                 _ => error.to_string(),
             })?;

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use data_encoding::BASE64;
 use rhio_client::{Invalid, Place, PublishError, Receipt, Received, Report, SubjectMapping, Verdict};
+use rhio_core::shell::quoted;
 use rhio_core::text::{visible, visible_json};
 use rhio_key::redact;
 use serde_json::{Value, json};
@@ -72,7 +73,7 @@ fn verdict(message: &Received, mappings: &[SubjectMapping]) -> String {
 fn reason(invalid: &Invalid, message: &Received, mappings: &[SubjectMapping]) -> String {
     match message.suggest_mapping(mappings) {
         Some(mapping) => {
-            format!("{invalid} (if the subscription sets local_subject, pass it, as in --map '{mapping}')")
+            format!("{invalid} (if the subscription sets local_subject, pass it, as in --map {})", quoted(mapping))
         }
         None => invalid.to_string(),
     }

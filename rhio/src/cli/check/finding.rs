@@ -1,5 +1,6 @@
 //! What a look at one thing showed, and how it is printed.
 
+use rhio_core::shell;
 use rhio_key::redact;
 use serde::Serialize;
 
@@ -107,6 +108,11 @@ impl Finding {
         Self { check, name, result: seen.outcome, detail, remedy: seen.remedy.map(redacted), label }
     }
 
+    /// Whether it is a warning, or was skipped.
+    pub fn is_warning(&self) -> bool {
+        self.result == Outcome::Warn
+    }
+
     /// Whether it does not work.
     pub fn is_failure(&self) -> bool {
         self.result == Outcome::Fail
@@ -130,19 +136,15 @@ pub fn column<'a>(items: impl IntoIterator<Item = &'a Item>) -> usize {
     items.into_iter().map(|item| width(&item.label)).max().unwrap_or_default().min(28)
 }
 
-/// A word for a shell.
+/// [`shell::quoted`] for a name.
 pub fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
+    shell::quoted(word)
 }
 
 /// The shell command that applies `flags` to a stream in a JetStream domain.
 pub fn stream_edit(stream: &str, flags: &str, domain: Option<&str>) -> String {
     let domain = domain.map(|domain| format!(" --js-domain {}", quoted(domain))).unwrap_or_default();
-    if stream.starts_with('-') {
-        format!("nats stream edit {flags}{domain} -- {}", quoted(stream))
-    } else {
-        format!("nats stream edit {} {flags}{domain}", quoted(stream))
-    }
+    shell::command("nats stream edit", stream, &format!("{flags}{domain}"))
 }
 
 #[cfg(test)]
@@ -175,6 +177,5 @@ mod tests {
         );
         let fine = Finding::new(Item::single("nats", "NATS", "localhost:4222"), CheckResult::ok("2.15.1"));
         assert_eq!(fine.line(4, true), "\x1b[32mok  \x1b[0m NATS  2.15.1");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_config::{Endpoint, State, Storage};
+use rhio_core::shell::operand;
 use rhio_core::subject::Filter;
 use rhio_nats::account::AccountFacts;
 use rhio_nats::client::Client;
@@ -13,7 +14,7 @@ use rhio_nats::survey::{AccountError, Retention, StreamError, StreamFacts, Surve
 use rhio_nats::version;
 use rhio_router::ErrorCode;
 
-use super::finding::quoted;
+use super::finding::stream_edit;
 use super::world::{NoNats, World};
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::{bytes, count, counted};
@@ -171,8 +172,8 @@ fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult
     CheckResult::warn(
         format!("{}; it holds the lease, so no replica can lead while that one NATS server is down", result.detail),
         format!(
-            "set nats.state.replicas to 3; for an existing stream, also run nats stream edit {} --replicas 3",
-            quoted(&world.config.nats.state.stream)
+            "set nats.state.replicas to 3; for an existing stream, also run {}",
+            stream_edit(&world.config.nats.state.stream, "--replicas 3", world.config.nats.domain.as_deref())
         ),
     )
 }
@@ -255,7 +256,7 @@ fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
             "exists, but its limits or retention policy can discard rhio's checkpoints and logs",
             format!(
                 "remove the limits with nats stream edit {}; the retention policy must be 'limits'",
-                quoted(&found.name)
+                operand(&found.name)
             ),
         );
     }

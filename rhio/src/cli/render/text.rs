@@ -60,13 +60,16 @@ pub fn padded(text: &str, to: usize, right: bool) -> String {
     if right { format!("{fill}{text}") } else { format!("{text}{fill}") }
 }
 
+/// A quote that is not closed within this many words is ordinary text.
+const MAX_QUOTED_WORDS: usize = 16;
+
 /// Broken into lines at spaces, the first one behind `first` and the others behind `rest`. A word that is longer than a
 /// line, such as a path, stands out, so that it can be copied in one piece.
 pub fn wrapped(text: &str, max: usize, first: &str, rest: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = first.to_owned();
     let mut empty = true;
-    for word in text.split(' ').filter(|word| !word.is_empty()) {
+    for word in words(text) {
         if !empty && width(&line) + 1 + width(word) > max {
             lines.push(std::mem::replace(&mut line, rest.to_owned()));
             empty = true;
@@ -79,6 +82,20 @@ pub fn wrapped(text: &str, max: usize, first: &str, rest: &str) -> Vec<String> {
     }
     lines.push(line);
     lines
+}
+
+/// Splits at spaces, except inside a word that starts with a quote: a line break would change the value in a suggested command.
+fn words(mut text: &str) -> impl Iterator<Item = &str> {
+    let is_closed = |word: &str| word.replace(r"\'", "").matches('\'').count().is_multiple_of(2);
+    std::iter::from_fn(move || {
+        text = text.trim_start_matches(' ');
+        let ends = || text.match_indices(' ').map(|(at, _)| at).chain([text.len()]);
+        let quoted =
+            ends().take(MAX_QUOTED_WORDS).find(|end| text.starts_with('\'') && is_closed(text.split_at(*end).0));
+        let (word, rest) = text.split_at(quoted.or_else(|| ends().next())?);
+        text = rest;
+        Some(word).filter(|word| !word.is_empty())
+    })
 }
 
 #[cfg(test)]
@@ -98,6 +115,12 @@ mod tests {
         assert_eq!(wrapped("one two three", 9, "- ", "  "), ["- one two", "  three"]);
         assert_eq!(wrapped("a-word-that-is-long b", 5, "- ", "  "), ["- a-word-that-is-long", "  b"]);
         assert_eq!(wrapped("", 5, "- ", "  "), ["- "]);
+    }
+
+    #[test]
+    fn a_quoted_value_stays_on_one_line() {
+        assert_eq!(wrapped(r"run 'o'\''b c/d e' now", 8, "", ""), ["run", r"'o'\''b c/d e'", "now"]);
+        assert_eq!(wrapped("it's 'not closed", 5, "", ""), ["it's", "'not", "closed"]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ const STYLE: &str = include_str!("dashboard/style.css");
 const SCRIPT: &str = concat!(
     include_str!("dashboard/settings.js"),
     include_str!("dashboard/numbers.js"),
+    include_str!("dashboard/shell.js"),
     include_str!("dashboard/dom.js"),
     include_str!("dashboard/plots.js"),
     include_str!("dashboard/details.js"),

@@ -26,7 +26,7 @@ async fn assert_replicas(cluster: &Cluster, streams: &[&str], replicas: u32) {
 
 /// Asserts that the status and `check` have a command for exactly these streams.
 async fn assert_named(cluster: &Cluster, streams: &[&str]) {
-    let commands: Vec<_> = streams.iter().map(|stream| format!("nats stream edit {stream} --replicas 3")).collect();
+    let commands: Vec<_> = streams.iter().map(|stream| format!("nats stream edit '{stream}' --replicas 3")).collect();
     eventually!(SOON, format!("the status to name {streams:?}"), {
         let status = cluster.rhio.get("/api/v1/status").await.json();
         status["under_replicated"].as_array().unwrap().iter().map(|stream| &stream["remedy"]).eq(&commands)

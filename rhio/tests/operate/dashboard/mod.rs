@@ -8,6 +8,7 @@ mod hostile;
 mod numbers;
 mod objects;
 mod page;
+mod quoting;
 mod secure;
 mod shows;
 mod trouble;

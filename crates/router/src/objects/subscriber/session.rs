@@ -338,10 +338,10 @@ impl<'a> Session<'a> {
         if let Some(held) = held {
             let message = format!(
                 "the author deleted over a fifth of its objects in a short time; the deletes of {} of {} objects are on \
-                 hold until you confirm them with: rhio confirm-deletes '{}'",
+                 hold until you confirm them with: rhio confirm-deletes {}",
                 held.count,
                 held.of,
-                subscription.destination()
+                rhio_core::shell::operand(subscription.destination())
             );
             subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
         } else if self.catalog.listed().is_some() {
