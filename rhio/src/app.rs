@@ -59,8 +59,7 @@ use source::Source;
 ///
 /// # Errors
 /// When it cannot start, or cannot bind its UDP port again after a change of role.
-pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey) -> Result<()> {
-    let signals = Signals::new().context("failed to install signal handlers")?;
+pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals: Signals) -> Result<()> {
     let (config, me) = (&loaded.config, PublicKey::from(key.verifying_key()));
     summary::started(config, loaded.file.as_deref(), me);
 

@@ -5,5 +5,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    rhio_process::signals::block();
     rhio::cli::parse().run()
 }

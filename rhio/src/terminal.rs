@@ -1,10 +1,10 @@
 //! Output of commands, escaped so that text from elsewhere can neither control a terminal nor forge a line.
 
 use std::fmt::Display;
-use std::io::{self, Write};
 
 use rhio_core::text::{visible, visible_json};
 use rhio_key::redact;
+use rhio_process::stderr;
 
 /// One line, with control characters escaped and without the credentials of any URL in it.
 pub fn line(text: &str) -> String {
@@ -20,6 +20,5 @@ pub fn json(text: &str) -> String {
 
 /// Prints `label: message` to standard error, as one [`line`].
 pub fn report(label: &str, message: impl Display) {
-    // There is nowhere else to report that standard error is closed.
-    let _ = writeln!(io::stderr(), "{label}: {}", line(&message.to_string()));
+    stderr::write_line(format!("{label}: {}\n", line(&message.to_string())).as_bytes());
 }

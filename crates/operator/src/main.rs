@@ -1,18 +1,18 @@
 //! The command line of `rhio-operator`.
 
+mod probes;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::panic::PanicHookInfo;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use axum::Router;
-use axum::http::StatusCode;
-use axum::routing::get;
 use clap::{Args, Parser};
 use rhio_operator::controller::{self, Readiness, Settings};
 use rhio_operator::{api, secrets};
-use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
+use rhio_process::signals::{self, Signals};
+use rhio_process::stderr;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
@@ -74,7 +74,13 @@ struct Run {
 }
 
 fn main() -> ExitCode {
-    let output = match Command::parse() {
+    signals::block();
+    let command = Command::try_parse();
+    // `run` unblocks signals once it has handlers.
+    if !matches!(command, Ok(Command::Run(_))) {
+        signals::unblock();
+    }
+    let output = match command.unwrap_or_else(|error| error.exit()) {
         Command::Run(options) => run(options).map(|()| String::new()),
         Command::Crd => api::crds(),
         Command::CreatePrivateKeySecret { name } => secrets::private_key(&name),
@@ -85,25 +91,38 @@ fn main() -> ExitCode {
             secrets::credentials(&name, &[("access_key", &access_key), ("secret_key", &secret_key)])
         }
     };
-    match output.and_then(|text| Ok(std::io::stdout().write_all(text.as_bytes())?)) {
+    let code = match output.and_then(|text| Ok(std::io::stdout().write_all(text.as_bytes())?)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("rhio-operator: {error:#}");
+            stderr::write_line(format!("rhio-operator: {error:#}\n").as_bytes());
             ExitCode::FAILURE
         }
-    }
+    };
+    stderr::flush();
+    code
+}
+
+/// The default hook would block on a standard error that is not read.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let backtrace = Backtrace::capture();
+    let backtrace = if backtrace.status() == BacktraceStatus::Captured { backtrace.to_string() } else { String::new() };
+    stderr::write_line(format!("rhio-operator: {panic}\n{backtrace}").as_bytes());
+    stderr::flush();
 }
 
 #[tokio::main(worker_threads = 2)]
 async fn run(options: Run) -> anyhow::Result<()> {
+    // There is nothing to reload, so SIGHUP has no effect.
+    let mut signals = Signals::new().context("failed to install signal handlers")?;
+    stderr::start().context("failed to start logging")?;
+    std::panic::set_hook(Box::new(report_panic));
     // Libraries stay silent: kube logs a response that it cannot parse, and that may be a Secret.
-    let filter = Targets::new().with_target("rhio_operator", options.log_level);
-    let format = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(std::io::stderr);
+    let filter = Targets::new().with_targets(["rhio_operator", "rhio_process"].map(|name| (name, options.log_level)));
+    let format = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(|| stderr::Writer);
     tracing_subscriber::registry().with(format).with(filter).init();
     // This fails only if a provider is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
 
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let client = controller::connect().await.context("found no cluster; run in a pod or set KUBECONFIG")?;
     let mut settings = Settings::default();
     settings.namespace = options.watch_namespace.filter(|namespace| !namespace.is_empty());
@@ -111,24 +130,7 @@ async fn run(options: Run) -> anyhow::Result<()> {
     let readiness = Readiness::default();
     tokio::select! {
         Err(error) = controller::run(client, settings, readiness.clone()) => Err(error),
-        served = serve_probes(options.http_bind_port, readiness), if options.http_bind_port != 0 => served,
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        served = probes::serve(options.http_bind_port, readiness), if options.http_bind_port != 0 => served,
+        () = signals.stop() => Ok(()),
     }
-}
-
-async fn serve_probes(port: u16, readiness: Readiness) -> anyhow::Result<()> {
-    let listener = match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
-        Ok(listener) => listener,
-        Err(_) => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
-            .await
-            .with_context(|| format!("cannot listen on port {port}; set --http-bind-port"))?,
-    };
-    let ready = async move || match readiness.problem() {
-        None => (StatusCode::OK, "ok\n".to_owned()),
-        Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")),
-    };
-    // Liveness ignores the API server, because a restart would not bring it back.
-    let routes = Router::new().route("/livez", get("ok\n")).route("/readyz", get(ready));
-    Ok(axum::serve(listener, routes).await?)
 }

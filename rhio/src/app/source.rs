@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::reload_health::ReloadHealth;
 use super::revision::{Revision, Update};
 use crate::config_file::FileWatcher;
-use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals};
+use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals, next_event};
 use crate::status::overview::Overview;
 use crate::telemetry::logging;
 
@@ -54,7 +54,7 @@ impl<'a> Source<'a> {
         let (mut is_invalid, mut applied) = (false, self.started.clone());
         loop {
             let (why, is_retry) = tokio::select! {
-                event = signals.next_or_changed(&mut self.files) => match event {
+                event = next_event(&mut signals, &mut self.files) => match event {
                     ControlEvent::Stop(signal) => return signal,
                     ControlEvent::Reload(why) => (why, false),
                 },

@@ -269,7 +269,7 @@ impl Command {
             }),
             Self::Completions { shell } => generate::completions(definition(), shell, json),
             Self::Man { dir } => generate::man_pages(definition(), &dir, json),
-            Self::Relay => cli.with_config(|loaded| daemon::run_relay(loaded, cli.overrides.clone(), json)),
+            Self::Relay => daemon::run_relay(cli),
             Self::Status(args) if args.has_url() => {
                 cli.block_on(status::run(cli.optional_config(), args.options(json)))
             }

@@ -3,9 +3,14 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use p2panda_core::SigningKey;
 use rhio_config::Loaded;
+use rhio_process::signals::Signals;
+use rhio_process::stderr;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio_util::sync::CancellationToken;
 
+use super::invocation::Invocation;
 use super::output::failed;
 use crate::telemetry::logging::{self, LogFilter};
 use crate::{app, node_key, relay};
@@ -15,33 +20,43 @@ const TARGET: &str = "rhio";
 /// Threads for tasks, at most. A pod without a limit sees all cores of its host, and the allocator keeps memory for each thread.
 const MAX_WORKERS: usize = 8;
 
-/// Starts logging, and makes a panic end the process.
-fn init_logging(config: &rhio_config::Config, json: bool) -> Result<(), ExitCode> {
-    let filter = LogFilter::parse(&config.log_level).map_err(|error| failed(&error, json))?;
-    let format = if json { rhio_config::LogFormat::Json } else { config.log_format };
-    logging::init(&filter, format).map_err(|error| failed(&error, json))?;
-    logging::exit_on_panic();
-    Ok(())
-}
-
-pub fn run_relay(loaded: Loaded, overrides: rhio_config::Overrides, json: bool) -> ExitCode {
-    if let Err(code) = init_logging(&loaded.config, json) {
-        return code;
-    }
-    loaded.warnings.iter().for_each(|warning| tracing::warn!(target: TARGET, code = "config_warning", "{warning}"));
-    tracing::info!(target: TARGET, code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
-    block_on(relay::run(loaded, overrides), json)
-}
-
-pub fn run(loaded: Loaded, overrides: rhio_config::Overrides, json: bool) -> ExitCode {
-    if let Err(code) = init_logging(&loaded.config, json) {
-        return code;
-    }
-    let identity = match node_key::load_or_generate(&loaded.config) {
-        Ok(identity) => identity,
-        Err(error) => return failed(&error, json),
+pub fn run(cli: &Invocation) -> ExitCode {
+    let prepare = || {
+        let loaded = load(cli)?;
+        let key = load_key(&loaded, cli.json)?;
+        tracing::info!(target: TARGET, code = "starting", version = env!("CARGO_PKG_VERSION"), "starting rhio");
+        Ok(move |signals: Signals| app::run(loaded, cli.overrides.clone(), key, signals))
     };
+    run_process(prepare, cli.json)
+}
+
+pub fn run_relay(cli: &Invocation) -> ExitCode {
+    let prepare = || {
+        let loaded = load(cli)?;
+        log_warnings(&loaded);
+        tracing::info!(target: TARGET, code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
+        Ok(move |signals: Signals| relay::run(loaded, cli.overrides.clone(), signals))
+    };
+    run_process(prepare, cli.json)
+}
+
+/// Loads the configuration, starts logging, and makes a panic end the process.
+fn load(cli: &Invocation) -> Result<Loaded, ExitCode> {
+    let loaded = cli.load()?;
+    let filter = LogFilter::parse(&loaded.config.log_level).map_err(|error| failed(&error, cli.json))?;
+    let format = if cli.json { rhio_config::LogFormat::Json } else { loaded.config.log_format };
+    logging::init(&filter, format).map_err(|error| failed(&error, cli.json))?;
+    logging::exit_on_panic();
+    Ok(loaded)
+}
+
+fn log_warnings(loaded: &Loaded) {
     loaded.warnings.iter().for_each(|warning| tracing::warn!(target: TARGET, code = "config_warning", "{warning}"));
+}
+
+fn load_key(loaded: &Loaded, json: bool) -> Result<SigningKey, ExitCode> {
+    let identity = node_key::load_or_generate(&loaded.config).map_err(|error| failed(&error, json))?;
+    log_warnings(loaded);
     if let Some(warning) = &identity.permissions {
         tracing::warn!(target: TARGET, code = "key_file_permissions", "{warning}");
     }
@@ -53,8 +68,7 @@ pub fn run(loaded: Loaded, overrides: rhio_config::Overrides, json: bool) -> Exi
     } else {
         tracing::info!(target: TARGET, code = "key_loaded", source = %identity.source, "loaded the private key");
     }
-    tracing::info!(target: TARGET, code = "starting", version = env!("CARGO_PKG_VERSION"), "starting rhio");
-    block_on(app::run(loaded, overrides, identity.signing_key().clone()), json)
+    Ok(identity.signing_key().clone())
 }
 
 /// Many systems let a program have 1024 files and connections until it asks for more. Objects on their way into buckets alone
@@ -77,21 +91,46 @@ fn daemon_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     builder.enable_all().build()
 }
 
-/// Runs the process until it stops.
-fn block_on(daemon: impl Future<Output = anyhow::Result<()>>, json: bool) -> ExitCode {
+/// Runs the process until it stops. `prepare` does the blocking part of the startup, and returns the rest.
+fn run_process<S, F>(prepare: impl FnOnce() -> Result<S, ExitCode>, json: bool) -> ExitCode
+where
+    S: FnOnce(Signals) -> F,
+    F: Future<Output = anyhow::Result<()>>,
+{
+    let code = try_run(prepare, json).err().unwrap_or(ExitCode::SUCCESS);
+    stderr::flush();
+    code
+}
+
+fn try_run<S, F>(prepare: impl FnOnce() -> Result<S, ExitCode>, json: bool) -> Result<(), ExitCode>
+where
+    S: FnOnce(Signals) -> F,
+    F: Future<Output = anyhow::Result<()>>,
+{
+    stderr::start().map_err(|error| failed(&error, json))?;
+    let runtime = daemon_runtime().map_err(|error| failed(&error, json))?;
+    let signals = runtime.block_on(async { Signals::new() });
+    let signals = signals.map_err(|error| failed(&format_args!("failed to install signal handlers: {error}"), json))?;
+    let prepared = CancellationToken::new();
+    let watching = runtime.spawn(exit_on_stop(signals, prepared.clone()));
+    let start = prepare()?;
+    prepared.cancel();
+    let signals = runtime.block_on(watching).map_err(|error| failed(&error, json))?;
     raise_file_limit();
-    let runtime = match daemon_runtime() {
-        Ok(runtime) => runtime,
-        Err(error) => return failed(&error, json),
-    };
-    let outcome = runtime.block_on(daemon);
+    let outcome = runtime.block_on(start(signals));
     // Tasks of libraries may still sit in a system call.
     runtime.shutdown_timeout(Duration::from_millis(500));
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            tracing::error!(target: TARGET, code = "startup_failed", "failed to start: {error:#}");
-            ExitCode::FAILURE
-        }
+    outcome.map_err(|error| {
+        tracing::error!(target: TARGET, code = "startup_failed", "failed to start: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+/// Reading the configuration or the key can block, on a pipe or a network file system. Nothing needs a shutdown yet.
+async fn exit_on_stop(mut signals: Signals, prepared: CancellationToken) -> Signals {
+    if prepared.run_until_cancelled(signals.stop()).await.is_some() {
+        stderr::flush();
+        std::process::exit(0);
     }
+    signals
 }

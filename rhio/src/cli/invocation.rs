@@ -22,21 +22,27 @@ pub struct Invocation {
 impl Invocation {
     /// Loads the configuration and runs `command`, or reports why the configuration is invalid.
     pub fn with_config(&self, command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
-        self.with_config_or(|error| print_error(error, true), command)
+        self.load().map_or_else(|code| code, command)
     }
 
     /// Like [`with_config`](Self::with_config), for a command with its own JSON for an invalid configuration.
     pub fn with_config_or(&self, print_json: fn(&ConfigError), command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
-        match rhio_config::load(&self.overrides, &rhio_config::environment()) {
-            Ok(loaded) => command(loaded),
-            Err(error) => {
-                error.problems().iter().for_each(|problem| terminal::report("error", problem));
-                if self.json {
-                    print_json(&error);
-                }
-                ExitCode::from(INVALID_CONFIGURATION)
+        self.load_or(print_json).map_or_else(|code| code, command)
+    }
+
+    /// Loads the configuration, or reports why it is invalid and returns the exit code.
+    pub fn load(&self) -> Result<Loaded, ExitCode> {
+        self.load_or(|error| print_error(error, true))
+    }
+
+    fn load_or(&self, print_json: fn(&ConfigError)) -> Result<Loaded, ExitCode> {
+        rhio_config::load(&self.overrides, &rhio_config::environment()).map_err(|error| {
+            error.problems().iter().for_each(|problem| terminal::report("error", problem));
+            if self.json {
+                print_json(&error);
             }
-        }
+            ExitCode::from(INVALID_CONFIGURATION)
+        })
     }
 
     /// The configuration for `status --url`. The URL may be a peer's, so a file's token is used only if `--config` names

@@ -30,6 +30,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, Parser};
 use rhio_key::redact;
+use rhio_process::signals;
 
 use self::args::path;
 pub use self::commands::Command;
@@ -53,9 +54,13 @@ impl Cli {
     /// Runs the subcommand, or the daemon if there is none.
     pub fn run(self) -> ExitCode {
         let cli = Invocation { overrides: self.options.overrides(), json: self.options.json };
+        // The daemon and the relay unblock signals once they have handlers.
+        if !matches!(self.command, None | Some(Command::Relay)) {
+            signals::unblock();
+        }
         match self.command {
             Some(command) => command.run(&cli, Self::command),
-            None => cli.with_config(|loaded| daemon::run(loaded, cli.overrides.clone(), cli.json)),
+            None => daemon::run(&cli),
         }
     }
 }
@@ -95,6 +100,7 @@ pub struct Options {
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
     without_program(std::env::args_os().collect()).and_then(Cli::try_parse_from).unwrap_or_else(|mut error| {
+        signals::unblock();
         // In other errors, `InvalidArg` is the name of one of our own options.
         let typed = match error.kind() {
             ErrorKind::UnknownArgument => ContextKind::InvalidArg,

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::throttle;
+use rhio_process::connections::{Listener, Slot};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
@@ -22,7 +23,9 @@ use super::login::{Binding, authenticate};
 use super::metrics::Refusal;
 use super::state::RelayState;
 
-/// Maximum concurrent handshakes. Further connections wait in the listen backlog.
+/// Maximum connections that have not finished their handshake. A further one replaces the one that has been idle longest.
+const MAX_PENDING: usize = 2048;
+/// Maximum concurrent handshakes among those.
 const MAX_HANDSHAKES: usize = 128;
 /// Covers TLS, the WebSocket upgrade and the login.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,37 +71,28 @@ struct Client {
 impl Acceptor {
     /// Accepts connections until stopped, and then closes them.
     pub(super) async fn run(self, listener: TcpListener, stop: CancellationToken) {
+        let mut listener = Listener::new(listener, MAX_PENDING);
         let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
         let connections = TaskTracker::new();
         let acceptor = Arc::new(self);
-        loop {
-            let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { break };
-            let accepted = tokio::select! {
-                () = stop.cancelled() => break,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, _)) => {
-                    let acceptor = Arc::clone(&acceptor);
-                    connections.spawn(async move {
-                        let outcome = timeout(HANDSHAKE_TIMEOUT, acceptor.handshake(stream)).await;
-                        drop(permit);
-                        acceptor.admit(outcome.context("handshake timeout").flatten()).await;
-                    });
-                }
-                Err(error) => {
-                    // Probably out of file descriptors, so wait for a connection to close.
-                    debug!(%error, "failed to accept a connection");
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            }
+        while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
+            let acceptor = Arc::clone(&acceptor);
+            let handshakes = Arc::clone(&handshakes);
+            connections.spawn(async move {
+                let outcome = timeout(HANDSHAKE_TIMEOUT, acceptor.handshake(stream, slot, &handshakes)).await;
+                acceptor.admit(outcome.context("handshake timeout").flatten()).await;
+            });
         }
         connections.close();
         acceptor.state.clients.retain(|_| false);
         let _ = timeout(DRAIN_TIMEOUT, connections.wait()).await;
     }
 
-    async fn handshake(&self, stream: TcpStream) -> Result<Option<Client>> {
+    async fn handshake(&self, stream: TcpStream, slot: Slot, handshakes: &Semaphore) -> Result<Option<Client>> {
+        // A connection that has sent nothing is idle, and takes no handshake permit.
+        slot.run(stream.peek(&mut [0])).await.context("evicted while idle")??;
+        let _busy = slot.busy();
+        let _permit = handshakes.acquire().await?;
         // Packets are small and latency-sensitive.
         stream.set_nodelay(true)?;
         let stream = match &self.tls {

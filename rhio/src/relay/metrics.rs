@@ -1,6 +1,9 @@
 //! The relay's metrics, documented in `docs/reference/metrics.md`.
 
+use prometheus::core::Collector;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+
+use crate::telemetry::logging;
 
 /// Counters and gauges of one relay.
 #[derive(Clone, Debug)]
@@ -83,6 +86,8 @@ impl Metrics {
 
     /// Renders all metrics in the Prometheus text format.
     pub(super) fn render(&self) -> prometheus::Result<String> {
-        TextEncoder::new().encode_to_string(&self.registry.gather())
+        let mut families = logging::dropped_lines_metric()?.collect();
+        families.extend(self.registry.gather());
+        TextEncoder::new().encode_to_string(&families)
     }
 }

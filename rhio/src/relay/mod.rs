@@ -31,7 +31,7 @@ use tracing::{error, info, warn};
 use crate::certificate::Certificate;
 use crate::config_file::FileWatcher;
 use crate::server::http;
-use crate::shutdown::{ControlEvent, Signals};
+use crate::shutdown::{ControlEvent, Signals, next_event};
 use acceptor::{Acceptor, Throttle};
 use metrics::Metrics;
 use rhio_config::{Config, Loaded, Overrides};
@@ -47,8 +47,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// If it cannot start. Later errors do not end it.
-pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
-    let mut signals = Signals::new().context("failed to install signal handlers")?;
+pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> Result<()> {
     let Loaded { mut config, file, digest, .. } = loaded;
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     let state = start(&config, &stop, &tasks).await?;
@@ -58,7 +57,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides) -> Result<()> {
     info!(code = "relay_running", nodes = config.nodes.len(), "the relay is running");
     let mut file = FileWatcher::since(file, digest, CONFIG_POLL_INTERVAL);
     loop {
-        match signals.next_or_changed(&mut file).await {
+        match next_event(&mut signals, &mut file).await {
             ControlEvent::Stop(name) => {
                 info!(code = "stopping", signal = name, "shutting down");
                 break;

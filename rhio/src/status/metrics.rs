@@ -16,6 +16,7 @@ use super::original_metrics;
 use super::overview::Overview;
 use super::role::{Role, RoleState};
 use super::times::{epoch_millis, epoch_seconds};
+use crate::telemetry::logging;
 
 /// The content type of the answer.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -132,6 +133,7 @@ fn role(page: &Page, state: &RoleState) -> prometheus::Result<()> {
 
 /// What the system says of the process; nothing where it says nothing.
 fn process(page: &Page) -> prometheus::Result<()> {
+    page.add(logging::dropped_lines_metric())?;
     let Ok(me) = procfs::process::Process::myself() else { return Ok(()) };
     if let Ok(stat) = me.stat() {
         let resident = stat.rss * procfs::page_size();

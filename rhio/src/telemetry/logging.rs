@@ -8,7 +8,9 @@ mod spans;
 
 use std::io::IsTerminal;
 
+use prometheus::IntCounter;
 pub use rhio_config::{LogFilter, LogFilterError, LogFormat};
+use rhio_process::stderr;
 use tracing::{Subscriber, info};
 use tracing_subscriber::Layer;
 use tracing_subscriber::fmt::MakeWriter;
@@ -31,7 +33,7 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     let registry = tracing_subscriber::registry().with(filter).with(rate_limit.clone());
     // NO_COLOR by its own convention: any value but the empty one.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
-    registry.with(output(format, colours, std::io::stderr)).try_init()?;
+    registry.with(output(format, colours, || stderr::Writer)).try_init()?;
     // If the thread cannot start, rate-limited lines are dropped without a summary.
     let _ = rate_limit.spawn_reporter();
     Ok(())
@@ -42,6 +44,17 @@ pub fn set_level(level: &str) {
     if LogFilter::parse(level).is_ok_and(|filter| filter::replace(&directives(&filter))) {
         info!(code = "log_level_changed", log_level = level, "applied the new log level");
     }
+}
+
+/// A snapshot of the lines that standard error has not taken.
+///
+/// # Errors
+/// Never, since the metric's name is valid.
+pub fn dropped_lines_metric() -> prometheus::Result<IntCounter> {
+    let counter =
+        IntCounter::new("rhio_log_lines_dropped_total", "Log lines lost to a blocked or failing standard error")?;
+    counter.inc_by(stderr::dropped_lines());
+    Ok(counter)
 }
 
 /// A panic is logged at every level.

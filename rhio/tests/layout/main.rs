@@ -25,6 +25,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-api", &[]),
     ("rhio-core", &[]),
     ("rhio-failpoint", &[]),
+    ("rhio-process", &[]),
     ("rhio-crdt", &["rhio-core"]),
     ("rhio-key", &["rhio-core"]),
     ("rhio-config", &["rhio-core", "rhio-crdt", "rhio-key"]),
@@ -46,11 +47,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-key",
             "rhio-nats",
             "rhio-net",
+            "rhio-process",
             "rhio-router",
         ],
     ),
     ("rhio-client", &["rhio-core", "rhio-key", "rhio-nats"]),
-    ("rhio-operator", &["rhio-client", "rhio-config", "rhio-core"]),
+    ("rhio-operator", &["rhio-client", "rhio-config", "rhio-core", "rhio-process"]),
 ];
 
 /// Who may use a library.
@@ -62,8 +64,8 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("noq-proto", &["rhio-net"]),
     ("tokio-websockets", &["rhio", "rhio-nats"]),
     ("axum", &["rhio", "rhio-operator"]),
-    ("hyper", &["rhio"]),
-    ("hyper-util", &["rhio", "rhio-blobs"]),
+    ("hyper", &["rhio", "rhio-operator"]),
+    ("hyper-util", &["rhio", "rhio-blobs", "rhio-operator"]),
     ("granit-parser", &["rhio-config"]),
     ("clap", &["rhio", "rhio-client", "rhio-operator"]),
     ("kube", &["rhio-operator"]),

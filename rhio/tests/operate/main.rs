@@ -23,6 +23,7 @@ mod lifecycle;
 mod names;
 mod original;
 mod panics;
+mod process;
 mod quoting;
 mod relay;
 mod relay_logins;

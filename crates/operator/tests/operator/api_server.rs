@@ -2,12 +2,15 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::json;
 use testkit::{PortLease, eventually};
@@ -19,7 +22,7 @@ const LAST_PAGE: &str = r#"{"metadata": {"resourceVersion": "7"}, "items": []}"#
 const FIRST_PAGE: &str = r#"{"metadata": {"resourceVersion": "7", "continue": "more"}, "items": []}"#;
 
 struct Operator {
-    _process: Child,
+    process: Child,
     folder: tempfile::TempDir,
     port: PortLease,
 }
@@ -27,6 +30,11 @@ struct Operator {
 impl Operator {
     /// Starts an operator whose API server passes each connection to `serve`.
     fn start(scheme: &str, serve: impl FnMut(TcpStream) + Send + 'static) -> Self {
+        Self::start_with(scheme, None, serve)
+    }
+
+    /// The same with another standard error than the log file.
+    fn start_with(scheme: &str, stderr: Option<Stdio>, serve: impl FnMut(TcpStream) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = format!("{scheme}://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || listener.incoming().map_while(Result::ok).for_each(serve));
@@ -46,11 +54,11 @@ impl Operator {
             .env_clear()
             .env("KUBECONFIG", kubeconfig)
             .stdout(Stdio::null())
-            .stderr(std::fs::File::create(log).unwrap())
+            .stderr(stderr.unwrap_or_else(|| std::fs::File::create(log).unwrap().into()))
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        Self { _process: process, folder, port }
+        Self { process, folder, port }
     }
 
     /// Waits until the watch of pods has failed `count` times with this cause.
@@ -157,6 +165,41 @@ async fn readiness_follows_the_watches() {
     operator.answers("/readyz", "503 Service Unavailable").await;
     is_down.store(false, Ordering::SeqCst);
     operator.answers("/readyz", "200 OK").await;
+}
+
+#[tokio::test]
+async fn a_blocked_log_idle_clients_and_sighup_stop_neither_work_nor_probes() {
+    let (_unread, mut stderr) = UnixStream::pair().unwrap();
+    stderr.set_nonblocking(true).unwrap();
+    while stderr.write(&[b'\n'; 4096]).is_ok() {}
+    stderr.set_nonblocking(false).unwrap();
+    // The first failure is logged before the listing is retried.
+    let mut has_failed = false;
+    let mut watches = Vec::new();
+    let mut operator = Operator::start_with("http", Some(OwnedFd::from(stderr).into()), move |socket| {
+        let request = read_request(&socket);
+        if std::mem::replace(&mut has_failed, true) {
+            watches.extend(respond_empty(socket, &request));
+        } else {
+            respond(&socket, 503, "etcd is down");
+        }
+    });
+    operator.answers("/readyz", "200 OK").await;
+    let pid = Pid::from_raw(operator.process.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::HUP).unwrap();
+
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let connect = |_| TcpStream::connect(("127.0.0.1", operator.port.port())).unwrap();
+    let idle: Vec<_> = (0..1100).map(connect).collect();
+    let promptly = Duration::from_secs(5);
+    tokio::time::timeout(promptly, operator.answers("/livez", "200 OK")).await.unwrap();
+    idle[0].set_read_timeout(Some(promptly)).unwrap();
+    assert_eq!(idle[0].peek(&mut [0]).unwrap(), 0, "the oldest connection is closed");
+
+    kill_process(pid, Signal::TERM).unwrap();
+    let status = tokio::time::timeout(promptly, operator.process.wait()).await.unwrap().unwrap();
+    assert_eq!(status.code(), Some(0));
 }
 
 mod release {

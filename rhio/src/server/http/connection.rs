@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Request, header};
+use futures_util::TryFutureExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use rhio_process::connections::Slot;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep, timeout};
@@ -21,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::error::ErrorResponse;
+use super::limits::holding;
 use crate::server::access::Access;
 
 /// How long a TLS handshake may take. It counts against the connection limit.
@@ -46,14 +49,14 @@ fn builder() -> Builder {
 }
 
 /// Serves a TCP connection until it ends or the node stops.
-pub async fn serve(stream: TcpStream, tls: Option<TlsAcceptor>, router: Router, stop: CancellationToken) {
+pub async fn serve(stream: TcpStream, slot: Slot, tls: Option<TlsAcceptor>, router: Router, stop: CancellationToken) {
     // A response's head and body are separate writes, and the second must not wait for an acknowledgement.
     let _ = stream.set_nodelay(true);
-    let Some(acceptor) = tls else { return serve_stream(WriteTimeout::new(stream), router, stop).await };
+    let Some(acceptor) = tls else { return serve_stream(WriteTimeout::new(stream), slot, router, stop).await };
     let accepted = stop.run_until_cancelled(timeout(HANDSHAKE_TIMEOUT, handshake(stream, acceptor))).await;
     match accepted {
-        Some(Ok(Ok(Accepted::Tls(stream)))) => serve_stream(stream, router, stop).await,
-        Some(Ok(Ok(Accepted::Plain(stream)))) => serve_stream(stream, https_only(), stop).await,
+        Some(Ok(Ok(Accepted::Tls(stream)))) => serve_stream(stream, slot, router, stop).await,
+        Some(Ok(Ok(Accepted::Plain(stream)))) => serve_stream(stream, slot, https_only(), stop).await,
         Some(Ok(Err(error))) => debug!(%error, "TLS handshake failed"),
         Some(Err(_)) => debug!("TLS handshake timed out"),
         None => {}
@@ -83,9 +86,20 @@ fn https_only() -> Router {
     })
 }
 
-async fn serve_stream(mut stream: impl AsyncRead + AsyncWrite + Unpin, router: Router, stop: CancellationToken) {
+async fn serve_stream(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    slot: Slot,
+    router: Router,
+    stop: CancellationToken,
+) {
+    let routes = TowerToHyperService::new(router);
+    // The connection is busy from a request's header to the end of its response.
+    let service = service_fn(move |request: Request<Incoming>| {
+        let busy = slot.busy();
+        routes.call(request).map_ok(move |response| response.map(|body| holding(body, busy)))
+    });
     let outcome = {
-        let connection = builder().serve_connection(TokioIo::new(&mut stream), TowerToHyperService::new(router));
+        let connection = builder().serve_connection(TokioIo::new(&mut stream), service);
         let mut connection = pin!(connection);
         tokio::select! {
             outcome = connection.as_mut() => outcome,

@@ -18,7 +18,7 @@ use super::error::refusal;
 use crate::server::class::{COLLECTION_TIMEOUT, Class, MAX_LONG_POLL};
 use crate::server::command;
 
-/// Open connections; more wait in the system's queue.
+/// Open connections. A further one replaces the one that has been idle longest.
 pub const MAX_CONNECTIONS: usize = 2048;
 /// Transfers in flight. As many more may wait for [`DEADLINE`].
 const MAX_TRANSFERS: usize = 64;
@@ -105,7 +105,7 @@ async fn within(extra: Duration, request: Request, next: Next) -> Response {
 }
 
 /// Keeps the permit until the body is sent or dropped.
-pub fn holding(body: Body, permit: OwnedSemaphorePermit) -> Body {
+pub fn holding(body: Body, permit: impl Send + 'static) -> Body {
     Body::new(body.map_err(move |error| {
         let _released_on_drop = &permit;
         error

@@ -25,16 +25,15 @@ mod votes;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
+use rhio_process::connections::Listener;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use self::connection::GRACE;
 use self::limits::MAX_CONNECTIONS;
@@ -132,28 +131,11 @@ pub(crate) async fn reload_certificate(certificate: Arc<Certificate>, stop: Canc
 
 /// Serves any paths until stopped.
 pub async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router, stop: CancellationToken) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut listener = Listener::new(listener, MAX_CONNECTIONS);
     let connections = TaskTracker::new();
-    loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { break };
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, _)) => {
-                let (tls, router, stop) = (tls.clone(), router.clone(), stop.clone());
-                connections.spawn(async move {
-                    connection::serve(stream, tls, router, stop).await;
-                    drop(permit);
-                });
-            }
-            Err(error) => {
-                // Out of file descriptors, most likely: some connection must end first.
-                debug!(%error, "failed to accept an HTTP connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
+    while let Some((stream, slot)) = stop.run_until_cancelled(listener.accept()).await {
+        let serving = connection::serve(stream, slot.clone(), tls.clone(), router.clone(), stop.clone());
+        connections.spawn(async move { slot.run(serving).await });
     }
     connections.close();
     let _ = tokio::time::timeout(GRACE, connections.wait()).await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 pub(super) const TARGET: &str = "rhio::panic";
 /// The same status as Rust's own for a panic in the main thread.
 const EXIT_STATUS: i32 = 101;
-/// How long writing the event may take: nobody may be reading standard error.
+/// How long logging the event may take.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replaces the process's panic hook.
@@ -44,6 +44,7 @@ fn log_and_exit(panic: &PanicHookInfo<'_>) {
             backtrace,
             "rhio panicked and is exiting: {reason}; this is a bug; please report it"
         );
+        rhio_process::stderr::flush();
     };
     // On another thread, because this one may hold a lock that logging needs.
     let (logged, wait) = mpsc::channel();
