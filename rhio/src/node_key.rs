@@ -24,6 +24,19 @@ pub enum KeyError {
         .0.display()
     )]
     WouldReplace(PathBuf),
+    /// A new key file would give the node a second identity.
+    #[error(
+        "no private key file at {} in the working directory, but {} exists beside the configuration; relative paths refer to \
+         the working directory, so run rhio from the configuration's folder or make private_key_path absolute",
+        .path.display(),
+        .beside.display()
+    )]
+    BesideConfig {
+        /// The configured path.
+        path: PathBuf,
+        /// The file that was probably meant.
+        beside: PathBuf,
+    },
 }
 
 /// Where a key comes from.
@@ -76,7 +89,7 @@ pub struct NodeKey {
     pub generated: bool,
     /// A warning that others can read its file.
     pub permissions: Option<String>,
-    /// A warning for each source of the original rhio that has another key.
+    /// A warning for each ignored source that has another key.
     pub ignored: Vec<String>,
 }
 
@@ -142,6 +155,11 @@ fn open(config: &Config, open_file: fn(&Path) -> Result<Identity, IdentityError>
         let key = parse(text).ok_or(KeyError::Malformed)?;
         return Ok(NodeKey { key, source: Source::Variable, generated: false, permissions: None, ignored: Vec::new() });
     }
+    if let Some(beside) = config.key_beside_config.clone()
+        && config.private_key_path.try_exists().is_ok_and(|exists| !exists)
+    {
+        return Err(KeyError::BesideConfig { path: config.private_key_path.clone(), beside });
+    }
     let used = NodeKey::from(open_file(&config.private_key_path)?);
     Ok(NodeKey { ignored: ignored(config, &used), ..used })
 }
@@ -155,14 +173,17 @@ fn parse(text: &Secret) -> Option<SigningKey> {
 fn ignored(config: &Config, used: &NodeKey) -> Vec<String> {
     let mut others = Vec::new();
     if let KeyVariable::Ignored(text) = &config.key_variable {
-        others.push((PRIVATE_KEY, parse(text).map(|key| PublicKey::from(key.verifying_key()))));
+        others.push((PRIVATE_KEY.to_owned(), parse(text).map(|key| PublicKey::from(key.verifying_key()))));
     }
     // Reading a pipe would block.
     let original = Path::new(ORIGINAL_KEY_FILE);
-    if config.private_key_path == Path::new(DEFAULT_PRIVATE_KEY_PATH) && original.is_file() {
-        others.extend(rhio_key::load(original).ok().map(|identity| (ORIGINAL_KEY_FILE, Some(identity.public_key()))));
+    let has_original = config.private_key_path == Path::new(DEFAULT_PRIVATE_KEY_PATH) && original.is_file();
+    for path in has_original.then_some(original).into_iter().chain(config.key_beside_config.as_deref()) {
+        others.extend(
+            rhio_key::load(path).ok().map(|identity| (path.display().to_string(), Some(identity.public_key()))),
+        );
     }
-    let warning = |(name, key): (&str, Option<PublicKey>)| {
+    let warning = |(name, key): (String, Option<PublicKey>)| {
         let content = key.map_or_else(|| "no valid key".to_owned(), |key| format!("another identity, {key}"));
         format!("{name} is ignored, because {} takes precedence; it holds {content}", used.source)
     };

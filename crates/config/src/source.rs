@@ -110,6 +110,7 @@ pub fn load_text(
     overlay_options(&mut root, overrides);
     let mut config = Table::root(&notes, &root).map(sections::root::decode).unwrap_or_default();
     config.key_variable = original::key_variable(&folder.join(&config.private_key_path), overrides, environment);
+    config.key_beside_config = file.as_deref().and_then(|file| key_beside(file, &config.private_key_path, folder));
     original::warn_of_ignored(&notes, overrides, environment);
     let problems = notes.problems.into_inner().into_vec();
     if problems.is_empty() {
@@ -123,6 +124,17 @@ pub fn load_text(
     } else {
         Err(explain(file.as_ref(), text, problems))
     }
+}
+
+/// The file that `key` names from the folder of the configuration `file`, unless it names the same one from `folder`.
+fn key_beside(file: &Path, key: &Path, folder: &Path) -> Option<PathBuf> {
+    let config_folder = file.parent()?;
+    // Without `private_key_path`, a node that starts in that folder also accepts the original rhio's file.
+    let original =
+        (key == Path::new(original::DEFAULT_PRIVATE_KEY_PATH)).then_some(Path::new(original::ORIGINAL_KEY_FILE));
+    let name = std::iter::once(key).chain(original).find(|name| config_folder.join(name).is_file())?;
+    let beside = config_folder.join(name);
+    (beside.canonicalize().ok() != folder.join(name).canonicalize().ok()).then_some(beside)
 }
 
 fn parse(file: Option<&PathBuf>, text: &str) -> Result<tree::Node, ConfigError> {

@@ -1,7 +1,7 @@
 //! Settings of the peer network.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// UDP port for other nodes, unless set.
 pub const DEFAULT_BIND_PORT: u16 = 9102;
@@ -27,6 +27,14 @@ pub struct NodeEndpoint {
     pub host: String,
     /// UDP port. Default 9102.
     pub port: u16,
+}
+
+impl NodeEndpoint {
+    /// Whether the address can identify one host. A wildcard, multicast or broadcast address cannot.
+    pub fn is_dialable(&self) -> bool {
+        let Ok(ip) = self.host.parse::<IpAddr>().map(|ip| ip.to_canonical()) else { return true };
+        !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST
+    }
 }
 
 impl From<SocketAddr> for NodeEndpoint {

@@ -271,11 +271,11 @@ impl Command {
             Self::Man { dir } => generate::man_pages(definition(), &dir, json),
             Self::Relay => daemon::run_relay(cli),
             Self::Status(args) if args.has_url() => {
-                cli.block_on(status::run(cli.optional_config(), args.options(json)))
+                cli.block_on(status::run(cli.optional_config(), false, args.options(json)))
             }
-            Self::Status(args) => {
-                cli.with_config(|loaded| cli.block_on(status::run(loaded.config, args.options(json))))
-            }
+            Self::Status(args) => cli.with_config(|loaded| {
+                cli.block_on(status::run(loaded.config, loaded.file.is_some(), args.options(json)))
+            }),
             Self::Ls { args, target } => dataset(target, datasets::Command::Ls(args)),
             Self::Get { args, target } => dataset(target, datasets::Command::Get(args)),
             Self::Put { args, target } => dataset(target, datasets::Command::Put(args)),

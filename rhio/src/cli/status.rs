@@ -32,10 +32,30 @@ pub struct StatusOptions {
     pub json: bool,
 }
 
+/// The node whose status is wanted.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    /// Whichever responds: at `--url`, or without a configuration file.
+    Any,
+    Key(PublicKey),
+    /// The one with this configuration, whose key this user cannot read.
+    Configured(&'a Config),
+}
+
+impl Wanted<'_> {
+    fn key(self) -> Option<PublicKey> {
+        if let Self::Key(key) = self { Some(key) } else { None }
+    }
+}
+
 /// Shows the status. Success means that the node is ready; with `watch`, that it was ended by a signal.
-pub async fn run(config: Config, options: StatusOptions) -> ExitCode {
+pub async fn run(config: Config, has_file: bool, options: StatusOptions) -> ExitCode {
     let node = NodeClient::new(config, Target { url: options.url.clone(), nats: options.nats });
-    let wanted = node.node_config().and_then(|config| node_key::load(config).ok()).map(|key| key.public_key());
+    let wanted = node.node_config().map_or(Wanted::Any, |config| match node_key::load(config) {
+        Ok(key) => Wanted::Key(key.public_key()),
+        Err(_) if has_file => Wanted::Configured(config),
+        Err(_) => Wanted::Any,
+    });
     let mut poller = match node.status_poller() {
         Ok(poller) => poller,
         Err(reason) => return failed(&reason, options.json),
@@ -43,10 +63,10 @@ pub async fn run(config: Config, options: StatusOptions) -> ExitCode {
     if options.watch {
         return watch(&mut poller, wanted, &options).await;
     }
-    match poller.poll(wanted).await {
+    match poller.poll(wanted.key()).await {
         Ok(reply) => {
             let shown = show(&reply, wanted, &options);
-            let meant = wanted.is_none_or(|wanted| reply.is_of(wanted));
+            let meant = other_node_note(&reply, wanted).is_none();
             if shown.is_ok() && meant && reply.status.health.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(problem) => {
@@ -58,16 +78,22 @@ pub async fn run(config: Config, options: StatusOptions) -> ExitCode {
 }
 
 /// The note for a status that comes from another node than the configured one.
-fn other_node_note(reply: &StatusReply, wanted: Option<PublicKey>) -> Option<String> {
-    let wanted = wanted.filter(|wanted| !reply.is_of(*wanted))?;
+fn other_node_note(reply: &StatusReply, wanted: Wanted<'_>) -> Option<String> {
     let found = plain(&reply.status.public_key);
-    Some(format!(
-        "showing another node, {found}, because the configured node {wanted} did not respond; check that it is \
-         running, or select a node with --url"
-    ))
+    match wanted {
+        Wanted::Key(wanted) if !reply.is_of(wanted) => Some(format!(
+            "showing another node, {found}, because the configured node {wanted} did not respond; check that it is \
+             running, or select a node with --url"
+        )),
+        Wanted::Configured(config) if !reply.matches(config) => Some(format!(
+            "showing another node, {found}, whose name, network_id or bind_port differs from the configuration; check \
+             that the configured node is running, or select a node with --private-key-path or --url"
+        )),
+        _ => None,
+    }
 }
 
-fn show(reply: &StatusReply, wanted: Option<PublicKey>, options: &StatusOptions) -> io::Result<()> {
+fn show(reply: &StatusReply, wanted: Wanted<'_>, options: &StatusOptions) -> io::Result<()> {
     if let Some(note) = other_node_note(reply, wanted) {
         terminal::report("note", note);
     }
@@ -80,7 +106,7 @@ fn show(reply: &StatusReply, wanted: Option<PublicKey>, options: &StatusOptions)
 }
 
 /// Shows it until a signal comes.
-async fn watch(poller: &mut StatusPoller<'_>, wanted: Option<PublicKey>, options: &StatusOptions) -> ExitCode {
+async fn watch(poller: &mut StatusPoller<'_>, wanted: Wanted<'_>, options: &StatusOptions) -> ExitCode {
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(error) => {
@@ -95,7 +121,7 @@ async fn watch(poller: &mut StatusPoller<'_>, wanted: Option<PublicKey>, options
     loop {
         let polled = tokio::select! {
             _ = signals.next() => return ExitCode::SUCCESS,
-            polled = async { ticks.tick().await; poller.poll(wanted).await } => polled,
+            polled = async { ticks.tick().await; poller.poll(wanted.key()).await } => polled,
         };
         let shown = match &polled {
             Ok(reply) if options.json => show(reply, wanted, options),

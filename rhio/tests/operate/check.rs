@@ -507,7 +507,7 @@ fn offline_needs_no_server_and_no_key() {
     assert_eq!(valid.status.code(), Some(0), "{valid:?}");
     expect(&json(&valid), "configuration", "ok", &["1 subscription"]);
     expect(&json(&valid), "node", "warn", &["not in 'nodes'"]);
-    assert!(crate::cli::out(&run("", &[])).ends_with("2 checks, none failed"));
+    assert!(crate::cli::out(&run("", &[])).ends_with("2 checks, none failed, 1 warning"));
 
     let invalid = run("bind_prot: 1", &[]);
     assert!(invalid.status.code() == Some(2) && crate::cli::err(&invalid).contains("config.yaml:5: bind_prot"));

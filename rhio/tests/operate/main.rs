@@ -16,6 +16,7 @@ mod config_limits;
 mod credentials;
 mod dashboard;
 mod escaping;
+mod false_success;
 mod http;
 mod init;
 mod jobs;

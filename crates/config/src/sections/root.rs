@@ -93,6 +93,8 @@ pub struct Config {
     pub ha_enabled: bool,
     pub network_id: String,
     pub private_key_path: PathBuf,
+    /// Another file that a relative `private_key_path` would name if it were resolved from the configuration file's folder.
+    pub key_beside_config: Option<PathBuf>,
     /// Whether `PRIVATE_KEY` holds the key instead.
     pub key_variable: KeyVariable,
     pub log_level: String,
@@ -134,6 +136,7 @@ pub fn decode(table: Table) -> Config {
         ha_enabled: ha_enabled(HA.section_or_empty(&table)),
         network_id: NETWORK_ID.value(&table),
         private_key_path: private_key_path(&table),
+        key_beside_config: None,
         key_variable: KeyVariable::Unset,
         log_level: LOG_LEVEL.value(&table),
         log_format: LOG_FORMAT.value(&table),
@@ -283,6 +286,7 @@ impl Config {
             name: _,
             revision: _,
             log_level: _,
+            key_beside_config: _,
             key_variable: _,
             health_format: _,
             api_token: _,

@@ -90,6 +90,12 @@ impl Membership {
         }
         let configured = self.addresses.iter().take(Token::MAX_ADDRESSES).cloned().collect();
         let endpoints = [endpoints, configured].into_iter().find(|endpoints| !endpoints.is_empty());
+        if let Some(endpoint) = endpoints.iter().flatten().find(|endpoint| !endpoint.is_dialable()) {
+            return Err(invalid(format!(
+                "a peer cannot dial {endpoint}; give this node's host name or IP address with --endpoint or in \
+                 'network.addresses'"
+            )));
+        }
         let token = Token {
             inviter: self.cx.me,
             network: self.network,

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rhio_config::Config;
+use rhio_core::shell::operand;
 use rhio_key::IdentityError;
+use rustix::fs::{Access, access};
 
 use super::world::World;
 use super::{CheckResult, Item, Plan};
@@ -48,7 +50,14 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
         }
     };
     let warn = |warning| CheckResult::warn(warning, "correct the configuration; rhio starts despite this warning");
-    std::iter::once(seen).chain(warnings.iter().map(warn)).map(|seen| (item.clone(), seen)).collect()
+    let undialable = config.network.addresses.iter().filter(|address| !address.is_dialable()).map(|address| {
+        CheckResult::warn(
+            format!("network.addresses has {address}, which no peer can dial"),
+            "list this node's host name or IP address",
+        )
+    });
+    let results = std::iter::once(seen).chain(warnings.iter().map(warn)).chain(undialable);
+    results.map(|seen| (item.clone(), seen)).collect()
 }
 
 fn key(world: &World) -> CheckResult {
@@ -58,12 +67,16 @@ fn key(world: &World) -> CheckResult {
             None => CheckResult::ok(format!("{path}: the public key is {}", identity.public_key())),
             Some(_) => CheckResult::warn(
                 format!("{path}: accessible to other users; the public key is {}", identity.public_key()),
-                format!("chmod 600 {path}"),
+                format!("chmod 600 {}", operand(&path)),
             ),
         },
-        Err(KeyError::File(IdentityError::Missing(_))) => CheckResult::ok(format!(
-            "{path} does not exist; it is generated on first start (run `rhio keygen` to get the public key now)"
-        )),
+        Err(KeyError::File(IdentityError::Missing(file))) => match check_creatable(file) {
+            Ok(()) => CheckResult::ok(format!(
+                "{path} does not exist; it is generated on first start (run `rhio keygen` to get the public key now)"
+            )),
+            Err(reason) => CheckResult::fail(reason, "provide the key file, or set another private_key_path"),
+        },
+        Err(error @ KeyError::BesideConfig { .. }) => CheckResult::fail(error.to_string(), "correct private_key_path"),
         Err(error @ KeyError::File(IdentityError::Content { .. })) => CheckResult::fail(
             error.to_string(),
             "restore the key file from a backup; a new key must be added to every peer's configuration",
@@ -98,28 +111,40 @@ fn working_folder(path: &Path) -> CheckResult {
             format!("{} is not a directory", path.display()),
             "remove the file, or set another blobs_dir",
         ),
-        Ok(found) if found.permissions().readonly() => {
-            CheckResult::fail(format!("{} is read-only", path.display()), "grant rhio's user write access")
-        }
-        Ok(_) => CheckResult::ok(format!("{} is a directory (write not tested)", path.display())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            // The nearest folder above it that exists.
-            let above =
-                path.ancestors().skip(1).map(|above| if above.as_os_str().is_empty() { Path::new(".") } else { above });
-            match above.map(|above| (above, fs::metadata(above))).find_map(|(above, found)| Some((above, found.ok()?)))
-            {
-                Some((_, found)) if found.is_dir() && !found.permissions().readonly() => {
-                    CheckResult::ok(format!("{} does not exist yet and will be created", path.display()))
-                }
-                Some((above, _)) => CheckResult::fail(
-                    format!("cannot create {} under {}", path.display(), above.display()),
-                    "create it, or set another blobs_dir",
-                ),
-                None => CheckResult::fail(format!("cannot create {}", path.display()), "set another blobs_dir"),
+        Ok(_) => match check_writable(path).and_then(|()| fs::read_dir(path)) {
+            Ok(_) => CheckResult::ok(format!("{} is a directory (write not tested)", path.display())),
+            Err(error) => {
+                CheckResult::fail(format!("{}: {error}", path.display()), "grant rhio's user read and write access")
             }
-        }
+        },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => match check_creatable(path) {
+            Ok(()) => CheckResult::ok(format!("{} does not exist yet and will be created", path.display())),
+            Err(reason) => CheckResult::fail(reason, "create it, or set another blobs_dir"),
+        },
         Err(error) => CheckResult::fail(format!("{}: {error}", path.display()), "set another blobs_dir"),
     }
+}
+
+/// Whether this process could create the missing `path` and its parents. It creates nothing.
+fn check_creatable(path: &Path) -> Result<(), String> {
+    // Without a trailing slash, which would make a dangling link look absent.
+    let normalized: PathBuf = path.components().collect();
+    let nearest = normalized.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(Path::new("."));
+    let reason = if nearest.is_symlink() && !nearest.exists() {
+        "the link's target does not exist".to_owned()
+    } else {
+        match check_writable(nearest) {
+            Ok(()) => return Ok(()),
+            Err(error) => error.to_string(),
+        }
+    };
+    Err(format!("cannot create {}: {}: {reason}", path.display(), nearest.display()))
+}
+
+/// `access` accounts for the owner, ACLs and read-only mounts. Only the mode shows root that `/proc` and `/sys` are read-only.
+fn check_writable(folder: &Path) -> io::Result<()> {
+    access(folder, Access::WRITE_OK | Access::EXEC_OK)?;
+    if fs::metadata(folder)?.permissions().readonly() { Err(io::Error::other("is read-only")) } else { Ok(()) }
 }
 
 fn import_folder(path: &Path) -> CheckResult {

@@ -7,6 +7,7 @@
 mod api;
 mod buckets;
 mod collections;
+mod daemon;
 mod entries;
 mod finding;
 mod guarantees;
@@ -83,6 +84,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let reported = tokio::spawn(async move {
         let mut findings = peers::joined(&shared).await;
         findings.extend(entries::waiting(&shared).await);
+        findings.extend(shared.daemon().await.into_iter().flat_map(daemon::problems));
         findings
     });
     let mut findings = Vec::new();
@@ -104,7 +106,12 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
         };
         report(item, seen);
     }
-    for (item, seen) in tokio::time::timeout_at(end, reported).await.ok().and_then(Result::ok).unwrap_or_default() {
+    let reported = tokio::time::timeout_at(end, reported).await.ok().and_then(Result::ok);
+    let unknown = || {
+        let seen = CheckResult::fail("failed to get the running daemon's status", "try again");
+        vec![(Item::single("daemon", "daemon", ""), seen)]
+    };
+    for (item, seen) in reported.unwrap_or_else(unknown) {
         report(item, seen);
     }
     if read {
@@ -148,9 +155,13 @@ fn print_end(findings: &[Finding], json: bool) -> io::Result<()> {
         return print(&terminal::json(&serde_json::to_string_pretty(findings)?));
     }
     let checks = counted(findings.len() as u64, "check");
+    let warnings = match findings.iter().filter(|finding| finding.is_warning()).count() {
+        0 => String::new(),
+        n => format!(", {}", counted(n as u64, "warning")),
+    };
     match findings.iter().filter(|finding| finding.is_failure()).count() {
-        0 => print(&format!("\n{checks}, none failed")),
-        n => print(&format!("\n{checks}, {n} failed")),
+        0 => print(&format!("\n{checks}, none failed{warnings}")),
+        n => print(&format!("\n{checks}, {n} failed{warnings}")),
     }
 }
 

@@ -18,6 +18,7 @@ use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
+use crate::status::health::is_reached_via_replica;
 
 /// How long a node may take to answer.
 const DIAL: Duration = Duration::from_secs(5);
@@ -64,10 +65,23 @@ pub(super) async fn joined(world: &World) -> Vec<(Item, CheckResult)> {
 
 /// What `rhio check --offline` can say about the names that `nodes` lacks.
 pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResult)> {
-    unlisted_names(config).into_iter().map(|name| {
-        let seen = CheckResult::warn("not in 'nodes'; it must be a joined peer, which is not checked", link(&name));
+    unlisted_names(config).into_iter().map(move |name| {
+        let seen = unverified(config, &name, "not in 'nodes'; it must be a joined peer, which is not checked");
         (item(&name, &name), seen)
     })
+}
+
+/// A name that `nodes` lacks, while the joined peers are unknown.
+fn unverified(config: &Config, name: &str, detail: &str) -> CheckResult {
+    let mut listed = config.nodes.iter().filter_map(|node| node.name.as_deref());
+    match listed.find(|other| other.eq_ignore_ascii_case(name)) {
+        Some(other) => CheckResult::warn(format!("{detail}; 'nodes' has '{other}'"), match_case(other)),
+        None => CheckResult::warn(detail, link(name)),
+    }
+}
+
+fn match_case(name: &str) -> String {
+    format!("names are case-sensitive; write '{name}' in the configuration")
 }
 
 fn item(name: &str, title: &str) -> Item {
@@ -114,7 +128,11 @@ fn unlisted_names(config: &Config) -> BTreeSet<String> {
 /// A name that only a joined peer can have.
 async fn look_for(world: &World, name: &str) -> CheckResult {
     let Some(status) = world.daemon().await else {
-        return CheckResult::warn("not in 'nodes', and no daemon is running to tell whether it has joined", link(name));
+        return unverified(
+            &world.config,
+            name,
+            "not in 'nodes', and no daemon is running to tell whether it has joined",
+        );
     };
     if let Some(reason) = not_begun(status) {
         return CheckResult::skipped(reason);
@@ -123,10 +141,23 @@ async fn look_for(world: &World, name: &str) -> CheckResult {
         authors(&world.config, world.me()).any(|author| matches!(author, PeerRef::Name(other) if other == name));
     match status.peers.iter().find(|peer| peer.name.as_deref() == Some(name)) {
         Some(peer) => reported(world, status, peer, author),
-        None => {
-            let effect = if author { "its subscriptions wait" } else { "it can read nothing" };
-            CheckResult::warn(format!("not in 'nodes' and has not joined, so {effect}"), link(name))
-        }
+        None => not_joined(status, name, author),
+    }
+}
+
+/// A name that the running daemon does not know. Nothing is replicated from such an author, so only an open invite excuses it.
+fn not_joined(status: &NodeStatus, name: &str, author: bool) -> CheckResult {
+    let effect = if author { "its subscriptions wait" } else { "it can read nothing" };
+    let detail = format!("not in 'nodes' and has not joined, so {effect}");
+    let mut known = status.peers.iter().filter_map(|peer| peer.name.as_deref());
+    if status.invites.iter().any(|invite| invite.name == name) {
+        CheckResult::warn(format!("{detail}; its invite is open"), "run `rhio join` at the peer")
+    } else if let Some(other) = known.find(|other| other.eq_ignore_ascii_case(name)) {
+        CheckResult::fail(format!("{detail}; the daemon knows a peer '{other}'"), match_case(other))
+    } else if author {
+        CheckResult::fail(detail, format!("compare the name with `rhio peers`; {}", link(name)))
+    } else {
+        CheckResult::warn(detail, link(name))
     }
 }
 
@@ -234,6 +265,15 @@ fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> 
         };
         return CheckResult::fail(format!("the daemon is not connected: {reason}"), remedy);
     }
+    if is_reached_via_replica(peer, &status.subscriptions) {
+        return CheckResult::ok("not connected; replicas serve its subscriptions");
+    }
+    if peer.wanted {
+        return CheckResult::fail(
+            "the daemon is not connected, and has no configured address for it",
+            "check that the peer is running; add 'endpoints' to its entry in 'nodes', unless it dials this node",
+        );
+    }
     not_dialled(world, author, peer.addresses.is_empty())
 }
 
@@ -241,9 +281,10 @@ fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> 
 fn not_dialled(world: &World, author: bool, lacks_address: bool) -> CheckResult {
     let network = &world.config.network;
     match (author, lacks_address) {
-        (true, true) if network.discovery || network.mdns => {
-            CheckResult::ok("publisher without 'endpoints'; its address must come from discovery or mDNS")
-        }
+        (true, true) if network.discovery || network.mdns => CheckResult::warn(
+            "publisher without 'endpoints', so it is not tested; its address must come from discovery or mDNS",
+            "check again while the daemon is running",
+        ),
         (true, _) => CheckResult::warn(
             "publisher without a configured address; nothing is replicated until it connects to this node",
             "add 'endpoints' to its entry in 'nodes', unless it subscribes to this node",

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use reqwest::{Certificate, Client, StatusCode, Url};
+use data_encoding::BASE64;
+use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url, header};
+use rhio_net::relay_login::ProtocolVersion;
 use tokio::time::Instant;
 
 use super::world::World;
@@ -23,23 +25,51 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 }
 
 async fn look(world: &World, relay: &str) -> CheckResult {
-    let begun = Instant::now();
-    match ask(world, relay).await {
-        Ok(StatusCode::OK) => CheckResult::ok(format!("responded in {}", round_trip(begun.elapsed().as_secs_f64()))),
-        Ok(status) => CheckResult::fail(
-            format!("not a relay: GET /ping returned {status}"),
-            "check the URL in network.relays; an ingress must forward all paths",
-        ),
-        Err(error) => CheckResult::fail(
+    probe(world, relay).await.unwrap_or_else(|error| {
+        CheckResult::fail(
             format!("{error:#}"),
             "check that the relay is running, its TCP port is open, and its certificate is trusted (network.relay_ca)",
-        ),
-    }
+        )
+    })
 }
 
-/// Asks what nodes ask to find out how far away it is.
-async fn ask(world: &World, relay: &str) -> Result<StatusCode> {
-    let url = Url::parse(relay)?.join("/ping")?;
+/// Sends a node's first two requests. Any web server may answer the latency probe, but only a relay accepts the upgrade.
+async fn probe(world: &World, relay: &str) -> Result<CheckResult> {
+    let url = Url::parse(relay)?;
+    let client = client(world, &url)?;
+    let begun = Instant::now();
+    let status = send(client.get(url.join("/ping")?)).await?.status();
+    let took = round_trip(begun.elapsed().as_secs_f64());
+    if status != StatusCode::OK {
+        return Ok(CheckResult::fail(
+            format!("not a relay: GET /ping returned {status}"),
+            "check the URL in network.relays; an ingress must forward all paths",
+        ));
+    }
+    let versions: Vec<_> = ProtocolVersion::ALL.iter().map(|version| version.to_str()).collect();
+    let upgrade = client
+        .get(url.join("/relay")?)
+        .header(header::CONNECTION, "upgrade")
+        .header(header::UPGRADE, "websocket")
+        .header(header::SEC_WEBSOCKET_VERSION, "13")
+        .header(header::SEC_WEBSOCKET_KEY, BASE64.encode(&fastrand::u128(..).to_le_bytes()))
+        .header(header::SEC_WEBSOCKET_PROTOCOL, versions.join(", "));
+    let response = send(upgrade).await?;
+    let chosen = response.headers().get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS && chosen.is_some_and(|chosen| versions.contains(&chosen)) {
+        return Ok(CheckResult::ok(format!("responded in {took} (admission not tested)")));
+    }
+    Ok(CheckResult::fail(
+        format!("not a relay: the WebSocket upgrade at /relay returned {} without a relay protocol", response.status()),
+        "check the URL in network.relays; an ingress must forward WebSockets",
+    ))
+}
+
+async fn send(request: RequestBuilder) -> Result<Response> {
+    request.send().await.map_err(|error| anyhow::anyhow!(cause(&error)))
+}
+
+fn client(world: &World, url: &Url) -> Result<Client> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().timeout(ANSWER).no_proxy().http1_only();
     if url.scheme() == "http" {
@@ -49,6 +79,5 @@ async fn ask(world: &World, relay: &str) -> Result<StatusCode> {
         let pem = std::fs::read(file).with_context(|| format!("failed to read network.relay_ca {}", file.display()))?;
         builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&pem)?);
     }
-    let answer = builder.build()?.get(url).send().await;
-    Ok(answer.map_err(|error| anyhow::anyhow!(cause(&error)))?.status())
+    Ok(builder.build()?)
 }

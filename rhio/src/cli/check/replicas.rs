@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rhio_router::ErrorCode;
 
+use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 
@@ -15,7 +16,13 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 }
 
 async fn role(world: &World) -> CheckResult {
-    let Some(status) = world.daemon().await else { return CheckResult::ok("no replica is running") };
+    let Some(status) = world.daemon().await else {
+        // Replicas on other hosts respond only over NATS.
+        return match world.nats().await {
+            Ok(_) => CheckResult::ok("no replica is running"),
+            Err(_) => CheckResult::skipped(NO_NATS),
+        };
+    };
     match (status.role_summary(), status.lacks_leader()) {
         (Some(summary), false) => CheckResult::ok(summary),
         (Some(summary), true) => CheckResult::fail(summary, ErrorCode::NoLeader.remedy()),

@@ -29,7 +29,7 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
     // What another process has counted says nothing about this one.
     let before = view.before.filter(|before| before.started == status.started);
     let view = &View { before, ..*view };
-    let mut lines = verdict(&status.health, view);
+    let mut lines = verdict(status, view);
     lines.push(String::new());
     lines.extend(facts(status, view));
     for section in [
@@ -59,7 +59,9 @@ pub fn peers(status: &NodeStatus, view: &View<'_>) -> String {
     tables.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")).collect::<Vec<_>>().join("\n\n")
 }
 
-fn verdict(health: &Health, view: &View<'_>) -> Vec<String> {
+fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
+    let health = &status.health;
+    let is_idle = status.publications.is_empty() && status.subscriptions.is_empty() && status.collections.is_empty();
     let (word, tone) = match (health.status, health.ready) {
         (Verdict::Running, true) => ("Running", Tone::Good),
         (Verdict::Running, false) => ("Running", Tone::Odd),
@@ -68,6 +70,7 @@ fn verdict(health: &Health, view: &View<'_>) -> Vec<String> {
     };
     let ready = if health.ready { "ready" } else { "not ready" };
     let how = match health.problems.len() {
+        0 if health.status == Verdict::Running && is_idle => "no problems, and nothing to replicate".to_owned(),
         0 if health.status == Verdict::Running => "no problems".to_owned(),
         0 => "no details available".to_owned(),
         n => counted(n as u64, "problem"),

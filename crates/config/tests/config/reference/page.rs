@@ -11,7 +11,8 @@ const INTRODUCTION: &str = r#"<!-- Generated from the source by `make docs`. -->
 rhio reads one YAML file: `--config`, else `./config.yaml`, else `$XDG_CONFIG_HOME/rhio/config.yaml`
 (`~/.config/rhio/config.yaml`), else `rhio/config.yaml` in a folder of `$XDG_CONFIG_DIRS`, which the image sets to `/etc`.
 Without one it uses the defaults. [`config.example.yaml`](../../config.example.yaml) shows every
-key. Paths may start with `~/`. Anchors and merge keys (`<<`) are supported.
+key. Paths may start with `~/`. Relative paths refer to the working directory, not to the file's folder. Anchors and merge keys
+(`<<`) are supported.
 
 Precedence is option, environment variable, file, default. An invalid configuration exits with status 2 and lists each error with
 its file, line and key.
@@ -36,7 +37,7 @@ The first of these applies. The log event `key_loaded`, `rhio check` and `rhio i
 2. A path from `--private-key-path` or `RHIO_PRIVATE_KEY_PATH`, where the key is then generated.
 3. The variable `PRIVATE_KEY`, with 64 hex digits. No file is written, and a malformed value is an error.
 4. `private.key` in the working directory, unless `private_key_path` is set.
-5. A new key at `private_key_path`.
+5. A new key at `private_key_path`. rhio refuses instead if the path is relative and that key exists beside the configuration file.
 
 `PRIVATE_KEY` and `private.key` are the original rhio's sources. rhio warns if it ignores one that holds another key.
 
