@@ -63,6 +63,8 @@ struct Probe {
     ok: Option<bool>,
     error: Option<LastError>,
     at: Option<SystemTime>,
+    /// The same on the monotonic clock, so that setting the system's clock neither ages a result nor renews it.
+    checked: Option<tokio::time::Instant>,
     /// What a bucket is checked for.
     uses: Vec<BucketUse>,
     /// They have changed since the last check.
@@ -128,6 +130,7 @@ impl Checks {
         let now = SystemTime::now();
         probe.ok = Some(result.is_ok());
         probe.at = Some(now);
+        probe.checked = Some(tokio::time::Instant::now());
         if let Err(trouble) = result {
             probe.error = Some(LastError { diagnostic: trouble, at: now });
         }
@@ -137,13 +140,12 @@ impl Checks {
     pub fn list(&self) -> Vec<(Subject, Check)> {
         let probes = self.probes.read();
         let names = self.names.read();
-        let now = SystemTime::now();
         let check = |(subject, probe): (&Subject, &Probe)| {
             let name = match subject {
                 Subject::Stream(name) | Subject::Bucket(name) => name.clone(),
                 other => names.get(other).cloned().unwrap_or_else(|| other.kind().to_owned()),
             };
-            let stale = probe.at.is_some_and(|at| now.duration_since(at).is_ok_and(|age| age > STALE));
+            let stale = probe.checked.is_some_and(|checked| checked.elapsed() > STALE);
             let state = match probe.ok {
                 Some(true) if !stale => CheckState::Ok,
                 Some(false) if !stale => CheckState::Failing,
@@ -283,6 +285,16 @@ fn connected(needed: &Dependencies) -> Result<(), Diagnostic> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_result_expires_although_the_system_clock_does_not_advance() {
+        let checks = Checks::default();
+        checks.expect(BTreeSet::new(), BTreeMap::new());
+        checks.note(&Subject::Nats, Ok(()));
+        assert_eq!(checks.list()[0].1.state, CheckState::Ok);
+        tokio::time::advance(STALE + PERIOD).await;
+        assert_eq!(checks.list()[0].1.state, CheckState::Unknown);
+    }
 
     #[test]
     fn a_result_is_kept_while_it_is_expected() {
