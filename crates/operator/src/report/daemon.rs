@@ -27,6 +27,18 @@ pub struct Report {
     pub(super) entries: HashMap<EntryId, Progress>,
 }
 
+impl Report {
+    /// Why the node as a whole does not replicate: it lacks NATS, its state stream or a leader.
+    pub fn outage(&self) -> Option<&Problem> {
+        self.problems.iter().find(|problem| self.is_failing || problem.reason == "NoLeader")
+    }
+
+    /// Whether a leader runs with everything that it needs.
+    pub fn is_available(&self) -> bool {
+        !self.is_failing && self.outage().is_none()
+    }
+}
+
 #[derive(Debug, Deserialize)]
 pub(super) struct Progress {
     pub state: String,

@@ -66,7 +66,11 @@ pub fn assigned(member: &Member, context: Context<'_>, previous: &ReplicationSta
     let of_service =
         |problem: &Problem| Problem::new("ServiceNotReady", format!("RhioService \"{}\": {problem}", context.service));
     let (state, why) = match (context.revision, context.report) {
-        (_, Ok(report)) if is_applied => progress(&member.entries, report),
+        (_, Ok(report)) if is_applied => match (progress(&member.entries, report), report.outage()) {
+            // An idle entry does not notice that its node has lost NATS.
+            ((State::Active | State::Degraded, _), Some(outage)) => (State::Pending, of_service(outage)),
+            (own, _) => own,
+        },
         (Err(problem), _) | (_, Err(problem)) => (State::Pending, of_service(problem)),
         _ => (State::Pending, Problem::new("Reloading", "the daemon has not loaded this generation yet")),
     };

@@ -63,7 +63,7 @@ pub fn status(observed: Observed<'_>, previous: &ServiceStatus) -> ServiceStatus
         problem.map_or_else(|| flag(kind, false, kind), |problem| condition(kind, Some(true), problem, generation))
     };
     let available = match report {
-        Ok(report) if !report.is_failing => flag("Available", true, "LeaderRunning"),
+        Ok(report) if report.is_available() => flag("Available", true, "LeaderRunning"),
         _ => condition("Available", Some(false), &why, generation),
     };
     let conditions = vec![
@@ -81,7 +81,7 @@ pub fn status(observed: Observed<'_>, previous: &ServiceStatus) -> ServiceStatus
     };
     let health = Health {
         status: match report {
-            Ok(report) if !report.is_failing => Verdict::Running,
+            Ok(report) if report.is_available() => Verdict::Running,
             Err(_) if state == State::Stopped => Verdict::Unknown,
             _ => Verdict::Error,
         },
@@ -124,8 +124,8 @@ fn state(observed: Observed<'_>, unfinished: Option<&Problem>) -> (State, bool, 
         let message = "the leader still runs with the previous key; if that lasts, give the new Secret another name";
         return (State::Pending, false, Problem::new("KeyChanged", message));
     }
-    match report.problems.first() {
-        Some(problem) => (State::Degraded, true, problem.clone()),
+    match report.outage().or(report.problems.first()) {
+        Some(problem) => (State::Degraded, report.is_available(), problem.clone()),
         None => (State::Running, true, Problem::new("Running", "")),
     }
 }

@@ -127,3 +127,37 @@ fn a_service_is_ready_when_its_pods_are_current_and_its_credentials_work() {
         (State::Degraded, false, "ConfigReloadRefused")
     );
 }
+
+fn unhealthy_report(status: &str, code: &str, leader: Option<&str>) -> Report {
+    let problem = json!({"what": "it", "problem": "fails", "code": code, "remedy": "fix it"});
+    let publication = json!({"name": "s.a", "stream": "S", "state": "active", "lag": {}});
+    let status = json!({
+        "config_revision": "1", "public_key": "key", "ha": {"leader": leader}, "health": {"status": status, "problems": [problem]},
+        "publications": Vec::from_iter(leader.map(|_| publication)), "subscriptions": [],
+    });
+    serde_json::from_value(status).unwrap()
+}
+
+#[test]
+fn a_service_without_a_leader_is_neither_ready_nor_available() {
+    let resource = resource(Kind::Service, "site", 0, service_spec());
+    let rollout = Rollout { replicas: 1, template: Some("new".into()) };
+    let pod = Pod { template: "new".into(), is_ready: true, ..Pod::default() };
+    let observed = Observed {
+        resource: &resource,
+        operation: Default::default(),
+        applied: Ok(&Applied { revision: "1".into(), public_key: "key".into(), rollout }),
+        replicas: &[Replica { pod, revision: Some("1".into()) }],
+        report: Ok(&unhealthy_report("Degraded", "no-leader", None)),
+        members: &[],
+    };
+    let summary = service::status(observed, &ServiceStatus::default()).summary;
+    assert_eq!(outline(&summary), (State::Degraded, false, "NoLeader"));
+    assert_eq!(summary.condition("Available").unwrap().status, ConditionStatus::False);
+}
+
+#[test]
+fn an_active_entry_is_not_ready_while_its_node_lacks_nats() {
+    let status = next(&ReplicationStatus::default(), "1", &unhealthy_report("Error", "nats-silent", Some("pod")), 0);
+    assert_eq!(outline(&status.summary), (State::Pending, false, "ServiceNotReady"));
+}
