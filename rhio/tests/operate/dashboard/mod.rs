@@ -12,3 +12,4 @@ mod quoting;
 mod secure;
 mod shows;
 mod trouble;
+mod verdict;

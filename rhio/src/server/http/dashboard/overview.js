@@ -30,11 +30,15 @@ const problems = new List(byId("problems"), "t-problem");
 
 const isIdle = ({ publications, subscriptions, collections = [] }) => publications.length + subscriptions.length + collections.length === 0;
 
+/** An entry that is paused or starting is no problem, but it does not work either. */
+const isReplicating = ({ publications, subscriptions }) => [...publications, ...subscriptions].every(({ state }) => state === "active");
+
 function verdictWords(status, found) {
   const { health } = status;
   switch (health.status) {
     case "Running":
-      return isIdle(status) ? "Running, with nothing to replicate" : "Everything works";
+      if (isIdle(status)) return "Running, with nothing to replicate";
+      return isReplicating(status) ? "Everything works" : "Running, but not everything replicates";
     case "Degraded":
       return found > 1 ? `${count(found)} problems need attention` : "One problem needs attention";
     case "Error":
@@ -89,10 +93,12 @@ function showVerdict(status) {
 
 /** The tab shows the verdict too. */
 function mark(verdict, words) {
+  // A hidden tab does not poll, so its verdict would be stale.
+  if (document.hidden) [verdict, words] = ["hidden", "not updating"];
   const name = status ? ` ${visible(peerName(status))}` : "";
   const title = `${words} · rhio${name}`;
   if (document.title !== title) document.title = title;
-  const colour = { Running: "1d8a54", Degraded: "c47a12" }[verdict] ?? "c5352c";
+  const colour = { Running: "1d8a54", Degraded: "c47a12", hidden: "8a8f98" }[verdict] ?? "c5352c";
   attribute(byId("icon"), "href", `data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16'%3E%3Ccircle cx='8' cy='8' r='7' fill='%23${colour}'/%3E%3C/svg%3E`);
 }
 

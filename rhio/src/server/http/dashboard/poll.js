@@ -161,8 +161,14 @@ byId("problems-more").addEventListener("click", () => {
   showVerdict(status);
 });
 document.addEventListener("visibilitychange", () => {
-  if (document.hidden) clearTimeout(contact.timer);
-  else poll();
+  if (document.hidden) {
+    clearTimeout(contact.timer);
+    mark();
+    attribute(byId("live"), "data-live", "no");
+    text(byId("live-text"), "not updating");
+  } else {
+    poll();
+  }
 });
 setInterval(() => { if (!document.hidden) tick(); }, 1000);
 poll();
