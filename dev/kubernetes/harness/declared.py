@@ -26,6 +26,8 @@ KINDS = {
 SERVICE = "site"
 KEY_SECRET = "site-key"
 DAEMONS = f"app.kubernetes.io/name=rhio,app.kubernetes.io/instance={SERVICE}"
+# The arguments of `kubectl get` for the objects that the operator has created.
+OWNED = ("services,configmaps,secrets,statefulsets", "--selector=app.kubernetes.io/managed-by=rhio-operator")
 # Both sites have this stream too. No resource of `declare` names it.
 SPARE_STREAM = "spare"
 SOME_KEY = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a"
@@ -88,8 +90,7 @@ def configuration(namespace: Namespace, name: str = SERVICE) -> Object:
 
 def owned(namespace: Namespace) -> list[Object]:
     """The objects that the operator has created."""
-    selector = "--selector=app.kubernetes.io/managed-by=rhio-operator"
-    return list(namespace.get("services,configmaps,secrets,statefulsets", selector)["items"])
+    return list(namespace.get(*OWNED)["items"])
 
 
 def is_observed(item: Object) -> bool:

@@ -4,6 +4,8 @@ import pytest
 from harness.backup import back_up, restore, wipe
 from harness.cluster import name_of
 from harness.declared import (
+    KEY_SECRET,
+    OWNED,
     SERVICE,
     SOME_KEY,
     configuration,
@@ -67,6 +69,35 @@ def test_a_subscription_and_a_key_return_to_their_service(cluster):
     assert not [item for item in owned(namespace) if name_of(item).startswith("copy")]
     wait_for("the second message", lambda: site.nats.count(STREAM) >= 2)
     assert [message.payload for message in site.nats.read(STREAM)] == [b"before", b"after"]
+
+
+@pytest.mark.parametrize("case", ["without_addresses", "relabelled", "without_the_key"])
+def test_restored_objects_are_adopted_and_deleted_with_their_service(cluster, case):
+    site, _ = lone_site(cluster)
+    namespace = site.namespace
+    namespace.apply(service(site), publication(STREAM))
+    wait_until_ready(site)
+    resources = back_up(namespace, "rhio-all")
+    objects = back_up(namespace, *OWNED)
+    assert sorted(item["kind"] for item in objects) == ["ConfigMap", "Secret", "Service", "Service", "StatefulSet"]
+    wipe(namespace)
+
+    for item in objects:
+        if case == "without_addresses" and item["kind"] == "Service":
+            del item["spec"]["clusterIP"], item["spec"]["clusterIPs"]
+        if case == "relabelled":
+            item["metadata"]["labels"]["app.kubernetes.io/managed-by"] = "kustomize"
+    if case == "without_the_key":
+        namespace.kubectl("delete", "secret", KEY_SECRET)
+    restore(namespace, *objects, *resources)
+    wait_for_status(namespace, "rhio", SERVICE, Ready=case != "without_the_key")
+
+    owner = read(namespace, "rhio", SERVICE)["metadata"]["uid"]
+    for item in objects:
+        metadata = namespace.get(item["kind"], name_of(item))["metadata"]
+        assert [each["uid"] for each in metadata.get("ownerReferences", [])] == [owner], (item["kind"], name_of(item))
+    assert namespace.get("service", f"{SERVICE}-server-default")["spec"]["clusterIP"] == "None"
+    wipe(namespace)
 
 
 def test_neither_side_of_a_restored_conflict_runs(cluster):

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::ByteString;
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams};
+use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::DynamicObject;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -163,7 +163,9 @@ impl Objects {
         let key = (kind, name.to_owned());
         let existing = self.existing(kind, name).await?;
         let Some(Value::Object(mut patch)) = existing.as_deref().and_then(plan) else { return Ok(existing) };
-        patch.insert("metadata".into(), json!({"resourceVersion": existing.and_then(|it| it.resource_version())}));
+        if let Value::Object(metadata) = patch.entry("metadata").or_insert_with(|| json!({})) {
+            metadata.insert("resourceVersion".into(), json!(existing.and_then(|it| it.resource_version())));
+        }
         let api = self.cluster.api(&self.namespace, &kind.api_resource());
         let params = PatchParams { field_manager: Some(RESTRICTION_MANAGER.into()), ..Default::default() };
         let result = self.cluster.call(api.patch(name, &params, &Patch::Merge(patch))).await;
@@ -213,16 +215,7 @@ impl Objects {
                     format!("{kind:?} \"{name}\" belongs to something else; delete it or rename the RhioService");
                 return Err(Problem::new("NameConflict", message).into());
             }
-            let fields = takeover::transfer_fields(existing.managed_fields()).map(|it| ("managedFields", json!(it)));
-            let owners = takeover::current_owners(&existing, manifest).map(|it| ("ownerReferences", json!(it)));
-            if fields.is_some() || owners.is_some() {
-                let version = ("resourceVersion", json!(existing.resource_version()));
-                let metadata: Value = fields.into_iter().chain(owners).chain([version]).collect();
-                let patch = json!({"metadata": metadata});
-                self.cluster
-                    .call(api.patch(name, &PatchParams::default(), &Patch::Merge(patch)))
-                    .await
-                    .map_err(failed)?;
+            if self.take_over(key, &existing, manifest).await.map_err(failed)? {
                 info!(
                     code = "operator_took_over",
                     namespace = self.namespace,
@@ -235,6 +228,27 @@ impl Objects {
         let (params, patch) = (PatchParams::apply(MANAGER).force(), Patch::Apply(manifest));
         let stored = self.cluster.call(api.patch(name, &params, &patch)).await.map_err(failed)?;
         Ok((stored.resource_version().unwrap_or_default(), Rollout::new(&stored)))
+    }
+
+    /// Removes what would keep the manifest from being applied to `existing`, and returns whether there was anything.
+    async fn take_over(&self, key: &ObjectKey, existing: &DynamicObject, manifest: &Value) -> Result<bool, Failure> {
+        let (kind, name) = key;
+        let api = self.cluster.api(&self.namespace, &kind.api_resource());
+        if takeover::must_recreate(existing, manifest) {
+            let preconditions = Preconditions { uid: existing.uid(), resource_version: existing.resource_version() };
+            self.cluster.call(api.delete(name, &DeleteParams::default().preconditions(preconditions))).await?;
+            return Ok(true);
+        }
+        let fields = takeover::transfer_fields(existing.managed_fields()).map(|it| ("managedFields", json!(it)));
+        let owners = takeover::current_owners(existing, manifest).map(|it| ("ownerReferences", json!(it)));
+        if fields.is_none() && owners.is_none() {
+            return Ok(false);
+        }
+        let version = ("resourceVersion", json!(existing.resource_version()));
+        let metadata: Value = fields.into_iter().chain(owners).chain([version]).collect();
+        let patch = Patch::Merge(json!({"metadata": metadata}));
+        self.cluster.call(api.patch(name, &PatchParams::default(), &patch)).await?;
+        Ok(true)
     }
 
     fn failed(&self, (kind, name): &ObjectKey, failure: &Failure) -> Error {

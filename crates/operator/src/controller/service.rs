@@ -18,7 +18,7 @@ use crate::plan::extra::{Extra, File, Source};
 use crate::plan::restriction::Restriction;
 use crate::plan::volumes::{Sources, Volumes};
 use crate::plan::workload::Workload;
-use crate::plan::{Problem, config, names};
+use crate::plan::{Problem, config, names, takeover};
 use crate::report::daemon::Report;
 use crate::report::replication::{self, Context};
 use crate::report::service::{self, Applied, Observed};
@@ -124,8 +124,8 @@ impl Service {
         };
     }
 
-    /// Applies only what narrows access or stops the service, and adds a failure to `problem`. Returns the revision in
-    /// the ConfigMap.
+    /// Applies only what narrows access or stops the service, and adds a failure to `problem`. Adopts restored objects.
+    /// Returns the revision in the ConfigMap.
     async fn restrict(&self, objects: &mut Objects, resource: &Resource, problem: &mut Problem) -> Option<String> {
         let plan = Restriction::new(resource);
         let name = &resource.name;
@@ -133,6 +133,16 @@ impl Service {
         let pods =
             objects.restrict(ObjectKind::StatefulSet, &names::stateful_set(name), |it| plan.stateful_set(it)).await;
         let service = objects.restrict(ObjectKind::Service, &names::service(name), |it| plan.service(it)).await;
+        for (kind, name) in [
+            (ObjectKind::Service, names::service(name)),
+            (ObjectKind::Service, names::stateful_set(name)),
+            (ObjectKind::Secret, names::secret(name)),
+            (ObjectKind::ConfigMap, name.clone()),
+            (ObjectKind::StatefulSet, names::stateful_set(name)),
+        ] {
+            // A failure is logged, and retried in the next pass.
+            let _ = objects.restrict(kind, &name, |it| plan.adoption(it)).await;
+        }
         if let Err(Error::Refused(cause) | Error::Transient(cause)) = config.clone().and(pods).and(service) {
             *problem =
                 Problem::new(&problem.reason, format!("{problem}; restrictions may not be applied either: {cause}"));
@@ -204,9 +214,10 @@ async fn apply_headless_service(
     workload: &Workload<'_>,
 ) -> Result<(), Error> {
     let name = names::stateful_set(&resource.name);
+    let desired = workload.headless_service();
     let existing = shared.objects.existing(ObjectKind::Service, &name).await?;
-    if !shared.keys.contains_key(&name) && existing.is_none_or(|it| Restriction::new(resource).owns(&it)) {
-        shared.objects.apply(ObjectKind::Service, &workload.headless_service()).await?;
+    if !shared.keys.contains_key(&name) && existing.is_none_or(|it| takeover::may_adopt_headless(&it, &desired)) {
+        shared.objects.apply(ObjectKind::Service, &desired).await?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What still applies while a service cannot be applied: all that narrows access or stops it.
+//! What still applies while a service cannot be applied: all that narrows access or stops it, and the adoption of its objects.
 //!
 //! The results are merge patches for the objects in the cluster, so they need neither a Secret nor a valid spec, and the
 //! pods keep their endpoints and credentials.
@@ -14,7 +14,7 @@ use super::config::{document, with_revision};
 use super::entries::entries;
 use super::names;
 use super::narrowing::narrow;
-use super::workload::{KEY_ANNOTATION, MANAGER};
+use super::workload::{KEY_ANNOTATION, MANAGER, owner_references};
 use crate::api::{ClusterOperation, Configuration, ListenerClass, Node, Resource};
 
 /// The field manager of these patches. The next apply takes their fields back.
@@ -22,19 +22,25 @@ pub const RESTRICTION_MANAGER: &str = "rhio-operator-restriction";
 
 /// Reads a service's spec field by field, so that a malformed field hides no other.
 pub struct Restriction<'a> {
-    name: &'a str,
+    service: &'a Resource,
     spec: Value,
 }
 
 impl<'a> Restriction<'a> {
     /// Of a `RhioService`.
     pub fn new(service: &'a Resource) -> Self {
-        Self { name: &service.name, spec: service.spec().unwrap_or_default() }
+        Self { service, spec: service.spec().unwrap_or_default() }
     }
 
     /// `spec.clusterOperation`
     pub fn operation(&self) -> ClusterOperation {
         self.field("/clusterOperation").unwrap_or_default()
+    }
+
+    /// The patch that makes the service the owner of a restored or orphaned object, so that both are deleted together.
+    pub fn adoption(&self, existing: &DynamicObject) -> Option<Value> {
+        (self.owns(existing) && existing.owner_references().is_empty())
+            .then(|| json!({"metadata": {"ownerReferences": owner_references(self.service)}}))
     }
 
     /// The patch that stops the pods, if they should stop.
@@ -101,9 +107,9 @@ impl<'a> Restriction<'a> {
     }
 
     /// Whether the operator has applied this object for the service.
-    pub fn owns(&self, existing: &DynamicObject) -> bool {
+    fn owns(&self, existing: &DynamicObject) -> bool {
         let label = |name: &str| existing.labels().get(&format!("app.kubernetes.io/{name}")).map(String::as_str);
-        label("managed-by") == Some(MANAGER) && label("instance") == Some(names::instance(self.name).as_str())
+        label("managed-by") == Some(MANAGER) && label("instance") == Some(names::instance(&self.service.name).as_str())
     }
 
     fn field<T: DeserializeOwned>(&self, path: &str) -> Option<T> {

@@ -12,22 +12,46 @@ use super::workload::MANAGER;
 /// Whether `existing` belongs to the service that owns `desired`, to an earlier one of its name, or to the original
 /// rhio's. Anything else merely has the same name.
 pub fn may_adopt(existing: &DynamicObject, desired: &Value) -> bool {
-    let service = desired.pointer("/metadata/ownerReferences/0/name").and_then(Value::as_str);
+    let service = owner_name(desired);
     if let owners @ [_, ..] = existing.owner_references() {
         return owners.iter().any(|owner| owner.kind == "RhioService" && Some(owner.name.as_str()) == service);
     }
-    let label = |name: &str| existing.labels().get(&format!("app.kubernetes.io/{name}")).map(String::as_str);
-    if label("managed-by") == Some("Helm") {
+    if label(existing, "managed-by") == Some("Helm") {
         return false;
     }
-    let instance = service.map(names::instance);
-    let is_labelled =
-        (label("name"), label("instance"), label("role-group")) == (Some("rhio"), instance.as_deref(), Some("default"));
     let selector = existing.data.pointer("/spec/selector");
     let config = existing.data.pointer("/data/config.yaml").and_then(Value::as_str);
-    is_labelled
+    is_labelled(existing, desired)
         || (selector.is_some() && selector == desired.pointer("/spec/selector"))
         || config.is_some_and(|config| config.contains("network_id"))
+}
+
+/// Whether `existing` is the headless Service that the operator has applied, or a restored copy, which may have lost the
+/// label `managed-by`. A user's own Service for the same pods is neither.
+pub fn may_adopt_headless(existing: &DynamicObject, desired: &Value) -> bool {
+    let is_ours = label(existing, "managed-by") == Some(MANAGER)
+        || existing.data.pointer("/spec/publishNotReadyAddresses") == Some(&Value::Bool(true));
+    is_ours && is_labelled(existing, desired) && may_adopt(existing, desired)
+}
+
+/// Whether a headless Service has been given an address, as by a restore that drops `clusterIP`. That field is immutable.
+pub fn must_recreate(existing: &DynamicObject, desired: &Value) -> bool {
+    let wanted = desired.pointer("/spec/clusterIP");
+    wanted.is_some() && wanted != existing.data.pointer("/spec/clusterIP")
+}
+
+fn owner_name(desired: &Value) -> Option<&str> {
+    desired.pointer("/metadata/ownerReferences/0/name").and_then(Value::as_str)
+}
+
+fn label<'a>(object: &'a DynamicObject, name: &str) -> Option<&'a str> {
+    object.labels().get(&format!("app.kubernetes.io/{name}")).map(String::as_str)
+}
+
+fn is_labelled(existing: &DynamicObject, desired: &Value) -> bool {
+    label(existing, "name") == Some("rhio")
+        && label(existing, "role-group") == Some("default")
+        && label(existing, "instance") == owner_name(desired).map(names::instance).as_deref()
 }
 
 /// The owners of a restored object, with its service's new UID; `None` if they are current.

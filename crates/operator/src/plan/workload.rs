@@ -267,21 +267,26 @@ impl<'a> Workload<'a> {
     }
 
     fn metadata(&self, name: &str) -> Value {
-        let owner = self.resource.reference();
         json!({
             "name": name,
-            "namespace": owner.namespace,
+            "namespace": self.resource.namespace,
             "labels": self.labels(),
-            // No blockOwnerDeletion: adding it to an existing object can need the right to delete that object.
-            "ownerReferences": [{
-                "apiVersion": owner.api_version,
-                "kind": owner.kind,
-                "name": owner.name,
-                "uid": owner.uid,
-                "controller": true,
-            }],
+            "ownerReferences": owner_references(self.resource),
         })
     }
+}
+
+/// The owners of a service's objects.
+pub(super) fn owner_references(service: &Resource) -> Value {
+    let owner = service.reference();
+    // No blockOwnerDeletion: adding it to an existing object can need the right to delete that object.
+    json!([{
+        "apiVersion": owner.api_version,
+        "kind": owner.kind,
+        "name": owner.name,
+        "uid": owner.uid,
+        "controller": true,
+    }])
 }
 
 fn image(image: &Image, default: Option<&str>) -> Result<(String, PullPolicy), Problem> {
