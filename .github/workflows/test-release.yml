@@ -1,4 +1,4 @@
-# The tests that are too slow for every push: soaks, released versions, the public API, relays, packages and real pods.
+# The tests that are too slow for every push: soaks, released versions, the public API, relays, packages, the Dockerfile and real pods.
 name: test-release
 
 on:
@@ -17,7 +17,7 @@ jobs:
     permissions:
       contents: read
     env:
-      # Four versions are built, and the runner's disk is small.
+      # Five versions are built, and the runner's disk is small.
       CARGO_INCREMENTAL: "0"
       CARGO_PROFILE_DEV_DEBUG: none
     steps:

@@ -3,7 +3,7 @@
 use common::buckets::{
     Kind, content, delete, keys, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
-use common::formats::{SAYS_SO, buckets, features, fixture, use_unknown_format};
+use common::formats::{SAYS_SO, buckets, features, fixture, standby, use_unknown_format};
 use common::{SOON, counted, finish, start};
 
 #[tokio::test]
@@ -61,4 +61,22 @@ async fn state_written_by_30392df9_is_continued() {
 #[ignore = "needs versitygw: make test-all"]
 async fn the_collection_votes_receipts_pins_pause_and_peer_of_30392df9_are_continued() {
     features::resume(&fixture("30392df9")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
+async fn state_written_by_dbe26184_is_continued() {
+    buckets::resume(&fixture("dbe26184")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
+async fn the_collection_votes_receipts_pins_pause_and_peer_of_dbe26184_are_continued() {
+    features::resume(&fixture("dbe26184")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs versitygw: make test-all"]
+async fn the_exclusive_queue_followed_consumer_erasures_and_backup_of_dbe26184_are_continued() {
+    standby::resume(&fixture("dbe26184")).await;
 }

@@ -6,7 +6,10 @@ use common::formats::features::{ENTITY, TOKEN, count_visit, wait_for_visits};
 use serde_json::json;
 use testkit::{Cluster, eventually};
 
-use crate::versions::{Version, cluster, switch};
+use crate::versions::{Version, cluster, switch, with_release};
+
+with_release!(v0_3, V0_3, a_collection_converges_through_an_upgrade_and_a_rollback);
+with_release!(v0_4, V0_4, a_collection_converges_through_an_upgrade_and_a_rollback, either_member_erases_at_both);
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-release"]
@@ -30,10 +33,9 @@ async fn a_member_with_an_older_release_is_reported_and_keeps_replicating() {
     common::finish(new, old).await;
 }
 
-/// A current member and a 0.3 one, both running.
-async fn mixed_members() -> (Cluster, Cluster) {
-    let (mut a, mut b) =
-        tokio::join!(cluster("a", Kind::Folder, Version::Current), cluster("b", Kind::Folder, Version::V0_3));
+/// A current member and a released one, both running.
+async fn mixed_members(old: Version) -> (Cluster, Cluster) {
+    let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, Version::Current), cluster("b", Kind::Folder, old));
     testkit::link(&mut a, &mut b);
     let members = [a.rhio.public_key(), b.rhio.public_key()];
     let collections = json!([{"name": "users", "members": members, "resolve": {"visits": "sum"}}]);
@@ -44,11 +46,9 @@ async fn mixed_members() -> (Cluster, Cluster) {
     (a, b)
 }
 
-#[tokio::test]
-#[ignore = "needs the released binary: make test-compat"]
-async fn a_collection_converges_through_an_upgrade_and_a_rollback() {
-    let (a, mut b) = mixed_members().await;
-    for (round, version) in (1..).zip([Version::V0_3, Version::Current, Version::V0_3]) {
+async fn a_collection_converges_through_an_upgrade_and_a_rollback(old: Version) {
+    let (a, mut b) = mixed_members(old).await;
+    for (round, version) in (1..).zip([old, Version::Current, old]) {
         switch(&mut b, version).await;
         tokio::join!(count_visit(&a), count_visit(&b));
         tokio::join!(wait_for_visits(&a, 2 * round), wait_for_visits(&b, 2 * round));
@@ -59,7 +59,7 @@ async fn a_collection_converges_through_an_upgrade_and_a_rollback() {
 #[tokio::test]
 #[ignore = "needs the released binary: make test-compat"]
 async fn an_erasure_is_refused_until_every_member_is_upgraded() {
-    let (a, mut b) = mixed_members().await;
+    let (a, mut b) = mixed_members(Version::V0_3).await;
     count_visit(&b).await;
     wait_for_visits(&a, 1).await;
     let erase = async || a.rhio.request("DELETE", &format!("{ENTITY}?erase=true"), Some(TOKEN), "").await;
@@ -70,9 +70,29 @@ async fn an_erasure_is_refused_until_every_member_is_upgraded() {
     });
     switch(&mut b, Version::Current).await;
     eventually!(SOON, "the erasure to be accepted", erase().await.status == 200);
+    wait_for_confirmations(&b).await;
+    common::finish(a, b).await;
+}
+
+async fn wait_for_confirmations(member: &Cluster) {
     eventually!(SOON, "both to confirm", {
-        let erasure = b.rhio.request("GET", &ENTITY.replace("entities", "erasures"), Some(TOKEN), "").await;
+        let erasure = member.rhio.request("GET", &ENTITY.replace("entities", "erasures"), Some(TOKEN), "").await;
         erasure.json()["pending"] == json!([])
     });
+}
+
+async fn either_member_erases_at_both(old: Version) {
+    let (a, b) = mixed_members(old).await;
+    for eraser in [&a, &b] {
+        tokio::join!(count_visit(&a), count_visit(&b));
+        tokio::join!(wait_for_visits(&a, 2), wait_for_visits(&b, 2));
+        eventually!(SOON, "the erasure to be accepted", {
+            eraser.rhio.request("DELETE", &format!("{ENTITY}?erase=true"), Some(TOKEN), "").await.status == 200
+        });
+        wait_for_confirmations(eraser).await;
+        for member in [&a, &b] {
+            assert_eq!(member.rhio.request("GET", ENTITY, Some(TOKEN), "").await.status, 404);
+        }
+    }
     common::finish(a, b).await;
 }

@@ -1,13 +1,22 @@
-//! `create`, `consumers`, `promote` and `verify` with a released author, which supports none of them.
+//! `create`, `consumers`, `promote` and `verify` with a released peer. 0.4 introduced them.
 
 use common::admin::{holds, send};
 use common::buckets::Kind;
+use common::failover::drills;
 use common::{SOON, finish, start, waits_with};
 use testkit::eventually;
 
-use crate::versions::{Version, cluster, with_each_release};
+use crate::versions::{Version, cluster, with_release};
 
-with_each_release!(an_old_author_replicates_and_its_missing_capability_is_named);
+with_release!(v0_2, V0_2, an_old_author_replicates_and_its_missing_capability_is_named);
+with_release!(v0_3, V0_3, an_old_author_replicates_and_its_missing_capability_is_named);
+with_release!(v0_4, V0_4, an_application_moves_to_an_upgraded_site_and_back);
+
+async fn an_application_moves_to_an_upgraded_site_and_back(version: Version) {
+    let (old, new) =
+        tokio::join!(cluster("old", Kind::Folder, version), cluster("new", Kind::Folder, Version::Current));
+    drills::planned(old, new).await;
+}
 
 async fn an_old_author_replicates_and_its_missing_capability_is_named(version: Version) {
     let (mut old, mut new) =

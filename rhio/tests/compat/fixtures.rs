@@ -2,7 +2,7 @@
 //!
 //! `make state-fixtures` sets `RHIO_TEST_WRITE_FIXTURES`, which replaces the checked-in ones.
 
-use common::formats::{buckets, features, fixture, streams};
+use common::formats::{buckets, features, fixture, standby, streams};
 
 use crate::versions::released;
 
@@ -17,9 +17,13 @@ async fn record_and_resume(commit: &str) {
     buckets::record(&released(commit), &folder).await;
     streams::resume(&folder).await;
     buckets::resume(&folder).await;
-    if commit == "30392df9" {
+    if matches!(commit, "30392df9" | "dbe26184") {
         features::record(&released(commit), &folder).await;
         features::resume(&folder).await;
+    }
+    if commit == "dbe26184" {
+        standby::record(&released(commit), &folder).await;
+        standby::resume(&folder).await;
     }
 }
 
@@ -39,4 +43,10 @@ async fn fresh_state_of_1b73891_is_continued() {
 #[ignore = "too slow for CI: make test-release"]
 async fn fresh_state_of_30392df9_is_continued() {
     record_and_resume("30392df9").await;
+}
+
+#[tokio::test]
+#[ignore = "too slow for CI: make test-release"]
+async fn fresh_state_of_dbe26184_is_continued() {
+    record_and_resume("dbe26184").await;
 }

@@ -33,6 +33,12 @@ async fn a_job_that_was_sent_and_has_no_receipt_stays() {
     assert_skipped_job_stays(Version::V0_3, true).await;
 }
 
+#[tokio::test]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_job_that_was_sent_to_v0_4_and_has_no_receipt_stays() {
+    assert_skipped_job_stays(Version::V0_4, true).await;
+}
+
 async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgements(old: Version) {
     let [mut a, mut b, mut c] = three(old).await;
     a.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;

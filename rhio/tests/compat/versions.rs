@@ -14,6 +14,8 @@ pub enum Version {
     V0_2,
     /// `30392df9`.
     V0_3,
+    /// `dbe26184`.
+    V0_4,
     /// The working tree.
     Current,
 }
@@ -25,6 +27,7 @@ impl Version {
             Self::V0_1 => Some("f4e52a8"),
             Self::V0_2 => Some("1b73891"),
             Self::V0_3 => Some("30392df9"),
+            Self::V0_4 => Some("dbe26184"),
             Self::Current => None,
         }
     }
@@ -35,13 +38,9 @@ impl Version {
     }
 }
 
-/// Makes a test of each function for each release that replicates with the current version.
-macro_rules! with_each_release {
-    ($($test:ident),+ $(,)?) => {
-        $crate::versions::with_each_release!(@ v0_2 V0_2 $($test)+);
-        $crate::versions::with_each_release!(@ v0_3 V0_3 $($test)+);
-    };
-    (@ $module:ident $version:ident $($test:ident)+) => {
+/// Makes a test of each function for one release, in a module of this name.
+macro_rules! with_release {
+    ($module:ident, $version:ident, $($test:ident),+ $(,)?) => {
         mod $module {
             $(
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,6 +50,16 @@ macro_rules! with_each_release {
                 }
             )+
         }
+    };
+}
+pub(crate) use with_release;
+
+/// Makes a test of each function for each release that replicates with the current version.
+macro_rules! with_each_release {
+    ($($test:ident),+ $(,)?) => {
+        $crate::versions::with_release!(v0_2, V0_2, $($test),+);
+        $crate::versions::with_release!(v0_3, V0_3, $($test),+);
+        $crate::versions::with_release!(v0_4, V0_4, $($test),+);
     };
 }
 pub(crate) use with_each_release;

@@ -42,3 +42,8 @@ async fn state_written_by_1b73891_is_continued() {
 async fn state_written_by_30392df9_is_continued() {
     streams::resume(&fixture("30392df9")).await;
 }
+
+#[tokio::test]
+async fn state_written_by_dbe26184_is_continued() {
+    streams::resume(&fixture("dbe26184")).await;
+}

@@ -38,7 +38,7 @@ async fn sites(binary: Option<&Path>) -> (Site, Site) {
     (a, b)
 }
 
-async fn wait_for(cluster: &Cluster, path: &str, condition: impl Fn(&Value) -> bool) {
+pub(super) async fn wait_for(cluster: &Cluster, path: &str, condition: impl Fn(&Value) -> bool) {
     eventually!(SOON, format!("{path} at {}", cluster.rhio.name()), {
         let response = cluster.rhio.request("GET", path, Some(TOKEN), "").await;
         if response.status == 200 && condition(&response.json()) { Ok(()) } else { Err(response.body) }
@@ -46,7 +46,7 @@ async fn wait_for(cluster: &Cluster, path: &str, condition: impl Fn(&Value) -> b
 }
 
 /// Writes once the collections are open.
-async fn write(cluster: &Cluster, method: &str, path: &str, body: Value) {
+pub(super) async fn write(cluster: &Cluster, method: &str, path: &str, body: Value) {
     wait_for(cluster, "/api/v1/status", |status| {
         let is_open = |one: &Value| one["state"] != "starting" && one["state"] != "rebuilding";
         status["collections"].as_array().is_some_and(|all| !all.is_empty() && all.iter().all(is_open))

@@ -68,7 +68,7 @@ impl Worker {
         futures_util::future::join_all(ROUTES.map(|route| Self::start(cluster, route.stream))).await
     }
 
-    async fn start(cluster: &Cluster, name: &str) -> Self {
+    pub(super) async fn start(cluster: &Cluster, name: &str) -> Self {
         let config = pull::Config {
             durable_name: Some("worker".into()),
             ack_policy: AckPolicy::Explicit,
