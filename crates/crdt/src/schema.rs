@@ -4,17 +4,21 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use jsonschema::Uri;
 use jsonschema::error::ValidationErrorKind as Kind;
-use jsonschema::{PatternOptions, Resource, Retrieve, Uri, ValidationError, Validator};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rhio_core::id::Digest;
 use serde_json::{Value, json};
 
 use crate::Properties;
-use crate::error::{Invalid, pointer_to, shorten};
+use crate::error::{Invalid, pointer_to};
 use crate::value::canonical;
 
 mod multiple_of;
+mod units;
+mod validator;
+
+use validator::{Filter, Validator};
 
 /// The URI under which the rules for deltas refer to the configured schema, unless it needs its own.
 const ORIGINAL: &str = "json-schema:///rhio-entity";
@@ -23,42 +27,26 @@ const FRAGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 /// A compiled schema for an entity's properties. Clones share it.
 #[derive(Clone)]
 pub struct Schema {
-    entity: Arc<Validator>,
+    entity: Validator,
     /// Only the rules that hold for a property whatever the other properties are.
-    part: Arc<Validator>,
+    part: Validator,
     source: Arc<Value>,
     digest: Digest,
 }
 
-struct NoRetrieval;
-
-impl Retrieve for NoRetrieval {
-    fn retrieve(&self, _: &Uri<String>) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
-        Err("a schema can refer only to its own parts".into())
-    }
-}
-
 impl Schema {
-    /// Compiles a schema. Patterns run in linear time, and nothing is read from files or the network.
+    /// Compiles a schema. Patterns run in linear time, checks in polynomial time, and nothing
+    /// is read from files or the network.
     ///
     /// # Errors
     /// When it is no valid schema, refers to another document, or has a pattern with look-around or backreferences.
     pub fn compile(source: &Value) -> Result<Self, Invalid> {
-        let options = || {
-            let options =
-                jsonschema::options().with_retriever(NoRetrieval).with_keyword("multipleOf", multiple_of::compile);
-            options.with_pattern_options(PatternOptions::regex())
-        };
-        let refuse = |error: ValidationError| Invalid::new(error.instance_path().as_str(), shorten(error.to_string()));
-        let entity = options().build(source).map_err(refuse)?;
-        let rules_at = |uri: &str, source: Value| {
-            let rules = property_rules(uri, &source);
-            options().with_resource(uri, Resource::from_contents(source)).build(&rules).map_err(refuse)
-        };
+        let entity = Validator::compile(source, &[])?;
+        let rules_at = |uri: &str, source: Value| Validator::compile(&property_rules(uri, &source), &[(uri, &source)]);
         let part = rules_at(ORIGINAL, source.clone())
             .or_else(|error| at_own_uri(source).map_or(Err(error), |(uri, source)| rules_at(&uri, source)))?;
         let digest = Digest::from_bytes(blake3::derive_key("rhio collection schema v1", canonical(source).as_bytes()));
-        Ok(Self { entity: Arc::new(entity), part: Arc::new(part), source: Arc::new(source.clone()), digest })
+        Ok(Self { entity, part, source: Arc::new(source.clone()), digest })
     }
 
     /// The schema as it was written.
@@ -72,41 +60,27 @@ impl Schema {
 
     /// Checks all the properties of an entity.
     pub(crate) fn check_entity(&self, properties: Properties) -> Result<(), Invalid> {
-        let entity = Value::Object(properties);
-        if self.entity.is_valid(&entity) {
-            return Ok(());
-        }
-        self.entity.validate(&entity).map_err(|error| invalid("/properties", &error))
+        self.entity.check(&Value::Object(properties), |_, _| true).map_err(|invalid| below("/properties", invalid))
     }
 
     /// Checks a delta's sets against the rules that hold whatever the other properties are.
     pub(crate) fn check_sets(&self, sets: &Properties) -> Result<(), Invalid> {
-        self.check_part("/properties", sets, |_| true)
+        self.check_part("/properties", sets, |_, _| true)
     }
 
     /// Checks a delta's adds: the names, the types and the elements. Bounds apply only to the resulting value.
     pub(crate) fn check_adds(&self, adds: &Properties) -> Result<(), Invalid> {
-        self.check_part("/add", adds, |error| {
-            let is_whole_value = error.instance_path().as_str().matches('/').count() == 1;
-            !is_whole_value || matches!(error.kind(), Kind::Type { .. } | Kind::FalseSchema)
+        self.check_part("/add", adds, |path, kind| {
+            let is_whole_value = path.matches('/').count() == 1;
+            !is_whole_value || matches!(kind, Kind::Type { .. } | Kind::FalseSchema)
         })
     }
 
-    fn check_part(
-        &self,
-        parent: &str,
-        part: &Properties,
-        applies: fn(&ValidationError) -> bool,
-    ) -> Result<(), Invalid> {
+    fn check_part(&self, parent: &str, part: &Properties, counts: Filter) -> Result<(), Invalid> {
         if part.is_empty() {
             return Ok(());
         }
-        let part = Value::Object(part.clone());
-        if self.part.is_valid(&part) {
-            return Ok(());
-        }
-        let error = self.part.iter_errors(&part).find(applies);
-        error.map_or(Ok(()), |error| Err(invalid(parent, &error)))
+        self.part.check(&Value::Object(part.clone()), counts).map_err(|invalid| below(parent, invalid))
     }
 }
 
@@ -156,21 +130,8 @@ fn property_rules(uri: &str, source: &Value) -> Value {
     json!({ "allOf": rules })
 }
 
-/// Points at the missing or unexpected member where there is one. The message omits the value.
-fn invalid(parent: &str, error: &ValidationError) -> Invalid {
-    let path = format!("{parent}{}", error.instance_path().as_str());
-    let message = shorten(error.masked().to_string());
-    let member = match error.kind() {
-        Kind::Required { property } => property.as_str(),
-        Kind::AdditionalProperties { unexpected } | Kind::UnevaluatedProperties { unexpected } => {
-            unexpected.first().map(String::as_str)
-        }
-        _ => None,
-    };
-    match member {
-        Some(name) => Invalid::at(&path, name, message),
-        None => Invalid::new(path, message),
-    }
+fn below(parent: &str, invalid: Invalid) -> Invalid {
+    Invalid { path: format!("{parent}{}", invalid.path), ..invalid }
 }
 
 impl PartialEq for Schema {

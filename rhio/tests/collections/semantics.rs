@@ -92,3 +92,23 @@ async fn status_and_check_count_hidden_entities_and_the_history() {
     eventually!(SOON, "one to be left", counted(&a, "rhio_collection_hidden_entities").await == 1.0);
     finish([a]).await;
 }
+
+#[tokio::test]
+async fn a_deep_value_of_a_recursive_schema_stalls_neither_a_member_nor_a_rebuild() {
+    let rule = json!({"$ref": "#/$defs/rule"});
+    let node = |op| json!({"properties": {"op": {"const": op}, "args": {"items": rule}}, "required": ["op"]});
+    let branches = ["and", "or", "not", "xor", "leaf"].map(node);
+    let schema = json!({"properties": {"rule": rule}, "$defs": {"rule": {"oneOf": branches}}});
+    let [mut a, b] = sharing(["a", "b"], json!({"name": "c", "schema": schema})).await;
+    let tree =
+        |leaf| json!({"rule": (0..15).fold(json!({"op": leaf}), |inner, _| json!({"op": "not", "args": [inner]}))});
+    a.ok("PUT", ADA, json!({"properties": tree("leaf")})).await;
+    let refusal = a.send("PUT", ADA, json!({"properties": tree("typo")})).await;
+    assert_eq!((refusal.status, &refusal.json()["path"]), (422, &json!("/properties/rule")));
+    b.wait_for_entity("c", "ada", tree("leaf")).await;
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO_INDEX_c").await;
+    a.start().await;
+    a.wait_for_entity("c", "ada", tree("leaf")).await;
+    finish([a, b]).await;
+}

@@ -7,6 +7,7 @@ mod erasure;
 mod formats;
 mod merges;
 mod removal;
+mod schema_cost;
 mod schemas;
 mod site;
 mod writes;
