@@ -15,7 +15,7 @@ use crate::request::{Barrier, Claim, QUEUE_BYTES, QueuedRead, QueuedWrite, Reque
 use crate::spec::{Member, Resolved, Spec};
 use crate::status::{Recovery, State, Status};
 use crate::store::Store;
-use crate::sync::{Local, Phase, Progress, Source};
+use crate::sync::{Local, Peers, Phase, Progress, Source};
 
 /// How long a request waits for the worker.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,6 +23,8 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a write that needs a new delta format waits for the first comparison with a member.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long reads wait, once, for that comparison.
+const FIRST_COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 /// How far a receiver of changes may fall behind.
 const MAX_CHANGES: usize = 4096;
 /// The entities of one request to the worker.
@@ -60,6 +62,7 @@ struct Shared {
     node: PublicKey,
     store: Store,
     registry: Weak<Registry>,
+    peers: Weak<dyn Peers>,
     resolved: watch::Sender<Arc<Resolved>>,
     status: watch::Sender<Status>,
     changes: broadcast::Sender<Change>,
@@ -77,6 +80,7 @@ impl Collection {
         node: PublicKey,
         store: Store,
         registry: Weak<Registry>,
+        peers: Weak<dyn Peers>,
     ) -> (Self, mpsc::UnboundedReceiver<Request>) {
         let (queue, requests) = mpsc::unbounded_channel();
         let shared = Shared {
@@ -84,6 +88,7 @@ impl Collection {
             node,
             store,
             registry,
+            peers,
             resolved: watch::Sender::new(Arc::new(Resolved::new(spec, node, &BTreeMap::new()))),
             status: watch::Sender::default(),
             changes: broadcast::Sender::new(MAX_CHANGES),
@@ -234,7 +239,25 @@ impl Collection {
             let read = |reply, _permit| Request::Read(QueuedRead { ids, reply, _permit });
             states.extend(self.request(&self.0.queue_space, bytes, read).await?);
         }
+        self.await_first_comparisons().await;
         Ok(states)
+    }
+
+    /// Waits until this site and each newly connected member have stored each other's delta format. A client that has read
+    /// a member's write can then rely on `remove` and erasure at both, even if one of them crashes.
+    async fn await_first_comparisons(&self) {
+        let Some(peers) = self.0.peers.upgrade() else { return };
+        let mut members = self.0.resolved.borrow().other_keys();
+        members.retain(|member| !self.0.status.borrow().compared.contains(member));
+        members.retain(|member| peers.is_connected(member));
+        if members.is_empty() {
+            return;
+        }
+        let mut status = self.0.status.subscribe();
+        let comparing = status.wait_for(|status| members.iter().all(|member| status.compared.contains(member)));
+        if timeout(FIRST_COMPARISON_TIMEOUT, comparing).await.is_err() {
+            self.report(|status| status.compared.extend(members));
+        }
     }
 
     /// The ids of the deltas that the stream held at the call, including signed ones that were rejected.
@@ -355,6 +378,14 @@ impl Local for Collection {
         };
         let (generation, is_holding) = (status.generation, status.recovery == Some(Recovery::Holding));
         Progress { phase, generation, deltas: status.seen, is_recovering: status.recovery.is_some(), is_holding }
+    }
+
+    fn is_compared(&self, member: &PublicKey) -> bool {
+        self.0.status.borrow().compared.contains(member)
+    }
+
+    fn note_compared(&self, member: PublicKey) {
+        self.0.status.send_if_modified(|status| status.compared.insert(member));
     }
 
     fn note_format(&self, member: PublicKey, format: u64) {

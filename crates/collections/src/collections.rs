@@ -166,7 +166,8 @@ impl Collections {
     fn spawn(&self, spec: Spec) -> Running {
         let store = Store::new(&self.client, &self.state, &spec.name, self.lease.clone());
         let node = self.key.verifying_key().into();
-        let (collection, requests) = Collection::new(spec, node, store, Arc::downgrade(&self.registry));
+        let (collection, requests) =
+            Collection::new(spec, node, store, Arc::downgrade(&self.registry), Arc::downgrade(&self.peers));
         let (stop, sync) = (self.stop.child_token(), Arc::<sync::State>::default());
         self.tasks.spawn(worker::run(collection.clone(), self.key.clone(), requests, stop.clone()));
         let anti_entropy = sync::run(collection.clone(), sync.clone(), self.peers.clone());

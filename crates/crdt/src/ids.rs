@@ -146,6 +146,17 @@ impl Key {
             Token::finish(hasher.update(b"rhio time key\0").update(author.as_bytes()).update(&time.to_le_bytes()));
         Self { token, request: token }
     }
+
+    /// Identifies a further delta that completes the reissue of the one with this time.
+    pub(crate) fn of_part(author: &PublicKey, time: u64, content: &[&str]) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(b"rhio part key\0").update(author.as_bytes()).update(&time.to_le_bytes());
+        for text in content {
+            hasher.update(&(text.len() as u64).to_le_bytes()).update(text.as_bytes());
+        }
+        let token = Token::finish(&hasher);
+        Self { token, request: token }
+    }
 }
 
 /// Checks an entity id.

@@ -126,6 +126,16 @@ impl Cell {
         Some((counter.newest, counter.added.1.minus(counter.superseded.1)))
     }
 
+    /// The time of the newest numeric add, or 0.
+    pub(crate) fn newest_add(&self) -> u64 {
+        self.counter.as_ref().map_or(0, |counter| counter.newest.time)
+    }
+
+    /// How many numeric adds are superseded.
+    pub(crate) fn superseded_adds(&self) -> u64 {
+        self.counter.as_ref().map_or(0, |counter| counter.superseded.0)
+    }
+
     /// Whether it gives the property a value. Removing the last element leaves an empty set.
     pub(crate) fn is_live(&self) -> bool {
         self.set.is_some() || !self.elements.is_empty() || !self.removed.is_empty() || self.live_total().is_some()

@@ -230,6 +230,12 @@ impl EntityState {
         self.authors.get(self.slot(author)).filter(|state| state.key == *author)
     }
 
+    /// An author's part of a listed property.
+    pub(crate) fn cell(&self, name: &str, author: &Author) -> Option<&Cell> {
+        self.author(author)?;
+        self.properties.get(name)?.get(self.slot(author))
+    }
+
     fn add_author(&mut self, author: Author) {
         if self.author(&author).is_none() {
             let slot = self.slot(&author);

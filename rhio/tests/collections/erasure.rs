@@ -12,7 +12,7 @@ const ERASURE: &str = "/collections/c/erasures/ada";
 const SECRET: &str = "ada@example.org";
 
 fn collection() -> Value {
-    json!({"name": "c", "resolve": {"visits": "counter"}})
+    json!({"name": "c", "resolve": {"visits": "counter", "tags": "union"}})
 }
 
 /// The streams that hold the secret.
@@ -132,6 +132,70 @@ async fn a_site_that_lost_an_erasure_with_its_streams_keeps_its_later_writes() {
 }
 
 #[tokio::test]
+async fn late_writes_of_two_sites_keep_their_order() {
+    let mut all = sharing(["a", "b", "c"], collection()).await;
+    all[0].ok("PUT", ADA, json!({"properties": {"tags": [SECRET], "name": "Ada"}})).await;
+    for site in &mut all {
+        site.wait_for_entity("c", "ada", json!({"tags": [SECRET], "name": "Ada"})).await;
+        wait_until_synced(site).await;
+    }
+    for site in &mut all {
+        common::expect_outages(site);
+    }
+    let [mut a, b, mut c] = all;
+    a.isolate().await;
+    a.ok("DELETE", ERASE, Value::Null).await;
+    c.ok("PATCH", ADA, json!({"add": {"tags": ["admin"], "visits": 5}})).await;
+    b.wait_for(ADA, |entity| entity["properties"]["visits"] == 5).await;
+    c.rhio.terminate().await;
+    b.ok("PATCH", ADA, json!({"properties": {"visits": 0}, "remove": {"tags": ["admin", SECRET]}})).await;
+    // The erasure wins over the name, which this write leaves unchanged.
+    let mut properties = b.get(ADA).await["properties"].clone();
+    properties["plan"] = json!("paid");
+    b.ok("PUT", ADA, json!({"properties": properties})).await;
+
+    // `b` reissues its writes before it has those of `c` again.
+    a.rejoin().await;
+    b.wait_for(ERASURE, |erasure| erasure["pending"] == json!(["c"])).await;
+    assert_eq!(holders(&b).await, [""; 0]);
+    c.start().await;
+    for site in [&a, &b, &c] {
+        wait_for_confirmations(site).await;
+        site.wait_for_entity("c", "ada", json!({"tags": [], "visits": 0, "plan": "paid"})).await;
+    }
+    c.ok("PATCH", ADA, json!({"add": {"visits": 2}})).await;
+    a.wait_for(ADA, |entity| entity["properties"]["visits"] == 2).await;
+    finish([a, b, c]).await;
+}
+
+#[tokio::test]
+async fn a_new_write_does_not_overtake_a_late_one() {
+    const BOB: &str = "/collections/c/entities/bob";
+    let [mut a, mut b] = sharing(["a", "b"], collection()).await;
+    for path in [BOB, ADA] {
+        a.ok("PUT", path, json!({"properties": {}})).await;
+    }
+    b.wait_for_entity("c", "ada", json!({})).await;
+    wait_until_synced(&a).await;
+    common::expect_outages(&mut a);
+    common::expect_outages(&mut b);
+    // The purge of the first entity never ends, so it never reaches the second.
+    b.rhio.allow_event("collection_purge_failed");
+    update_stream(&b, "RHIO_DELTAS_c", json!({"deny_delete": true})).await;
+    b.isolate().await;
+    a.ok("DELETE", &format!("{BOB}?erase=true"), Value::Null).await;
+    a.ok("DELETE", ERASE, Value::Null).await;
+    b.ok("PATCH", ADA, json!({"add": {"tags": ["admin", "staff"], "visits": 5}})).await;
+    b.rejoin().await;
+    b.wait_for(ERASURE, |_| true).await;
+
+    let written = b.ok("PATCH", ADA, json!({"remove": {"tags": ["admin"]}, "add": {"visits": 1}})).await;
+    assert_eq!(written["properties"], json!({"tags": ["staff"], "visits": 6}));
+    a.wait_for_entity("c", "ada", written["properties"].clone()).await;
+    finish([a, b]).await;
+}
+
+#[tokio::test]
 async fn a_long_history_and_rejected_deltas_are_purged_and_a_retry_spares_later_writes() {
     let [mut a] = sharing(["a"], collection()).await;
     a.rhio.allow_event("collection_delta_rejected");
@@ -214,4 +278,26 @@ async fn removal_and_erasure_wait_for_a_member_that_was_never_seen() {
     eventually!(SOON, "the removal to be accepted", a.send("PATCH", ADA, remove.clone()).await.status == 200);
     b.wait_for_entity("c", "ada", json!({"tags": []})).await;
     finish([a, b]).await;
+}
+
+#[tokio::test]
+async fn the_version_of_a_member_outlasts_a_crash_right_after_its_first_connection() {
+    for writer in 0..2 {
+        let mut both = crate::sites::sites(["a", "b"]).await;
+        for site in &mut both {
+            common::expect_outages(site);
+            site.configure(
+                json!({"collections": [{"name": "c", "members": ["a", "b"], "resolve": {"tags": "union"}}]}),
+            );
+            site.start().await;
+        }
+        both[writer].ok("PUT", ADA, json!({"properties": {"tags": ["x"]}})).await;
+        both[1 - writer].wait_for_entity("c", "ada", json!({"tags": ["x"]})).await;
+        let [mut a, mut b] = both;
+        a.rhio.kill();
+        b.rhio.kill();
+        a.start().await;
+        assert_eq!(a.ok("PATCH", ADA, json!({"remove": {"tags": ["x"]}})).await["properties"], json!({"tags": []}));
+        finish([a]).await;
+    }
 }

@@ -9,7 +9,13 @@ use testkit::{Cluster, eventually};
 use crate::versions::{Version, cluster, switch, with_release};
 
 with_release!(v0_3, V0_3, a_collection_converges_through_an_upgrade_and_a_rollback);
-with_release!(v0_4, V0_4, a_collection_converges_through_an_upgrade_and_a_rollback, either_member_erases_at_both);
+with_release!(
+    v0_4,
+    V0_4,
+    a_collection_converges_through_an_upgrade_and_a_rollback,
+    either_member_erases_at_both,
+    reissued_writes_converge
+);
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-release"]
@@ -38,7 +44,7 @@ async fn mixed_members(old: Version) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, Version::Current), cluster("b", Kind::Folder, old));
     testkit::link(&mut a, &mut b);
     let members = [a.rhio.public_key(), b.rhio.public_key()];
-    let collections = json!([{"name": "users", "members": members, "resolve": {"visits": "sum"}}]);
+    let collections = json!([{"name": "users", "members": members, "resolve": {"visits": "sum", "tags": "union"}}]);
     for member in [&mut a, &mut b] {
         member.rhio.config.extra = format!("collections: {collections}\napi: {{ token: {TOKEN} }}");
     }
@@ -93,6 +99,44 @@ async fn either_member_erases_at_both(old: Version) {
         for member in [&a, &b] {
             assert_eq!(member.rhio.request("GET", ENTITY, Some(TOKEN), "").await.status, 404);
         }
+    }
+    common::finish(a, b).await;
+}
+
+async fn reissued_writes_converge(old: Version) {
+    let (mut a, mut b) = mixed_members(old).await;
+    common::expect_outages(&mut a);
+    common::expect_outages(&mut b);
+    let erasure = format!("{ENTITY}?erase=true");
+    count_visit(&a).await;
+    wait_for_visits(&b, 1).await;
+    // This makes each learn that the other reads erasures.
+    for member in [&a, &b] {
+        eventually!(SOON, "a removal to be accepted", {
+            member.rhio.request("PATCH", ENTITY, Some(TOKEN), r#"{"remove": {"tags": ["x"]}}"#).await.status == 200
+        });
+    }
+    a.rhio.terminate().await;
+    assert_eq!(b.rhio.request("DELETE", &erasure, Some(TOKEN), "").await.status, 200);
+    b.rhio.terminate().await;
+
+    a.start().await;
+    let late = [
+        json!({"add": {"visits": 5, "tags": ["x", "y", "z"]}}),
+        json!({"properties": {"visits": 2}, "remove": {"tags": ["x", "y"]}}),
+    ];
+    for write in late {
+        eventually!(SOON, "the write to be accepted", {
+            a.rhio.request("PATCH", ENTITY, Some(TOKEN), &write.to_string()).await.status == 200
+        });
+    }
+    b.start().await;
+    wait_for_confirmations(&b).await;
+    for member in [&a, &b] {
+        eventually!(SOON, "the late writes", {
+            let entity = member.rhio.request("GET", ENTITY, Some(TOKEN), "").await.json();
+            if entity["properties"] == json!({"visits": 2, "tags": ["z"]}) { Ok(()) } else { Err(entity) }
+        });
     }
     common::finish(a, b).await;
 }

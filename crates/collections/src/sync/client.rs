@@ -21,6 +21,8 @@ use crate::store::{Rejection, Slot, deltas_stream};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STARTUP: Duration = Duration::from_secs(5);
+/// Reads wait for the first comparison with a member, so it starts as soon as both are connected and ready.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often members compare while nothing changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
@@ -137,7 +139,18 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
         }
         client.log_problem();
         let is_urgent = started.elapsed() < STARTUP || local.progress().is_holding;
-        tokio::time::sleep(if is_urgent { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        let wake_at = Instant::now() + if is_urgent { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL };
+        if local.is_compared(&peer) {
+            tokio::time::sleep_until(wake_at).await;
+            continue;
+        }
+        let is_unchanged = || match compared {
+            Some(trigger) => trigger.progress.phase == local.progress().phase,
+            None => !peers.is_connected(&peer),
+        };
+        while Instant::now() < wake_at && is_unchanged() {
+            tokio::time::sleep(FIRST_POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -167,6 +180,10 @@ impl<L: Local> Client<'_, L> {
         };
         self.theirs = Some(theirs);
         self.local.note_format(self.peer, theirs.format);
+        if seen.is_some() && !self.local.is_compared(&self.peer) {
+            self.seen().await?;
+            self.local.note_compared(self.peer);
+        }
         if std::mem::replace(&mut self.epochs, (progress.generation, theirs.epoch)) != self.epochs {
             (self.backlog, self.search, self.unobtainable, self.target) = Default::default();
         }
@@ -363,6 +380,12 @@ impl<L: Local> Client<'_, L> {
             }
             Failure::Peer(PeerError::Failed(error)) | Failure::Other(error) if lasted < FAILURE_DELAY => {
                 debug!(collection = self.collection, peer = %self.peer, error, "anti-entropy failed; retrying");
+                // The last comparison is no evidence any more.
+                self.state.update(self.peer, |status| {
+                    if status.state == MemberState::Synced {
+                        status.state = MemberState::Connecting;
+                    }
+                });
                 return;
             }
             Failure::Peer(PeerError::Failed(error)) | Failure::Other(error) => {

@@ -25,7 +25,11 @@ pub trait Local: Send + Sync {
     fn store(&self) -> &Store;
     /// How far the fold is. It does no IO.
     fn progress(&self) -> Progress;
-    /// Records the newest delta format that a member reads.
+    /// Whether the first comparison with a member is over. It does no IO.
+    fn is_compared(&self, member: &PublicKey) -> bool;
+    /// Records that it is, and that both sides have stored each other's delta format.
+    fn note_compared(&self, member: PublicKey);
+    /// Records the newest delta format that a member reads. It is stored before the next [`seen`](Self::seen) returns.
     fn note_format(&self, member: PublicKey, format: u64);
     /// Tells a recovery that deltas are on their way.
     fn note_refill(&self);

@@ -18,7 +18,7 @@ const UNLISTED_EXPIRY: Duration = Duration::from_secs(12);
 /// The relation with another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// Nothing has been compared yet, or one side is not ready.
+    /// Nothing has been compared yet, the last comparison failed, or one side is not ready.
     #[default]
     Connecting,
     /// This node has every delta that the member had at the last comparison.

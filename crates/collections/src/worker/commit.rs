@@ -97,7 +97,13 @@ impl Session {
 
         let (mut in_flight, mut signer, mut deferred) = (Vec::new(), Signer::new(author.key()), Vec::new());
         let mut draft = Draft::new(&self.definition, author, now(), &ids);
+        let mut unreissued = None;
         for (mut pending, key) in queue.drain(..keys.len()).zip(keys) {
+            if self.awaits_reissue(pending.id()) {
+                unreissued.get_or_insert_with(|| pending.id().to_owned());
+                deferred.push(pending);
+                continue;
+            }
             if !pending.is_claimed && !pending.queued.claim.take() {
                 continue;
             }
@@ -115,10 +121,20 @@ impl Session {
         drop(draft);
         deferred.into_iter().rev().for_each(|pending| queue.push_front(pending));
         match signer.finish().await {
-            Ok(deltas) if deltas.is_empty() => Ok(()),
-            Ok(deltas) => self.append(deltas, in_flight, queue).await,
-            Err(error) => Err(abort(in_flight, queue, StoreError::new(ServerFault::Other, error.to_string()).into())),
+            Ok(deltas) if deltas.is_empty() => {}
+            Ok(deltas) => self.append(deltas, in_flight, queue).await?,
+            Err(error) => {
+                return Err(abort(in_flight, queue, StoreError::new(ServerFault::Other, error.to_string()).into()));
+            }
         }
+        if let Some(id) = unreissued
+            && let Err(cause) = Box::pin(self.reissue_step(&id, author)).await?
+        {
+            let (refused, others): (VecDeque<_>, _) = queue.drain(..).partition(|pending| pending.id() == id);
+            refused.into_iter().for_each(|pending| pending.reply(Err(Error::not_applied(&cause))));
+            *queue = others;
+        }
+        Ok(())
     }
 
     /// Each write's idempotency key, and what the applied deltas say of it.

@@ -138,6 +138,7 @@ impl Session {
     /// Applies the next messages, whose entities are loaded, and then writes the view.
     pub(super) async fn apply(&mut self, messages: &[Message], twins: &HashSet<u64>) -> Result<(), Fault> {
         let mut changed = Vec::new();
+        let node = self.collection.node();
         for message in messages {
             let seq = message.anchor.seq;
             match &message.delta {
@@ -167,7 +168,9 @@ impl Session {
                     self.progress.index_entries += 1;
                 }
             }
-            if delta_of(&message.delta).is_some_and(|delta| calls_for_purge(delta, &self.cache.state(&delta.entity))) {
+            if delta_of(&message.delta)
+                .is_some_and(|delta| calls_for_purge(delta, &self.cache.state(&delta.entity), &node))
+            {
                 self.progress.request_purge(seq);
             }
             self.progress.anchor = message.anchor;

@@ -133,6 +133,11 @@ impl Session {
         Box::pin(self.scan_presence_if_due()).await
     }
 
+    /// Flushes if a member has reported another delta format. It may be offline when that is needed after a restart.
+    pub(super) async fn flush_formats(&mut self) -> Result<(), Fault> {
+        if self.progress.formats == self.collection.status().formats { Ok(()) } else { self.flush().await }
+    }
+
     /// Writes all that is only in memory. If storage is full, the session is blocked and retries later.
     pub(super) async fn flush(&mut self) -> Result<(), Fault> {
         self.flush_at = None;

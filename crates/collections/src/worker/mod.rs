@@ -13,6 +13,7 @@
 //! | `fold` | applies the delta stream |
 //! | `index` | loads and flushes states |
 //! | `keys` | looks up idempotency keys |
+//! | `reissue` | carries own late writes into the epoch of an erasure |
 //! | `purge` | deletes the deltas of erased entities |
 //! | `capacity` | keeps serving reads while storage is full |
 //! | `session` | the state that these share, and the checks for lost data |
@@ -32,6 +33,7 @@ mod presence;
 mod purge;
 mod purge_plan;
 mod recovery;
+mod reissue;
 mod session;
 mod signing;
 mod stored;
@@ -222,9 +224,7 @@ impl Worker {
                 session.check_index().await?;
                 session.check_capacity(&deltas).await?;
                 session.report_history(&deltas).await;
-                if session.progress.formats != self.collection.status().formats {
-                    session.flush().await?;
-                }
+                session.flush_formats().await?;
                 session.repair_view().await?;
                 let stage = self.next_stage(session, false);
                 self.enter_stage(session, stage).await?;
@@ -261,6 +261,7 @@ impl Worker {
             if self.barriers.iter().any(is_seen) || audit_at <= Instant::now() {
                 session.writer.check_open()?;
                 session.catch_up().await?;
+                session.flush_formats().await?;
                 audit_at = Instant::now() + AUDIT_INTERVAL;
                 self.barriers.extract_if(.., |entry| is_seen(entry)).for_each(|(barrier, _)| reply(barrier, session));
             }
@@ -342,6 +343,7 @@ impl Worker {
             return Ok(());
         }
         session.catch_up().await?;
+        session.flush_formats().await?;
         if self.barriers.iter().any(|(barrier, _)| matches!(barrier, Barrier::Flush(_))) {
             session.check_index().await?;
             session.prepare_query().await?;

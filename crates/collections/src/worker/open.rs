@@ -116,6 +116,7 @@ impl Session {
             (status.blocked, status.purge_failure) = (None, None);
             for (member, format) in found.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.formats) {
                 status.formats.entry(*member).or_insert(*format);
+                status.compared.insert(*member);
             }
             status.formats.retain(|member, _| definition.members.contains(member));
         });

@@ -2,32 +2,28 @@
 //!
 //! The fold only notes which messages call for a purge. Between batches of requests, the worker then takes one step:
 //!
-//! 1. It reissues its own writes that came after the erasure, and appends a delta that lists up to 1,024 erased
+//! 1. It [reissues](super::reissue) its own writes that came after the erasure, and appends a delta that lists up to 1,024 erased
 //!    deltas, so that no member ever asks for them.
 //! 2. It announces their deletion in the checkpoint, so that a crash does not make it look like a loss, and deletes them.
 //! 3. When the entity has none left, it appends a confirmation.
 
 use std::time::Duration;
 
-use rhio_crdt::{Delta, KeyLookup, SignedDelta, confirm_erasure, list_erased, reissue};
+use rhio_crdt::{Delta, SignedDelta, confirm_erasure, list_erased};
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::admission::admit;
 use super::draft::{Author, now};
-use super::fold::Own;
-use super::keys::KeyQuery;
 use super::purge_plan::{Erased, calls_for_purge};
+use super::reissue::Step;
 use super::session::{Fault, Session, retry};
-use crate::store::{Op, Part, Slot, StoreError};
+use crate::store::{Part, StoreError};
 
 /// The messages that one step searches for entities.
 const MAX_SEARCHED: usize = 256;
 const MAX_SEARCHED_BYTES: usize = 2 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A step's outcome. NATS may refuse it without ending the session.
-type Step = Result<Result<(), StoreError>, Fault>;
 
 impl Session {
     /// When the next step is due, if anything is left to purge.
@@ -55,26 +51,26 @@ impl Session {
             return self.delete(listed).await;
         }
         let Some(id) = self.purge.entities.front().cloned() else { return self.find_entities().await };
-        self.load(vec![&id]).await?;
+        match self.reissue_step(&id, author).await? {
+            Ok(true) => {}
+            unfinished => return Ok(unfinished.map(drop)),
+        }
         let state = self.cache.state(&id);
-        let mut erased = match self.find_erased(&id, state.epoch(), author).await {
+        let erased = match self.find_erased(&id, state.epoch()).await {
             Ok(erased) => erased,
             Err(error) => return Ok(Err(error)),
         };
         if !erased.seqs.is_empty() {
-            for late in erased.take_late() {
-                if let Err(error) = self.reissue(&late, author).await? {
-                    return Ok(Err(error));
-                }
-            }
-            self.load(vec![&id]).await?;
-            let state = self.cache.state(&id);
             // The listing also moves the checkpoint's anchor past the messages that will be deleted.
             let listing = list_erased(&self.definition, &state, erased.ids.clone(), author.next_id(), now());
             let listed = self.append_own(author, listing).await?;
             self.purge.listed = listed.is_ok().then_some(erased);
             return Ok(listed);
         }
+        if let Err(error) = self.supersede_adds(&id, author).await? {
+            return Ok(Err(error));
+        }
+        self.load(vec![&id]).await?;
         // The index and the KV bucket hold values too.
         let mut outcome = self.flush_fully().await?;
         if outcome.is_ok() {
@@ -85,7 +81,7 @@ impl Session {
             outcome = self.append_own(author, confirmation).await?;
         }
         if outcome.is_ok() {
-            self.purge.entities.pop_front();
+            self.purge.finish_entity();
         }
         Ok(outcome)
     }
@@ -105,7 +101,8 @@ impl Session {
         };
         self.load(deltas.iter().map(|delta| delta.entity.as_str()).collect()).await?;
         for delta in deltas {
-            if calls_for_purge(&delta, &self.cache.state(&delta.entity)) && !self.purge.entities.contains(&delta.entity)
+            if calls_for_purge(&delta, &self.cache.state(&delta.entity), &self.collection.node())
+                && !self.purge.entities.contains(&delta.entity)
             {
                 self.purge.entities.push_back(delta.entity);
             }
@@ -127,8 +124,9 @@ impl Session {
     }
 
     /// The entity's first erased messages, among those that the fold has read.
-    async fn find_erased(&self, id: &str, epoch: u64, author: &Author) -> Result<Erased, StoreError> {
-        let (mut scan, mut erased) = (self.store.scan(Some(id), 1).await?, Erased::new(epoch, author.public_key()));
+    async fn find_erased(&self, id: &str, epoch: u64) -> Result<Erased, StoreError> {
+        let mut scan = self.store.scan(Some(id), 1).await?;
+        let mut erased = Erased::new(epoch);
         while !erased.is_full()
             && let Some(record) = scan.next().await?.filter(|record| record.seq <= self.progress.anchor.seq)
         {
@@ -137,29 +135,6 @@ impl Session {
             }
         }
         Ok(erased)
-    }
-
-    /// Appends a late delta again, unless an interrupted purge has done so.
-    async fn reissue(&mut self, late: &Delta, author: &mut Author) -> Step {
-        self.load(vec![&late.entity]).await?;
-        let state = self.cache.state(&late.entity);
-        let delta = reissue(&state, late);
-        let Some(key) = delta.key.filter(|_| late.is_late_for(state.epoch())) else { return Ok(Ok(())) };
-        let query = KeyQuery { entity: &delta.entity, key, last_seq: self.progress.anchor.seq };
-        if let [KeyLookup::Same(_)] = self.find_keys(&[query]).await?[..] {
-            return Ok(Ok(()));
-        }
-        let delta = Delta { id: author.next_id(), ..delta };
-        self.append_own(author, delta).await
-    }
-
-    async fn append_own(&mut self, author: &Author, delta: Delta) -> Step {
-        let (slot, (_, payload)) = (Slot::of(&delta), author.sign(delta).into_parts());
-        match self.writer.write(&[Op::Append { slot: &slot, payload }]).await?.pop().ok_or(Fault::Deltas)? {
-            Ok(seq) if seq > self.progress.anchor.seq => self.fold_until(seq, u64::MAX, &mut Own::new()).await.map(Ok),
-            Ok(_) => Err(Fault::Deltas),
-            Err(rejection) => Ok(Err(rejection.into())),
-        }
     }
 
     /// A fault in between makes the next session rebuild the index, since it cannot tell which messages were counted.

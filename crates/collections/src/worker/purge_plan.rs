@@ -1,9 +1,9 @@
 //! Decides what a purge of erased deltas deletes. No IO.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 
 use rhio_core::id::PublicKey;
-use rhio_crdt::{Delta, DeltaOp, EntityState, Seen};
+use rhio_crdt::{Delta, DeltaOp, EntityState, Seen, SupersededAdds};
 use tokio::time::Instant;
 
 use super::admission::{Rejected, delta_of};
@@ -12,12 +12,16 @@ use crate::store::Record;
 
 /// The messages that one step deletes.
 const MAX_DELETED: usize = 1024;
-/// The size of the deltas that it reissues, one by one.
-const MAX_LATE_BYTES: usize = 128 << 10;
+/// The entities whose finished reissues are remembered. Forgetting one costs another search.
+const MAX_CURSORS: usize = 4096;
 
-/// Whether the entity's deltas must be searched for erased ones, now that its state includes this delta.
-pub(super) fn calls_for_purge(delta: &Delta, state: &EntityState) -> bool {
-    state.epoch() > 0 && (matches!(delta.op, DeltaOp::Erase | DeltaOp::Purge) || delta.is_erased_in(state.epoch()))
+/// Whether the entity's deltas must be searched for erased ones, or for this node's adds that a reissue observed, now that
+/// its state includes this delta.
+pub(super) fn calls_for_purge(delta: &Delta, state: &EntityState, node: &PublicKey) -> bool {
+    state.epoch() > 0
+        && (matches!(delta.op, DeltaOp::Erase | DeltaOp::Purge)
+            || delta.is_erased_in(state.epoch())
+            || SupersededAdds::are_implied_by(delta, state, node))
 }
 
 /// The progress of a session through [`Checkpoint::unpurged`].
@@ -29,21 +33,56 @@ pub(super) struct Purge {
     /// Listed messages whose deletion has failed. A retry does not list them again.
     pub(super) listed: Option<Erased>,
     pub(super) retry_at: Option<Instant>,
+    cursors: HashMap<String, Cursor>,
+}
+
+/// How far this node's late writes to an entity are reissued.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    pub(super) epoch: u64,
+    /// The first stream sequence that was not searched.
+    pub(super) next: u64,
+    /// The reissues of earlier messages that are not appended yet.
+    pub(super) pending: VecDeque<Delta>,
+    /// Whether it has reached the end of the stream once.
+    pub(super) is_done: bool,
+}
+
+impl Purge {
+    pub(super) fn is_reissued(&self, id: &str, epoch: u64) -> bool {
+        self.cursors.get(id).is_some_and(|cursor| cursor.epoch == epoch && cursor.is_done)
+    }
+
+    /// Removes an entity's cursor. It starts over in a new epoch.
+    pub(super) fn take_cursor(&mut self, id: &str, epoch: u64) -> Cursor {
+        let current = self.cursors.remove(id).filter(|cursor| cursor.epoch == epoch);
+        current.unwrap_or(Cursor { epoch, next: 1, pending: VecDeque::new(), is_done: false })
+    }
+
+    pub(super) fn put_cursor(&mut self, id: &str, cursor: Cursor) {
+        if self.cursors.len() >= MAX_CURSORS {
+            self.cursors.clear();
+        }
+        self.cursors.insert(id.to_owned(), cursor);
+    }
+
+    /// Ends the purge of the first entity.
+    pub(super) fn finish_entity(&mut self) {
+        if let Some(id) = self.entities.pop_front() {
+            self.cursors.remove(&id);
+        }
+    }
 }
 
 /// Erased messages of one entity.
 #[derive(Debug)]
 pub(super) struct Erased {
     epoch: u64,
-    node: PublicKey,
     /// Their stream sequences.
     pub(super) seqs: Vec<u64>,
     /// The ids of their deltas.
     pub(super) ids: Seen,
     tallies: Vec<Tally>,
-    /// Those that this node wrote after the erasure, and their size.
-    late: Vec<Delta>,
-    late_bytes: usize,
 }
 
 /// How the fold has counted a message.
@@ -55,13 +94,12 @@ struct Tally {
 }
 
 impl Erased {
-    pub(super) fn new(epoch: u64, node: PublicKey) -> Self {
-        let (seqs, ids, tallies, late) = Default::default();
-        Self { epoch, node, seqs, ids, tallies, late, late_bytes: 0 }
+    pub(super) fn new(epoch: u64) -> Self {
+        Self { epoch, seqs: Vec::new(), ids: Seen::default(), tallies: Vec::new() }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.seqs.len() >= MAX_DELETED || self.late_bytes >= MAX_LATE_BYTES
+        self.seqs.len() >= MAX_DELETED
     }
 
     /// Adds a message if it is erased.
@@ -71,16 +109,6 @@ impl Erased {
         self.ids.insert(delta.id);
         let author = admitted.is_ok().then_some(delta.id.author);
         self.tallies.push(Tally { author, is_rejected: author.is_none() || delta.dropped.is_some() });
-        if author == Some(self.node) && delta.is_late_for(self.epoch) {
-            self.late_bytes += record.payload.len();
-            self.late.extend(admitted);
-        }
-    }
-
-    /// The deltas to reissue, oldest first.
-    pub(super) fn take_late(&mut self) -> Vec<Delta> {
-        self.late.sort_by_key(|delta| delta.time);
-        std::mem::take(&mut self.late)
     }
 
     /// Takes the deleted messages out of the counts. `duplicates` says for each whether it was skipped as one.

@@ -18,6 +18,20 @@ fn settle(a: &mut Site, b: &mut Site) -> Value {
     }
 }
 
+/// The same for any number of sites.
+pub fn settle_all<const N: usize>(sites: &mut [Site; N]) {
+    for round in 0.. {
+        assert!(round < 8, "the sites keep writing");
+        for (here, from) in (0..N).flat_map(|here| (0..N).map(move |from| (here, from))) {
+            let other = sites[from].clone();
+            sites[here].pull(&other);
+        }
+        if !sites.each_mut().map(Site::purge).contains(&true) && sites.iter().all(|site| site.seen == sites[0].seen) {
+            break;
+        }
+    }
+}
+
 #[test]
 fn an_erasure_covers_unseen_earlier_writes_and_not_later_ones() {
     // The clock of `a` is an hour ahead.
@@ -107,17 +121,7 @@ fn sites_converge_and_keep_no_erased_value_under_reordering_and_partitions() {
             }
             site.state = EntityState::decode(&site.state.encode()).unwrap();
         }
-        for round in 0.. {
-            assert!(round < 8, "the sites keep writing");
-            for (here, from) in (0..4).flat_map(|here| (0..4).map(move |from| (here, from))) {
-                let other = sites[from].clone();
-                sites[here].pull(&other);
-            }
-            if !sites.each_mut().map(Site::purge).contains(&true) && sites.iter().all(|site| site.seen == sites[0].seen)
-            {
-                break;
-            }
-        }
+        settle_all(&mut sites);
         let reference = sites[0].clone();
         let epoch = reference.state.epoch();
         for site in &mut sites {

@@ -5,6 +5,7 @@
 mod convergence;
 mod erasure;
 mod formats;
+mod late_writes;
 mod merges;
 mod removal;
 mod schema_cost;

@@ -85,6 +85,9 @@ impl Site {
     }
 
     pub fn try_write(&mut self, write: &Write) -> Result<Option<Delta>, WriteError> {
+        if !self.state.is_confirmed_by(&self.next.author) {
+            self.reissue();
+        }
         let delta = plan(&self.definition, &self.state, write, self.next, self.clock)?;
         if let Some(delta) = &delta {
             self.append(delta.clone());
@@ -130,18 +133,30 @@ impl Site {
         true
     }
 
+    fn reissue(&mut self) {
+        let epoch = self.state.epoch();
+        let author = self.next.author;
+        let late = self.log.iter().filter(|delta| delta.id.author == author && delta.is_late_for(epoch));
+        let mut reissues = Reissues::new(epoch, late.cloned().collect());
+        if reissues.needs_history() {
+            self.log.iter().for_each(|delta| reissues.read(delta));
+        }
+        for delta in reissues.deltas() {
+            if self.log.iter().all(|other| other.key != delta.key) {
+                self.append(complete_reissue(&self.state, delta, self.next));
+            }
+        }
+        if let Some(mut adds) = SupersededAdds::new(&self.state, author) {
+            self.log.iter().for_each(|delta| adds.read(delta));
+            adds.delta(&self.definition, &self.state, || self.next).into_iter().for_each(|delta| self.append(delta));
+        }
+    }
+
     /// Reissues its late writes, lists and drops the erased deltas, and confirms. Returns whether there was anything to do.
     pub fn purge(&mut self) -> bool {
         let (epoch, len) = (self.state.epoch(), self.next.n);
-        let mut purged: Vec<_> = self.log.extract_if(.., |delta| delta.is_erased_in(epoch)).collect();
-        purged.sort_by_key(|delta| delta.time);
-        let author = self.next.author;
-        for late in purged.iter().filter(|delta| delta.id.author == author && delta.is_late_for(epoch)) {
-            let delta = Delta { id: self.next, ..reissue(&self.state, late) };
-            if self.log.iter().all(|other| other.key != delta.key) {
-                self.append(delta);
-            }
-        }
+        self.reissue();
+        let purged: Vec<_> = self.log.extract_if(.., |delta| delta.is_erased_in(epoch)).collect();
         let erased: Seen = purged.iter().map(|delta| delta.id).collect();
         if !erased.is_empty() {
             self.append(list_erased(&self.definition, &self.state, erased, self.next, self.clock));
