@@ -6,6 +6,7 @@ use rhio_crdt::Write;
 
 use crate::collection::{Collection, Ticket};
 use crate::error::Error;
+use crate::request::Written;
 
 /// Two of the worker's batches, so that it always finds a full one. The rest of its queue is left to other clients.
 const MAX_IN_FLIGHT: usize = 1024;
@@ -26,9 +27,9 @@ impl Collection {
 }
 
 impl<T, I: Iterator<Item = (T, Result<Write, Error>)>> Batch<'_, T, I> {
-    /// The next write's label, and whether it changed anything. After a status of 500 or above, drop the batch: any
+    /// The next write's label, and its result without the entity. After a status of 500 or above, drop the batch: any
     /// write without a result may have been applied.
-    pub async fn next(&mut self) -> Option<(T, Result<bool, Error>)> {
+    pub async fn next(&mut self) -> Option<(T, Result<Written, Error>)> {
         while self.in_flight.len() < MAX_IN_FLIGHT
             && let Some((label, write)) = self.writes.next()
         {
@@ -47,6 +48,6 @@ impl<T, I: Iterator<Item = (T, Result<Write, Error>)>> Batch<'_, T, I> {
             Ok(ticket) => self.collection.outcome(ticket).await,
             Err(error) => Err(error),
         };
-        Some((label, written.map(|written| written.delta.is_some())))
+        Some((label, written))
     }
 }

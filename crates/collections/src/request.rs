@@ -25,6 +25,8 @@ pub struct Written {
     pub created: bool,
     /// The write's delta; `None` if it changed nothing.
     pub delta: Option<DeltaId>,
+    /// Whether it kept only the newest of several values, as [`Write::keep_newest`] allows.
+    pub dropped_values: bool,
 }
 
 /// Decides the race between a caller that times out and the worker that starts its write.

@@ -52,6 +52,9 @@ pub fn plan(
         Op::Delete => plan_delete(state, &mut delta),
         Op::Create | Op::Put | Op::Patch => {
             plan_sets(definition, state, write, &mut delta)?;
+            if write.keep_newest && size(&delta.set) > MAX_ENTITY_BYTES {
+                return Err(WriteError::TooLarge { what: "request", max: MAX_ENTITY_BYTES });
+            }
             plan_adds(definition, write, &mut delta)?;
             plan_removals(definition, state, write, &mut delta)?;
             if delta.has_changes() || !state.exists() {
@@ -180,7 +183,17 @@ fn plan_sets(definition: &Definition, state: &EntityState, write: &Write, delta:
             continue;
         }
         check_type(resolver, "/properties", name, value)?;
-        let value = if resolver == Resolver::All { single_value(name, value)? } else { value };
+        let value = match value.as_array().map(Vec::as_slice) {
+            // One author has one live value.
+            Some([_, .., newest]) if resolver == Resolver::All && write.keep_newest => {
+                if exists && live(cells).into_iter().any(|live| equal(&live.into_value(), newest)) {
+                    continue;
+                }
+                newest
+            }
+            _ if resolver == Resolver::All => single_value(name, value)?,
+            _ => value,
+        };
         if !cells.is_empty() {
             observe(&mut delta.observed, name, cells);
         }

@@ -1,13 +1,17 @@
 //! A client's request to change an entity.
 
 use rhio_core::id::PublicKey;
+use serde_json::Value;
 
 use crate::Properties;
+use crate::definition::Definition;
+use crate::delta::Delta;
 use crate::error::{Invalid, WriteError};
 use crate::ids::{Key, Token, check_id};
 use crate::limits::{MAX_ENTITY_BYTES, MAX_KEY_BYTES};
 use crate::reference::collapse;
-use crate::value::{canonical, check_values, size};
+use crate::resolver::Resolver;
+use crate::value::{canonical, check_elements, check_values, size};
 
 /// The kind of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +44,8 @@ pub struct Write {
     pub remove: Properties,
     /// Merges objects in `properties` into the current values, by RFC 7396. Only for `Patch`.
     pub merge: bool,
+    /// Takes the last of several values for an `all` property, as an export lists them, instead of refusing the write.
+    pub keep_newest: bool,
     /// The version that the entity must have, bare or as in HTTP: quoted, a list, or `*`.
     pub if_match: Option<String>,
     /// Requires that the entity does not exist.
@@ -88,14 +94,29 @@ impl Write {
         if matches!(self.op, Op::Delete | Op::Erase) && !self.properties.is_empty() {
             return Err(Invalid::new("/properties", "a delete takes no properties").into());
         }
-        check_values("/properties", &self.properties)?;
+        // An `all` property is written as an array of its values. The delta's own check covers the other properties.
+        self.properties.iter().try_for_each(|(name, value)| {
+            check_elements(
+                "/properties",
+                name,
+                value.as_array().filter(|items| !items.is_empty()).map_or(std::slice::from_ref(value), Vec::as_slice),
+            )
+        })?;
         check_values("/add", &self.add)?;
         check_values("/remove", &self.remove)?;
         let parts = [&self.properties, &self.add, &self.remove].into_iter().filter(|part| !part.is_empty());
-        if parts.map(size).sum::<usize>() > MAX_ENTITY_BYTES {
+        // The values that an import drops do not count, so `plan` measures it.
+        if !self.keep_newest && parts.map(size).sum::<usize>() > MAX_ENTITY_BYTES {
             return Err(WriteError::TooLarge { what: "request", max: MAX_ENTITY_BYTES });
         }
         Ok(())
+    }
+
+    /// Whether its delta holds only the newest of several values that it lists for an `all` property.
+    pub fn drops_values(&self, definition: &Definition, delta: &Delta) -> bool {
+        let has_several =
+            |name: &String| self.properties.get(name).and_then(Value::as_array).is_some_and(|values| values.len() > 1);
+        self.keep_newest && delta.set.keys().any(|name| definition.resolver(name) == Resolver::All && has_several(name))
     }
 
     /// The key that this write's delta carries in an epoch. Preconditions are not part of the request's hash.

@@ -14,10 +14,10 @@ use super::error::{Error, location};
 use super::query::Query;
 
 /// The longest line that a node accepts, without its line break.
-pub(crate) const MAX_LINE_LEN: usize = 67_584;
-/// A request is sent once it has this many bytes or lines.
+pub(crate) const MAX_LINE_LEN: usize = 405_504;
+/// A request is sent once it has this many bytes or lines. A response lists that many bad lines.
 const REQUEST_LEN: usize = 1024 * 1024;
-const REQUEST_LINES: u64 = 5000;
+const REQUEST_LINES: u64 = 1000;
 
 /// The outcome of [`Collection::put_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub struct BatchError {
 
 impl<T: Serialize> Collection<T> {
     /// Creates or replaces any number of entities in order, each as [`Collection::put`] does. It takes the items as it
-    /// sends them, in requests of about 1 MiB or 5,000 items.
+    /// sends them, in requests of about 1 MiB or 1,000 items.
     ///
     /// The batch is not atomic, and a refused item does not stop the others: check [`BatchReport::errors`].
     ///
@@ -98,7 +98,7 @@ impl<T: Serialize> Collection<T> {
             }
             let is_last = !batch.is_full();
             let part = match batch.flush().await {
-                Ok(part) => part,
+                Ok(outcome) => outcome.report,
                 Err(source) => return Err(BatchError { done: batch.done(), report: Box::new(report), source }),
             };
             report.add_counts(&part);
@@ -118,6 +118,16 @@ impl BatchReport {
     }
 }
 
+/// The response to one request.
+#[derive(Default, Deserialize)]
+pub(crate) struct Outcome {
+    #[serde(flatten)]
+    pub report: BatchReport,
+    /// The lines that kept only the newest of several values of an `all` property.
+    #[serde(default)]
+    pub collapsed: Vec<u64>,
+}
+
 /// Collects lines for the next request, and numbers them across requests.
 pub(crate) struct Batch {
     collection: Collection,
@@ -126,11 +136,25 @@ pub(crate) struct Batch {
     /// The lines that were refused here. An empty line stands in for each, to keep the numbers.
     refused: Vec<ItemError>,
     done: u64,
+    keep_newest: bool,
 }
 
 impl Batch {
     pub fn new<T>(collection: &Collection<T>) -> Self {
-        Self { collection: collection.untyped(), body: Vec::new(), lines: 0, refused: Vec::new(), done: 0 }
+        Self {
+            collection: collection.untyped(),
+            body: Vec::new(),
+            lines: 0,
+            refused: Vec::new(),
+            done: 0,
+            keep_newest: false,
+        }
+    }
+
+    /// A batch that takes `all` properties as an export lists them, if the node's release can.
+    #[cfg(feature = "commands")]
+    pub fn for_import<T>(collection: &Collection<T>) -> Self {
+        Self { keep_newest: true, ..Self::new(collection) }
     }
 
     /// Adds a line that has no line feed.
@@ -165,37 +189,38 @@ impl Batch {
 
     /// Sends the collected lines, and returns their outcome. A batch without any line still sends one request, which
     /// reveals a wrong collection or token. The batch must not be used after an error.
-    pub async fn flush(&mut self) -> Result<BatchReport, Error> {
+    pub async fn flush(&mut self) -> Result<Outcome, Error> {
         if self.is_empty() && self.done > 0 {
-            return Ok(BatchReport::default());
+            return Ok(Outcome::default());
         }
-        let mut body = Bytes::from(std::mem::take(&mut self.body));
-        let mut report = self.post(body.clone(), self.done > 0).await?;
-        let (mut listed, mut failed) = (std::mem::take(&mut report.errors), report.failed);
-        let (mut errors, mut skipped) = (std::mem::take(&mut self.refused), 0);
-        report.failed = report.failed.saturating_add(errors.len() as u64);
-        // A response lists only the first errors. Repeating the lines after the last of them reveals the next ones.
-        loop {
-            if listed.iter().any(|error| !(1..=self.lines - skipped).contains(&error.number)) {
-                return Err(Error::protocol("an error names a line that was not sent"));
+        let body = Bytes::from(std::mem::take(&mut self.body));
+        let mut outcome = match self.post(body.clone()).await {
+            // Releases before 0.5 refuse the parameter before they read a line.
+            Err(Error::Invalid { status: 400, .. }) if self.keep_newest => {
+                self.keep_newest = false;
+                self.post(body).await?
             }
-            let last = listed.last().map(|error| error.number).filter(|_| (listed.len() as u64) < failed);
-            let offset = self.done + skipped;
-            errors.extend(listed.into_iter().map(|error| ItemError { number: offset + error.number, ..error }));
-            let Some(last) = last else { break };
-            let lines = body.split_inclusive(|byte| *byte == b'\n').zip(0..last);
-            body = body.slice(lines.map(|(line, _)| line.len()).sum::<usize>()..);
-            skipped += last;
-            BatchReport { errors: listed, failed, .. } = self.post(body.clone(), true).await?;
+            outcome => outcome?,
+        };
+        let Outcome { report, collapsed } = &mut outcome;
+        for number in report.errors.iter_mut().map(|error| &mut error.number).chain(collapsed) {
+            if !(1..=self.lines).contains(&*number) {
+                return Err(Error::protocol("the response names a line that was not sent"));
+            }
+            *number += self.done;
         }
-        errors.sort_by_key(|error| error.number);
+        report.failed = report.failed.saturating_add(self.refused.len() as u64);
+        report.errors.append(&mut self.refused);
+        report.errors.sort_by_key(|error| error.number);
         self.done += std::mem::take(&mut self.lines);
-        Ok(BatchReport { errors, ..report })
+        Ok(outcome)
     }
 
-    async fn post(&self, body: Bytes, was_reached: bool) -> Result<BatchReport, Error> {
+    async fn post(&self, body: Bytes) -> Result<Outcome, Error> {
         let Collection { client, path, .. } = &self.collection;
-        let head = Request::post(format!("{path}/batch"));
+        let was_reached = self.done > 0;
+        let query = if self.keep_newest { "?keep_newest=true" } else { "" };
+        let head = Request::post(format!("{path}/batch{query}"));
         let head = head.header(CONTENT_TYPE, "application/x-ndjson").header(CONTENT_LENGTH, body.len());
         match client.send_with(head.body(body).map_err(Error::argument)?, was_reached).await {
             // An unknown route and an unknown collection have the same status.

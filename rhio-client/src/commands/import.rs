@@ -17,7 +17,8 @@ use crate::import::Progress;
 
 const HELP: &str = "\
 Each line is {\"id\": ID, \"properties\": {...}}, as `export` prints it, and is applied like `put`, in
-order. The input is UTF-8, and may have CRLF, a byte order mark and empty lines.
+order. The input is UTF-8, and may have CRLF, a byte order mark and empty lines. Of several values
+of an `all` property, only the last is imported, with a warning.
 
 A bad line is reported by its number and does not stop the others; the exit status is then 1.
 An import is not atomic, but it is safe to repeat.";
@@ -47,9 +48,9 @@ impl Import {
         let name = if is_stdin { "standard input".to_owned() } else { self.file.display().to_string() };
         let opened = if is_stdin { Ok((Box::new(tokio::io::stdin()) as Reader, 0)) } else { self.open().await };
         let (reader, size) = opened.map_err(|error| Failure::new(unreadable(&name, &error)))?;
-        let reader = refuse_utf16(reader).await.map_err(|error| Failure::new(unreadable(&name, &error)))?;
+        let reader = refuse_other_formats(reader).await.map_err(|error| Failure::new(unreadable(&name, &error)))?;
 
-        let batch = Batch::new(&client.collection::<Properties>(&self.collection));
+        let batch = Batch::for_import(&client.collection::<Properties>(&self.collection));
         let mut importer = Importer { console, batch, total: BatchReport::default(), has_errors: false };
         let outcome = importer.copy(reader, &name, size).await;
         let failure = importer.summarize(outcome);
@@ -70,17 +71,40 @@ fn unreadable(name: &str, error: &io::Error) -> String {
     format!("failed to read {name}: {error}")
 }
 
-/// Windows PowerShell's `>` writes UTF-16, of which the node would refuse every line as invalid JSON.
-async fn refuse_utf16(mut reader: Reader) -> io::Result<Reader> {
+/// Refuses input of which the node would refuse every line, without naming the cause.
+async fn refuse_other_formats(mut reader: Reader) -> io::Result<Reader> {
     let mut head = Vec::new();
-    (&mut reader).take(2).read_to_end(&mut head).await?;
-    match head[..] {
-        [0xff, 0xfe] | [0xfe, 0xff] | [b'{', 0] | [0, b'{'] => Err(io::Error::other(
+    // Only up to the first line break after some text, so that a slow pipe is not held up.
+    while head.len() < CHUNK_LEN && !first_text(&head).contains(&b'\n') {
+        if reader.read_buf(&mut head).await? == 0 {
+            // A terminal reports the end of its input only once.
+            reader = Box::new(tokio::io::empty());
+            break;
+        }
+    }
+    match other_format(&head) {
+        Some(problem) => Err(io::Error::other(problem)),
+        None => Ok(Box::new(io::Cursor::new(head).chain(reader))),
+    }
+}
+
+fn first_text(head: &[u8]) -> &[u8] {
+    head.strip_prefix("\u{feff}".as_bytes()).unwrap_or(head).trim_ascii_start()
+}
+
+/// What the input is and how to convert it, if its start is not that of JSON Lines in UTF-8.
+fn other_format(head: &[u8]) -> Option<&'static str> {
+    let first_line = first_text(head).split(|byte| *byte == b'\n').next()?.trim_ascii_end();
+    match (head, first_line) {
+        // Windows PowerShell's `>` writes UTF-16.
+        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..], _) => Some(
             "it is UTF-16; convert it to UTF-8, with `iconv -f UTF-16 -t UTF-8` or PowerShell's `Set-Content -Encoding utf8`",
-        )),
-        // A terminal reports the end of its input only once.
-        [] | [_] => Ok(Box::new(io::Cursor::new(head))),
-        _ => Ok(Box::new(io::Cursor::new(head).chain(reader))),
+        ),
+        (_, [b'[', rest @ ..]) if matches!(rest.trim_ascii_start(), [] | [b'{' | b']', ..]) => {
+            Some("it is a JSON array, not JSON Lines; convert it with `jq -c '.[]'`")
+        }
+        (_, b"{") => Some("it is indented JSON, not JSON Lines; put each entity on one line with `jq -c .`"),
+        _ => None,
     }
 }
 
@@ -140,9 +164,13 @@ impl Importer<'_> {
     }
 
     async fn flush(&mut self) -> Result<(), String> {
-        let part = self.batch.flush().await.map_err(|error| error.to_string())?;
-        self.total.add_counts(&part);
-        for error in part.errors {
+        let outcome = self.batch.flush().await.map_err(|error| error.to_string())?;
+        self.total.add_counts(&outcome.report);
+        for line in outcome.collapsed {
+            let fact = "an `all` property has several values; a site can write one, so only the last is imported";
+            self.console.note("warning", format_args!("line {line}: {fact}"));
+        }
+        for error in outcome.report.errors {
             if self.console.json {
                 let before = if std::mem::replace(&mut self.has_errors, true) { "," } else { "{\"errors\":[" };
                 self.console.write(format!("{before}{}", to_json(&error)).as_bytes());
@@ -166,6 +194,9 @@ impl Importer<'_> {
             Ok(()) => (failed > 0).then(|| format!("{failed} of {lines} lines failed")),
         };
         self.console.end_progress();
+        if failure.is_none() && written == 0 && unchanged == 0 {
+            self.console.note("warning", "the input has no entities");
+        }
         if self.console.json {
             let opening = if self.has_errors { "" } else { "{\"errors\":[" };
             let counts = format!(r#""written":{written},"unchanged":{unchanged},"failed":{failed},"lines":{lines}"#);

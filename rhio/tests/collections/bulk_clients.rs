@@ -94,7 +94,7 @@ async fn the_library_reports_every_bad_item_by_its_number() {
     let faults: Vec<_> = report.errors[..2].iter().map(|error| (error.status, error.path.as_deref())).collect();
     assert_eq!(faults, [(422, Some("/properties/name")), (413, None)]);
     let sizes = faulty.sizes.lock().clone();
-    assert_eq!((sizes[0].0, sizes.last().unwrap().0), (5000, 2));
+    assert_eq!((sizes[0].0, sizes.last().unwrap().0), (1000, 2));
     assert_eq!(users.ids(Query::new()).collect().await.unwrap(), good.map(|n| n.to_string()));
 
     let (first, second) = (json!({"name": "first"}), json!({"name": "second"}));
@@ -139,9 +139,9 @@ async fn an_import_reports_each_bad_line_and_goes_on() {
     let line = |id: &str| format!(r#"{{"id":"{id}","properties":{{"name":"Ada"}}}}"#);
     let padded = |id: &str, len: usize| line(id) + &" ".repeat(len - line(id).len());
     let content = [
-        format!("\u{feff}{}\r\n\r\n", padded("first", 67_583)).as_bytes(),
+        format!("\u{feff}{}\r\n\r\n", padded("first", 405_503)).as_bytes(),
         b"not JSON \xff\x1b[2J\n",
-        format!("{}\n{}\n", padded("long", 67_585), "x".repeat(9 << 20)).as_bytes(),
+        format!("{}\n{}\n", padded("long", 405_505), "x".repeat(9 << 20)).as_bytes(),
         // The rest is in another request.
         "\n".repeat(5000).as_bytes(),
         br#"{"id":"number","properties":{"name":5}}"#,
@@ -181,6 +181,79 @@ async fn an_import_reports_each_bad_line_and_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_import_with_many_bad_lines_writes_each_good_one_once() {
+    let [a] = sharing(["a"], users()).await;
+    let good = |name| json!({"id": "ada", "properties": {"name": name}}).to_string() + "\n";
+    let content = ["bad\n".repeat(2500), good("first"), good("second")].concat();
+    let output = import(&a, content.as_bytes(), &[]).await;
+    assert_eq!(text(&output.stdout), "2 written, 0 unchanged, 2500 failed");
+    assert_eq!(text(&output.stderr).lines().count(), 2501);
+    assert_eq!(ok(&a, "collection deltas users --count").await, "2");
+    finish([a]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_of_a_json_document_gets_one_error_that_names_it() {
+    let [a] = sharing(["a"], users()).await;
+    let entity = json!({"id": "ada", "properties": {"name": "Ada"}});
+    let array = json!([entity, entity]);
+    let cases = [
+        (format!("\u{feff}\n{array:#}"), "JSON array"),
+        (array.to_string(), "JSON array"),
+        (format!("[\n{entity},\n{entity}\n]\n"), "JSON array"),
+        (format!("{entity:#}\n{entity:#}\n"), "indented JSON"),
+    ];
+    for (content, cause) in cases {
+        let output = import(&a, content.as_bytes(), &[]).await;
+        let errors = text(&output.stderr);
+        assert!(output.status.code() == Some(1) && errors.lines().count() == 1 && errors.contains(cause), "{errors}");
+    }
+    assert_eq!(ok(&a, "collection deltas users --count").await, "0");
+    finish([a]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn escapes_do_not_count_towards_the_size_limit() {
+    let [a] = sharing(["a"], users()).await;
+    // As Python's and Go's encoders write them.
+    for (id, character, count) in [("cyrillic", 'ж', 12_000), ("markup", '<', 65_000)] {
+        let escaped = format!("\\u{:04x}", u32::from(character)).repeat(count);
+        let body = format!(r#"{{"id": "{id}", "properties": {{"name": "{escaped}"}}}}"#);
+        let path = format!("/collections/users/entities/{id}");
+        let response = a.rhio.request("PUT", &format!("/api/v1{path}"), Some(TOKEN), &body).await;
+        assert_eq!(response.status, 201, "{}", response.body);
+        assert!(a.get(&path).await["properties"]["name"] == character.to_string().repeat(count));
+        let reply = a.client().await.request("rhio.collections.users.put", body.clone().into()).await.unwrap();
+        assert_eq!(serde_json::from_slice::<Value>(&reply.payload).unwrap()["id"], id);
+        assert_eq!(text(&import(&a, body.as_bytes(), &[]).await.stdout), "0 written, 1 unchanged, 0 failed");
+    }
+    finish([a]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_site_imports_an_export_with_concurrent_values() {
+    let collection = json!({"name": "users", "resolve": {"owner": "all"}});
+    let ([mut a, mut b], [empty]) =
+        tokio::join!(sharing(["a", "b"], collection.clone()), sharing(["empty"], collection));
+    common::expect_outages(&mut a);
+    common::expect_outages(&mut b);
+    b.isolate().await;
+    for (site, owner) in [(&a, "Ada"), (&b, "Bob")] {
+        site.ok("PUT", "/collections/users/entities/e", json!({"properties": {"owner": owner}})).await;
+    }
+    b.rejoin().await;
+    a.wait_for_entity("users", "e", json!({"owner": ["Ada", "Bob"]})).await;
+    let exported = ok(&a, "collection export users").await;
+    assert_eq!(piped(&a, "collection import users -", &exported).await, "0 written, 1 unchanged, 0 failed");
+
+    assert_eq!(empty.batch("users", exported.clone()).await.json()["errors"][0]["status"], 422);
+    let output = import(&empty, exported.as_bytes(), &["--nats"]).await;
+    assert!(output.status.success() && text(&output.stderr).starts_with("warning: line 1: "), "{output:?}");
+    empty.wait_for_entity("users", "e", json!({"owner": ["Bob"]})).await;
+    finish([a, b, empty]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn importing_an_export_changes_nothing() {
     let mut site = sites(["a"]).await;
     let (mut original, mut copy) = (users(), users());
@@ -191,7 +264,7 @@ async fn importing_an_export_changes_nothing() {
 
     let numbers = json!([u64::MAX, i64::MIN, 9_007_199_254_740_993_u64, 1.0, 0.1 + 0.2, 1e20, 5e-324, f64::MAX]);
     let odd = json!({"numbers": numbers, "null": null, "text": "\x1b[2J\u{202e}\n水", "friend": {"$ref": "n1"}});
-    // Escaped, this would exceed the limit of a line.
+    // Escaped, this is larger than an entity may be.
     let invisible = json!({"name": "\u{200d}".repeat(20_000)});
     let entities = (0..1200).map(|n| (format!("n{n}"), json!({"n": n})));
     let entities = entities.chain([("odd ü".to_owned(), odd.clone()), ("invisible".to_owned(), invisible)]);

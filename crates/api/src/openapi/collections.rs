@@ -125,9 +125,16 @@ pub fn schemas() -> impl Iterator<Item = (String, Value)> {
         "required": ["line", "status", "error"],
     });
     let errors = json!({ "type": "array", "items": bad_line, "description": "The first 1,000 bad lines." });
+    let collapsed = "The first 1,000 lines of which `keep_newest` dropped values.";
+    let collapsed = json!({ "type": "array", "items": count, "description": collapsed });
+    let batch = json!({
+        "type": "object",
+        "properties": { "written": count, "unchanged": count, "failed": count, "errors": errors, "collapsed": collapsed },
+        "required": ["errors", "failed", "unchanged", "written"],
+    });
     [
         ("Erasure", object(json!({ "id": id, "erased": time, "confirmed": names, "pending": names }))),
-        ("BatchResult", object(json!({ "written": count, "unchanged": count, "failed": count, "errors": errors }))),
+        ("BatchResult", batch),
         ("Entity", object(json!({ "id": id, "properties": { "type": "object" } }))),
         ("LosslessEntity", object(json!({ "id": id, "properties": values }))),
         ("DeletedEntity", object(json!({ "id": id, "deleted": { "const": true } }))),
@@ -151,6 +158,7 @@ fn parameter(place: &str, name: &str) -> Value {
         "at" => "Only deltas up to this RFC 3339 time.",
         "expand" => "Replaces references by the entities that they name.",
         "erase" => "Also removes the entity's values and history from every member's streams.",
+        "keep_newest" => "Takes the last of several values for an `all` property, as a listing shows them.",
         "entity" => "Only the deltas of the entity with this id.",
         "prefix" => "Only ids that start with this.",
         "limit" => "Maximum page size. More than 1000 counts as 1000.",
@@ -161,7 +169,7 @@ fn parameter(place: &str, name: &str) -> Value {
     };
     let schema = match name {
         "view" => json!({ "enum": ["resolved", "lossless"], "default": "resolved" }),
-        "expand" | "erase" => json!({ "type": "boolean", "default": false }),
+        "expand" | "erase" | "keep_newest" => json!({ "type": "boolean", "default": false }),
         "limit" => json!({ "type": "integer", "minimum": 1, "default": 100 }),
         _ => json!({ "type": "string" }),
     };

@@ -234,7 +234,7 @@ operations! {
             route: post("/api/v1/collections/{collection}/batch"),
             subject: per_collection("batch"),
             content: &[],
-            parameters: &[],
+            parameters: &["keep_newest"],
         },
         Ids: "List entity ids" => CollectionSpec {
             route: get("/api/v1/collections/{collection}/ids"),

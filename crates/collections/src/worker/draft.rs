@@ -96,7 +96,13 @@ impl<'a> Draft<'a> {
         let (write, definition) = (&queued.write, self.definition);
         let written = |state: &EntityState, created, delta| match queued.is_brief {
             true => Written { created, delta, ..Written::default() },
-            false => Written { entity: state.resolved(definition), version: state.etag(definition), created, delta },
+            false => Written {
+                entity: state.resolved(definition),
+                version: state.etag(definition),
+                created,
+                delta,
+                dropped_values: false,
+            },
         };
         match key {
             Some((_, KeyLookup::Same(delta))) => {
@@ -124,9 +130,10 @@ impl<'a> Draft<'a> {
         };
         self.author.next_id();
         let created = !state.exists();
+        let dropped_values = write.drops_values(definition, &delta);
         // Nothing would read the speculative state.
         if queued.is_brief && !self.repeated.contains(&write.id) {
-            let written = written(state, created, Some(delta.id));
+            let written = Written { dropped_values, ..written(state, created, Some(delta.id)) };
             return Plan::Append(Box::new(delta), written);
         }
         let entity = self.entities.entry(write.id.clone()).or_insert_with(|| Speculative {
@@ -137,7 +144,7 @@ impl<'a> Draft<'a> {
         entity.state.apply(&delta, false);
         entity.has_counter |= delta.has_counter();
         entity.keys.extend(delta.key.map(|key| key.token));
-        let written = written(&entity.state, created, Some(delta.id));
+        let written = Written { dropped_values, ..written(&entity.state, created, Some(delta.id)) };
         Plan::Append(Box::new(delta), written)
     }
 }

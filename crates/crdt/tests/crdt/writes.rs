@@ -186,3 +186,20 @@ fn a_write_collapses_only_expanded_references() {
     write.collapse_references();
     assert_eq!((&write.properties, &write.add), (&plain, &plain));
 }
+
+#[test]
+fn an_import_takes_an_all_property_as_it_is_read() {
+    let deepest = (0..MAX_DEPTH).fold(json!(1), |inner, _| json!([inner]));
+    let large = |letter: &str| json!(letter.repeat(40_000));
+    for [older, newer] in [[json!("x"), deepest], [large("x"), large("y")]] {
+        let [mut a, mut b, mut empty] = sites();
+        b.write(put(json!({ "all": [older] })));
+        a.write(put(json!({ "all": [newer] })));
+        let import = Write { keep_newest: true, ..put(sync(&mut a, &mut b)) };
+        assert_eq!(a.try_write(&import), Ok(None));
+        let delta = empty.write(import.clone());
+        assert!(import.drops_values(&empty.definition, &delta));
+        assert_eq!(empty.read(), json!({ "all": [newer] }));
+        assert_eq!(empty.try_write(&import), Ok(None));
+    }
+}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from ._http import Http
@@ -11,10 +11,10 @@ from ._records import encode
 from ._requests import CollectionError, NotFoundError, send, send_bytes
 
 # The longest line that a node accepts.
-_MAX_LINE_LEN = 67_584
-# A request is sent once it has this many bytes or lines.
+_MAX_LINE_LEN = 405_504
+# A request is sent once it has this many bytes or lines. A response lists that many bad lines.
 _REQUEST_LEN = 1 << 20
-_REQUEST_LINES = 5000
+_REQUEST_LINES = 1000
 
 
 @dataclass(frozen=True)
@@ -95,18 +95,11 @@ def _requests(items: Iterable[tuple[str, object]]) -> Iterator[tuple[list[bytes]
 
 
 def _post(http: Http, path: str, lines: list[bytes], done: int) -> BatchReport:
-    first = response = _request(http, path, lines, was_reached=done > 0)
-    errors: list[ItemError] = []
-    # A response lists only the first errors. Repeating the lines after the last of them reveals the next ones.
-    while True:
-        listed = [ItemError(e["line"], e["status"], e["error"], e.get("path")) for e in response.get("errors", [])]
-        if not all(1 <= error.number <= len(lines) for error in listed):
-            raise CollectionError("unexpected response from the node: an error names a line that was not sent")
-        errors += [replace(error, number=done + error.number) for error in listed]
-        if not 0 < len(listed) < response["failed"]:
-            return BatchReport(first["written"], first["unchanged"], first["failed"], errors)
-        lines, done = lines[listed[-1].number :], done + listed[-1].number
-        response = _request(http, path, lines, was_reached=True)
+    response = _request(http, path, lines, was_reached=done > 0)
+    errors = [ItemError(done + e["line"], e["status"], e["error"], e.get("path")) for e in response.get("errors", [])]
+    if not all(done < error.number <= done + len(lines) for error in errors):
+        raise CollectionError("unexpected response from the node: an error names a line that was not sent")
+    return BatchReport(response["written"], response["unchanged"], response["failed"], errors)
 
 
 def _request(http: Http, path: str, lines: list[bytes], was_reached: bool) -> Any:

@@ -236,7 +236,7 @@ class Collection(Generic[_T]):
     def put_all(self, items: Iterable[tuple[str, _T]]) -> BatchReport:
         """Creates or replaces any number of entities in order, from pairs of id and properties such as `dict.items()`.
 
-        It takes the items as it sends them, in requests of about 1 MiB or 5,000 items. The batch is not atomic, and a
+        It takes the items as it sends them, in requests of about 1 MiB or 1,000 items. The batch is not atomic, and a
         refused item does not stop the others: check the report's `errors`. Raises `BatchError` if a request fails
         after its retries.
         """

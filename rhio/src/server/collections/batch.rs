@@ -1,7 +1,8 @@
 //! Writes JSON Lines of entities.
 
-use rhio_collections::{Collection, Error};
+use rhio_collections::{Collection, Error, Written};
 use rhio_core::lines;
+use rhio_crdt::Write;
 use serde::Serialize;
 
 use super::request::decode_line;
@@ -18,6 +19,9 @@ pub struct BatchResult {
     failed: u64,
     /// The first bad lines.
     pub errors: Vec<BadLine>,
+    /// The first lines that kept only the newest of several values of an `all` property.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    collapsed: Vec<usize>,
 }
 
 /// A line that was refused.
@@ -34,13 +38,19 @@ pub struct BadLine {
 ///
 /// # Errors
 /// When the collection is unavailable. Any part may be stored then.
-pub async fn run(collection: &Collection, body: &[u8]) -> Result<BatchResult, Error> {
-    let writes = lines::numbered(body).map(|(number, line)| (number, decode_line(line)));
+pub async fn run(collection: &Collection, body: &[u8], keep_newest: bool) -> Result<BatchResult, Error> {
+    let writes = lines::numbered(body)
+        .map(|(number, line)| (number, decode_line(line).map(|write| Write { keep_newest, ..write })));
     let (mut batch, mut result) = (collection.batch(writes), BatchResult::default());
     while let Some((line, outcome)) = batch.next().await {
         match outcome {
-            Ok(true) => result.written += 1,
-            Ok(false) => result.unchanged += 1,
+            Ok(Written { delta: None, .. }) => result.unchanged += 1,
+            Ok(Written { dropped_values, .. }) => {
+                result.written += 1;
+                if dropped_values && result.collapsed.len() < MAX_ERRORS {
+                    result.collapsed.push(line);
+                }
+            }
             Err(error) if error.status >= 500 => {
                 let message =
                     format!("line {line}: {error}; other lines may be stored, and it is safe to repeat the batch");

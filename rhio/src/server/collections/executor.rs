@@ -27,6 +27,8 @@ const OVERHEAD: usize = 8 << 10;
 const MAX_SCANS: usize = 16;
 /// Running batches. Each holds its body, and at most 1,024 parsed lines.
 const MAX_BATCHES: usize = 2;
+/// Requests whose bodies may be larger than the largest entity, from before they are read until they end.
+const MAX_LARGE_BODIES: usize = 64;
 /// How long a request may wait for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -36,13 +38,22 @@ pub struct Executor {
     budget: Semaphore,
     scans: Semaphore,
     batches: Semaphore,
+    large_bodies: Semaphore,
 }
 
 impl Executor {
     /// With no requests in flight.
     pub fn new(overview: Arc<Overview>) -> Arc<Self> {
         let [budget, scans, batches] = [BUDGET, MAX_SCANS, MAX_BATCHES].map(Semaphore::new);
-        Arc::new(Self { overview, budget, scans, batches })
+        Arc::new(Self { overview, budget, scans, batches, large_bodies: Semaphore::new(MAX_LARGE_BODIES) })
+    }
+
+    /// Waits until another large body may be read.
+    ///
+    /// # Errors
+    /// When that takes too long.
+    pub async fn admit_large_body(&self) -> Result<SemaphorePermit<'_>, Error> {
+        acquire(&self.large_bodies, 1, Instant::now()).await
     }
 
     /// Runs a batch. Its body is read only when its turn comes.
@@ -52,6 +63,7 @@ impl Executor {
     pub async fn execute_batch(
         &self,
         collection: &str,
+        keep_newest: bool,
         body: impl Future<Output = Result<Bytes, Error>>,
     ) -> Result<Output, Error> {
         let started = Instant::now();
@@ -59,7 +71,7 @@ impl Executor {
         let (lines, collection) = (body.await?, self.collection(collection)?);
         // Only here is it certain that nothing has changed.
         collection.ready().await?;
-        let running = timeout_at(started + COLLECTION_TIMEOUT, batch::run(&collection, &lines)).await;
+        let running = timeout_at(started + COLLECTION_TIMEOUT, batch::run(&collection, &lines, keep_newest)).await;
         let timed_out = |_| Error::new(504, "the batch timed out; a part may be stored, and it is safe to repeat it");
         running.map_err(timed_out)?.map(Output::Batch)
     }

@@ -6,5 +6,8 @@ mod request;
 mod response;
 
 pub use executor::{Executor, UNKNOWN_OUTCOME};
-pub use request::{Fields, MAX_REQUEST_LEN, Request, check_len, check_names, decode_fields, invalid_field, max_len};
+pub use request::{
+    Fields, MAX_COMPACT_LEN, MAX_REQUEST_LEN, Request, check_len, check_names, decode_fields, decode_keep_newest,
+    invalid_field, max_len,
+};
 pub use response::{ErrorBody, Output};

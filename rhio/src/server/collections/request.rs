@@ -8,8 +8,10 @@ use rhio_core::json::check_integers;
 use rhio_crdt::{MAX_DEPTH, MAX_ENTITY_BYTES, Op, Properties, Write, WriteError, check_id};
 use serde_json::Value;
 
-/// Longest body. The allowance for the id and the other fields lets the largest entity be written back.
-pub const MAX_REQUEST_LEN: usize = MAX_ENTITY_BYTES + 2048;
+/// Longest body in compact JSON. The allowance for the id and the other fields lets the largest entity be written back.
+pub const MAX_COMPACT_LEN: usize = MAX_ENTITY_BYTES + 2048;
+/// Longest body. An escape such as `\u003c` takes six bytes for one.
+pub const MAX_REQUEST_LEN: usize = 6 * MAX_COMPACT_LEN;
 const MAX_BATCH_LEN: usize = 8 << 20;
 /// How many characters of a name an error quotes.
 const MAX_QUOTED: usize = 64;
@@ -55,9 +57,11 @@ pub fn check_len(operation: CollectionOp, len: usize) -> Result<(), Error> {
     if len <= max_len(operation) {
         return Ok(());
     }
-    let (what, max) =
-        if operation == CollectionOp::Batch { ("batch", MAX_BATCH_LEN) } else { ("request", MAX_ENTITY_BYTES) };
-    Err(WriteError::TooLarge { what, max }.into())
+    if operation == CollectionOp::Batch {
+        return Err(WriteError::TooLarge { what: "batch", max: MAX_BATCH_LEN }.into());
+    }
+    let limits = format!("{MAX_ENTITY_BYTES} bytes of compact JSON, or {MAX_REQUEST_LEN} with escapes and spaces");
+    Err(Error::new(413, format!("the request exceeds the limit of {limits}")))
 }
 
 /// Parses a body. An empty one has no fields.
@@ -141,6 +145,14 @@ impl Request {
             Self::Ids(..) | Self::List(..) | Self::Deltas(_) | Self::Count(_) => true,
         }
     }
+}
+
+/// Decodes the parameter `keep_newest` of a batch.
+///
+/// # Errors
+/// When it is no flag.
+pub fn decode_keep_newest(parameters: Fields) -> Result<bool, Error> {
+    Reader(parameters).flag("keep_newest")
 }
 
 /// Decodes one line of a batch.
@@ -235,6 +247,7 @@ impl Reader {
             add: self.object("add")?.unwrap_or_default(),
             remove: self.object("remove")?.unwrap_or_default(),
             merge,
+            keep_newest: false,
             if_match: self.text("if_match")?,
             if_none_match: if_none_match.is_some(),
             idempotency_key: self.text("idempotency_key")?,

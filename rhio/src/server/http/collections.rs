@@ -18,7 +18,8 @@ use super::body::{BODY_TIMEOUT, read_body_within};
 use super::limits::BodyRead;
 use super::preconditions::{self, Selection};
 use crate::server::collections::{
-    ErrorBody, Executor, Fields, Output, Request, check_len, check_names, decode_fields, invalid_field, max_len,
+    ErrorBody, Executor, Fields, MAX_COMPACT_LEN, Output, Request, check_len, check_names, decode_fields,
+    decode_keep_newest, invalid_field, max_len,
 };
 use crate::status::overview::Overview;
 
@@ -48,6 +49,8 @@ pub async fn list(State(overview): State<Arc<Overview>>, parts: Parts) -> Respon
 
 async fn serve(executor: &Executor, operation: CollectionOp, request: HttpRequest) -> Response {
     let (mut parts, body) = request.into_parts();
+    let declared_len = parts.headers.get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
+    let may_be_large = body.size_hint().upper().or(declared_len).is_none_or(|len| len > MAX_COMPACT_LEN as u64);
     let mut is_read = false;
     let outcome = async {
         check_len(operation, body.size_hint().lower().try_into().unwrap_or(usize::MAX))?;
@@ -61,9 +64,10 @@ async fn serve(executor: &Executor, operation: CollectionOp, request: HttpReques
         let Path(Target { collection, id }) =
             target.map_err(|_| Error::bad_request("the path is not percent-encoded UTF-8"))?;
         let output = if operation == CollectionOp::Batch {
-            parameters(&parts, &[])?;
-            executor.execute_batch(&collection, reading).await?
+            let keep_newest = decode_keep_newest(parameters(&parts, operation.spec().parameters)?)?;
+            executor.execute_batch(&collection, keep_newest, reading).await?
         } else {
+            let _turn = if may_be_large { Some(executor.admit_large_body().await?) } else { None };
             let body = reading.await?;
             executor.execute(&collection, body.len(), || decode(operation, &parts, id, &body)).await?
         };

@@ -126,7 +126,7 @@ impl Server {
     ) -> Result<(), Error> {
         let payload = request.payload();
         let output = if operation == CollectionOp::Batch {
-            self.executor.execute_batch(collection, async { Ok(Bytes::copy_from_slice(payload)) }).await?
+            self.executor.execute_batch(collection, false, async { Ok(Bytes::copy_from_slice(payload)) }).await?
         } else {
             let decode = || Request::decode(operation, decode_fields(operation, payload)?);
             self.executor.execute(collection, payload.len(), decode).await?
