@@ -84,7 +84,7 @@ impl Error {
         Self::Request(datasets::Error::Invalid(reason.to_string()))
     }
 
-    pub(super) fn protocol(reason: impl ToString) -> Self {
+    pub(crate) fn protocol(reason: impl ToString) -> Self {
         Self::Request(datasets::Error::Protocol(reason.to_string()))
     }
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::console::{Console, Failure, to_json};
 use super::entity::{Address, Conditions};
+use super::health::Health;
 use super::ls::whole_seconds;
 use crate::collections::{Client, Collection, Erasure, Error};
 
@@ -18,7 +19,8 @@ Erases the entity's values and history at every member, also if it is deleted al
 be undone. Former members and backups are not covered.
 
 Prints the members that have confirmed and those that are pending. A pending member erases the
-entity when it returns, so the exit status is 0 either way.";
+entity when it returns, so the exit status is 0 either way. It is 1 if this site fails to delete
+the values.";
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +54,7 @@ struct Shown<'a> {
 }
 
 impl Erase {
-    pub async fn run(self, client: &Client, console: &Console) -> Result<(), Failure> {
+    pub async fn run(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
         let Self { address: Address { collection: name, id }, status, timeout, conditions } = self;
         let collection = client.collection(&name);
         let mut erasure = match status {
@@ -77,10 +79,23 @@ impl Erase {
             ];
             console.line(&lines.map(|line| visible(line.as_bytes())).join("\n"));
         }
-        if !erasure.is_complete() {
-            let advice = "`collection erase --status` shows who has confirmed";
-            console.note("note", format_args!("pending members erase the entity when they return; {advice}"));
+        let health = Health::of(client, &name).await.unwrap_or_else(|error| {
+            console.note("warning", format_args!("failed to check the collection's health: {error}"));
+            Health::default()
+        });
+        if let Some(nodes) = health.with_other_members() {
+            console.note("warning", format_args!("these nodes list other members, which may keep the values: {nodes}"));
         }
+        if erasure.is_complete() {
+            return Ok(());
+        }
+        if let Some(problem) = health.problem("collection-purge-failed") {
+            // The erasure is the one JSON document.
+            console.json = false;
+            return Err(Failure::new(format_args!("this site cannot complete erasures: {problem}")));
+        }
+        let advice = "`collection erase --status` shows who has confirmed";
+        console.note("note", format_args!("pending members erase the entity when they return; {advice}"));
         Ok(())
     }
 }

@@ -6,13 +6,15 @@ use clap::Args;
 use rhio_core::text::visible_json;
 
 use super::console::{Console, Failure};
+use super::health::Health;
 use crate::collections::{Client, Listed, MAX_LINE_LEN, Properties, Query};
 use crate::import::Progress;
 
 const HELP: &str = "\
 Prints one line {\"id\": ID, \"properties\": {...}} for each entity, which `import` reads. It has the
 resolved view and no history. It is not a snapshot: writes during the export may be included.
-If it fails midway, the output is incomplete and the exit status is 1.";
+It has what this site has, and warns of members that it is not in sync with. If it fails midway, or
+the site is recovering lost deltas, the output is incomplete and the exit status is 1.";
 
 const BUFFER_LEN: usize = 64 * 1024;
 
@@ -30,7 +32,9 @@ pub struct Export {
 
 impl Export {
     pub async fn run(self, client: &Client, console: &Console) -> Result<(), Failure> {
-        let query = Query { prefix: self.prefix, ..Query::new() };
+        // A recovery that ends during the export has left the first pages incomplete.
+        let before = Health::of(client, &self.collection).await?;
+        let query = Query { prefix: self.prefix.clone(), ..Query::new() };
         let mut listing = client.collection::<Properties>(&self.collection).list(query);
         let is_terminal = io::stdout().is_terminal();
         let (mut buffer, mut done, mut count) = (String::new(), 0, 0_u64);
@@ -54,15 +58,33 @@ impl Export {
         console.write(buffer.as_bytes());
         match outcome {
             Ok(_) => {
-                let info = client.collections().await.into_iter().flatten().find(|info| info.name == self.collection);
-                if let Some(hidden @ 1..) = info.and_then(|info| info.details.get("hidden")?.as_u64()) {
-                    console.note("warning", format_args!("entities that the schema hides are not exported: {hidden}"));
-                }
-                Ok(())
+                let after = Health::of(client, &self.collection).await.map_err(|error| {
+                    Failure::new(format_args!("failed to check that the export is complete: {error}"))
+                })?;
+                self.conclude(count, &before, &after, console)
             }
             Err(error) if count == 0 => Err(error.into()),
             Err(error) => Err(Failure::new(format_args!("{error}; the export is incomplete after {count} entities"))),
         }
+    }
+
+    /// Reports what an export that reached the last page lacks.
+    fn conclude(&self, count: u64, before: &Health, after: &Health, console: &Console) -> Result<(), Failure> {
+        if after.hidden > 0 {
+            console.note("warning", format_args!("entities that the schema hides are not exported: {}", after.hidden));
+        }
+        if let Some(members) = before.unsynced().or_else(|| after.unsynced()) {
+            console.note("warning", format_args!("the export may lack writes of these members: {members}"));
+        }
+        if let Some(problem) = [before, after].into_iter().find_map(|health| health.problem("collection-recovering")) {
+            return Err(Failure::new(format_args!("the export is incomplete after {count} entities: {problem}")));
+        }
+        match (count, &self.prefix) {
+            (0, Some(prefix)) => console.note("warning", format_args!("no entity's id starts with '{prefix}'")),
+            (0, None) => console.note("warning", "the collection has no entities"),
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@ mod entity;
 mod erase;
 mod export;
 mod get;
+mod health;
 mod import;
 mod ls;
 mod put;

@@ -19,6 +19,7 @@ mod cluster;
 mod convergence;
 mod daemon;
 mod erasure;
+mod evidence;
 mod recovery;
 mod semantics;
 mod sites;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use rhio_api::model::CollectionStatus;
+use rhio_api::model::{CollectionState, CollectionStatus};
 use rhio_collections::store::{bucket, streams};
 use rhio_config::{Collection, Config};
 use rhio_nats::survey::{StreamError, Survey};
@@ -51,10 +51,16 @@ async fn check(world: &World, name: &str) -> CheckResult {
             format!("the KV bucket '{}' exists without the collection's streams", bucket(name)),
             "if rhio did not create that bucket, it will not use it: give the collection another name",
         ),
+        (Ok(_), None) if daemon.is_some_and(|status| status.health.ready) => CheckResult::warn(
+            "the running daemon does not have this collection",
+            "reload or restart it, and see `rhio status` if it refuses the configuration",
+        ),
         (Ok(exist), None) if exist.contains(&false) => {
             CheckResult::ok("its streams and KV bucket do not all exist yet and will be created")
         }
-        (Ok(_), None) => CheckResult::ok("its streams and KV bucket exist"),
+        (Ok(_), None) => {
+            CheckResult::ok("its streams and KV bucket exist; only a running daemon compares it with its members")
+        }
     }
 }
 
@@ -96,6 +102,27 @@ fn reported(collection: &CollectionStatus) -> CheckResult {
             hidden_entities(collection),
             "allow the properties that they were written with, or write each of them again",
         ),
-        None => CheckResult::ok(format!("{}, {}", collection.state.name(), counted(collection.deltas, "delta"))),
+        None => compared(collection),
+    }
+}
+
+/// A member that has not been compared is no evidence.
+fn compared(collection: &CollectionStatus) -> CheckResult {
+    let mut detail = format!("{}, {}", collection.state.name(), counted(collection.deltas, "delta"));
+    let members = &collection.members;
+    let unsynced: Vec<_> = members.iter().filter(|member| member.state != "synced").collect();
+    if !members.is_empty() {
+        let synced = members.len() - unsynced.len();
+        detail.push_str(&format!(", in sync with {synced} of {}", counted(members.len() as u64, "other member")));
+    }
+    for member in &unsynced {
+        detail.push_str(&format!("; {}: {}", member.title(), member.state));
+    }
+    if collection.state != CollectionState::Ready {
+        CheckResult::warn(detail, "it serves no requests yet; check again when `rhio status` shows it as ready")
+    } else if unsynced.iter().any(|member| member.state != "syncing") {
+        CheckResult::warn(detail, "this site may lack their writes; see the peer checks, and `rhio status` there")
+    } else {
+        CheckResult::ok(detail)
     }
 }
