@@ -31,3 +31,4 @@ mod protocol_blobs_reader;
 mod protocol_reader;
 mod row;
 mod same_key;
+mod stopping;

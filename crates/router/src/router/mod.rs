@@ -304,6 +304,12 @@ impl Router {
 
     /// Stops all workers, and waits until they have drained. The caller sets the timeout.
     pub async fn shutdown(&self) {
+        // Tasks stop in any order. A test can force the one in which peers see the most of it.
+        if let Some(millis) = failpoint::setting("RHIO_TEST_SUBSCRIPTIONS_STOP_FIRST_MILLIS") {
+            self.layers.messages.registry.subscriptions().iter().for_each(|of| of.stop.cancel());
+            self.layers.objects.registry.subscriptions().iter().for_each(|of| of.stop.cancel());
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+        }
         self.tasks.stop.cancel();
         self.tasks.tracker.close();
         self.tasks.tracker.wait().await;

@@ -42,6 +42,7 @@ pub fn apply(
     let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
     layers.objects.store.set_backups(backups.collect());
     reconcile_objects(&layers.objects, tasks, gate, desired);
+    end_unsubscribed(layers);
     tasks.spawn_cancellable(end_unpublished(layers.clone()));
 }
 
@@ -207,6 +208,14 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
             Some(subscription)
         },
     ));
+}
+
+/// Withdraws the receipts of subscriptions that were removed.
+fn end_unsubscribed(layers: &Layers) {
+    let streams = layers.messages.registry.subscriptions();
+    let buckets = layers.objects.registry.subscriptions();
+    let ids = streams.iter().map(|of| of.status.id()).chain(buckets.iter().map(|of| of.status.id()));
+    layers.replication.receipts.board.retain(ids);
 }
 
 /// Revokes the forwarding grants of publications that were removed.

@@ -1,4 +1,7 @@
 //! What this node's subscriptions are ready to sign for.
+//!
+//! A receipt without an entry here is withdrawn. So entries follow the configuration, and outlive the tasks that post them: a
+//! node that stops, or a reload that restarts a subscription, has lost no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,40 +34,51 @@ type ProviderOf = Box<dyn Fn() -> Option<PublicKey> + Send + Sync>;
 
 struct Entry {
     author: PublicKey,
-    subscription: u64,
+    /// Counts the restarts of the subscription. Only its latest task posts.
+    generation: u64,
     provider: ProviderOf,
     /// `None` while it recovers.
     statements: Option<Arc<[Statement]>>,
 }
 
-/// The subscriptions, in the order of their registration.
+/// The configured subscriptions, by the number that their receipts carry.
 #[derive(Clone, Default)]
 pub struct Board(watch::Sender<BTreeMap<u64, Entry>>);
 
-/// A subscription's place on the board, until it is dropped.
+/// The handle with which a subscription's task updates its entry.
 pub struct Posting {
     board: Board,
-    key: u64,
+    subscription: u64,
+    generation: u64,
+}
+
+fn number(id: &str) -> u64 {
+    u64::from_be_bytes(blake3::hash(id.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default())
 }
 
 impl Board {
-    /// Registers the subscription with this id.
+    /// Registers the subscription with this id as recovering, in place of an earlier one.
     pub fn register(&self, author: PublicKey, id: &str, provider: ProviderOf) -> Posting {
-        let subscription =
-            u64::from_be_bytes(blake3::hash(id.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default());
-        let mut key = 0;
+        let subscription = number(id);
+        let mut generation = 0;
         self.0.send_modify(|entries| {
-            key = entries.last_key_value().map_or(0, |(last, _)| last + 1);
-            entries.insert(key, Entry { author, subscription, provider, statements: None });
+            generation = entries.get(&subscription).map_or(0, |previous| previous.generation + 1);
+            entries.insert(subscription, Entry { author, generation, provider, statements: None });
         });
-        Posting { board: self.clone(), key }
+        Posting { board: self.clone(), subscription, generation }
+    }
+
+    /// Removes all subscriptions but those with these ids.
+    pub fn retain<'a>(&self, ids: impl Iterator<Item = &'a str>) {
+        let configured: BTreeSet<u64> = ids.map(number).collect();
+        self.0.send_modify(|entries| entries.retain(|subscription, _| configured.contains(subscription)));
     }
 
     /// The statements about an author's logs, by subscription. `None` for one that is recovering.
     pub fn of(&self, author: PublicKey) -> BTreeMap<u64, Option<Arc<[Statement]>>> {
         let entries = self.0.borrow();
-        let of_author = entries.values().filter(|entry| entry.author == author);
-        of_author.map(|entry| (entry.subscription, entry.statements.clone())).collect()
+        let of_author = entries.iter().filter(|(_, entry)| entry.author == author);
+        of_author.map(|(subscription, entry)| (*subscription, entry.statements.clone())).collect()
     }
 
     /// Each author, with the providers of its subscriptions.
@@ -105,7 +119,8 @@ impl Posting {
         let ranges: usize = statements.iter().map(|statement| statement.numbers.ranges().count()).sum();
         let statements = Some(Arc::from(statements));
         let has_changed = self.board.0.send_if_modified(|entries| {
-            let entry = entries.get_mut(&self.key).filter(|entry| entry.statements != statements);
+            let entry = entries.get_mut(&self.subscription).filter(|entry| entry.generation == self.generation);
+            let entry = entry.filter(|entry| entry.statements != statements);
             entry.map(|entry| entry.statements = statements).is_some()
         });
         let interval = Duration::from_micros(ranges as u64 * 100).clamp(MIN_INTERVAL, MAX_INTERVAL);
@@ -113,8 +128,28 @@ impl Posting {
     }
 }
 
-impl Drop for Posting {
-    fn drop(&mut self) {
-        self.board.0.send_modify(|entries| drop(entries.remove(&self.key)));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_outlives_its_task_and_ends_with_its_configuration() {
+        let author = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
+        let log = LogId::from_bytes([1; 32]);
+        let statement = Statement { log, head: None, scope: Scope::Objects, numbers: NumberSet::default() };
+        let board = Board::default();
+        board.register(author, "s", Box::new(|| None)).post(vec![statement.clone()]);
+        assert!(board.has(log), "the task has ended");
+
+        let stopping = board.register(author, "s", Box::new(|| None));
+        let restarted = board.register(author, "s", Box::new(|| None));
+        stopping.post(Vec::new());
+        assert_eq!(board.of(author), BTreeMap::from([(number("s"), None)]), "it is recovering");
+        restarted.post(vec![statement]);
+        board.retain(["s"].into_iter());
+        assert!(board.has(log));
+
+        board.retain(["other"].into_iter());
+        assert!(board.of(author).is_empty());
     }
 }
