@@ -184,7 +184,7 @@ impl Connection {
     }
 
     /// Tells it from every other connection of this process.
-    pub(crate) fn id(&self) -> usize {
+    pub fn id(&self) -> usize {
         self.quic.stable_id()
     }
 

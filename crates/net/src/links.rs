@@ -298,6 +298,13 @@ impl Links {
         self.inner.changed.subscribe()
     }
 
+    /// All live connections. A peer can have several.
+    pub fn connections(&self) -> Vec<(PublicKey, Connection)> {
+        let live = self.inner.live.lock();
+        let all = live.iter().flat_map(|(peer, links)| links.iter().map(|link| (*peer, link.connection.clone())));
+        all.filter(|(_, connection)| connection.close_reason().is_none()).collect()
+    }
+
     /// The live connections that this node made.
     pub fn dialled(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();

@@ -22,6 +22,7 @@ const LOCAL: &[&str] = &[
     super::service::CAPABILITY,
     super::service::DESCRIBE,
     super::service::DIGESTS,
+    super::service::INSTANCE,
     super::service::LOCATE,
     super::service::OMISSIONS,
     super::shard::CAPABILITY,

@@ -17,6 +17,8 @@ pub const DESCRIBE: &str = "stream-describe";
 pub const LOCATE: &str = "stream-locate";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
+/// Service and capability: a random id that tells processes with one key apart.
+pub const INSTANCE: &str = "instance-id";
 /// Service and capability: the author's signed statements of which records it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";
 

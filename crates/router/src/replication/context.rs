@@ -11,6 +11,7 @@ use rhio_net::links::Links;
 
 use super::forks::Forks;
 use super::grants::Grants;
+use super::instances::Instances;
 use super::receipt_store::Receipts;
 use crate::runtime::barrier::Barrier;
 use crate::runtime::log_throttle::LogThrottle;
@@ -26,6 +27,7 @@ pub struct Context {
     pub gossip: Arc<Gossip>,
     pub grants: Arc<Grants>,
     pub forks: Forks,
+    pub instances: Instances,
     pub receipts: Receipts,
     pub forwarding: Forwarding,
     /// Limits the sessions that re-read a log.

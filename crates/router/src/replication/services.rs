@@ -43,21 +43,31 @@ pub async fn send(
     service: &str,
     body: &[u8],
 ) -> Result<Bytes, PeerRequestError> {
+    let connection = cx.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
+    send_on(&connection, capability, service, body).await
+}
+
+/// Like [`send`], on one particular connection.
+pub async fn send_on(
+    connection: &Connection,
+    capability: &str,
+    service: &str,
+    body: &[u8],
+) -> Result<Bytes, PeerRequestError> {
     let payload = service::join(service, body);
     if payload.len() > MAX_LEN {
         return Err(PeerRequestError::Failed(format!("the request exceeds {MAX_LEN} bytes")));
     }
-    let connection = cx.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
     if !connection.supports(capability).await {
         let is_known = connection.capabilities().is_some() && connection.close_reason().is_none();
         return Err(if is_known { PeerRequestError::Unsupported } else { PeerRequestError::NotConnected });
     }
     let exchange = async {
-        let (mut writer, mut reader) = stream::open(&connection).await?;
+        let (mut writer, mut reader) = stream::open(connection).await?;
         writer.send_extension(REQUEST, &payload).await?;
         reader.next_extension(RESPONSE, MAX_LEN).await?.ok_or(StreamError::Truncated)
     };
-    while_active(&connection, exchange).await.map_err(|error| match connection.close_reason() {
+    while_active(connection, exchange).await.map_err(|error| match connection.close_reason() {
         Some(_) => PeerRequestError::NotConnected,
         None => PeerRequestError::Failed(error.to_string()),
     })

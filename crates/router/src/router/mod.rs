@@ -25,9 +25,10 @@ use crate::objects::store::ObjectStore;
 use crate::objects::writer::multipart_checkpoint;
 use crate::replication::forks::Forks;
 use crate::replication::grants::Grants;
+use crate::replication::instances::Instances;
 use crate::replication::receipt_store::Receipts;
 use crate::replication::receipts::uplink;
-use crate::replication::server;
+use crate::replication::{duplicate_keys, server};
 use crate::runtime::clock::now_millis;
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
@@ -156,6 +157,7 @@ impl Router {
             links,
             grants,
             forks: Forks::new(Arc::clone(&state)),
+            instances: Instances::new(fastrand::u128(..).to_be_bytes()),
             receipts: Receipts::new(me),
             forwarding: settings.forwarding,
             catch_ups: server::catch_ups(),
@@ -238,6 +240,7 @@ impl Router {
         });
         tasks.spawn(|stop| async move { grants.keep(stop).await });
         tasks.spawn(|stop| async move { cx.forks.load(stop).await });
+        tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
         tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
         tasks.spawn_cancellable(receipts::keep(self.layers.clone()));
         tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.layers.messages))));

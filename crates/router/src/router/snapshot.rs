@@ -25,6 +25,7 @@ use crate::objects::subscription::handover::HandoverStatus;
 use crate::objects::transfers::Transfer;
 use crate::objects::validation::HeldBack;
 use crate::replication::context::Context;
+use crate::replication::duplicate_keys;
 use crate::replication::readership::Reader;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{Count, LogEnd, Report};
@@ -214,6 +215,7 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
         status.subscriptions.push(bucket_subscription(cx, &entry, until));
     }
     degrade("blobs referenced by messages", objects.blob_requests.conditions());
+    status.conditions.extend(duplicate_keys::conditions(cx));
     status.subscriptions.extend(view.placeholders.iter().map(blocked_subscription));
     status
 }

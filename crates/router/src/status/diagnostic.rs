@@ -266,6 +266,10 @@ causes! {
     PeerNameConflict: "peer-name-conflict" =>
         "A joined peer is ignored because 'nodes' gives its name to another key.",
         "rename the entry in 'nodes', or remove the joined peer with 'rhio peers remove NAME'";
+    PeerKeyDuplicated: "peer-key-duplicated" =>
+        "Several running nodes use one peer's key, as clones of a disk image do.",
+        "give each node a key of its own and link it under that key (docs/guides/linking.md); replicas of one node need \
+         the same NATS and 'ha.enabled'; this clears 30 seconds after only one is left";
     SubscriptionOverlaps: "subscription-overlaps" =>
         "Two subscriptions into one stream conflict in subject, start or local_subject, and name the same author once by name and once by key.",
         "remove one of them, or make their subjects disjoint";
