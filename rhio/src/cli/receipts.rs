@@ -62,6 +62,7 @@ fn row(of: &ReaderReceipt) -> Row {
         }
         _ => Cell::toned(Tone::Odd, &of.detail),
     };
+    notes.extend(of.notice.clone().map(|notice| (Tone::Odd, notice)));
     let signed = Cell::new(of.signed_at.as_deref().unwrap_or("-"));
     Row { cells: vec![Cell::new(publication), Cell::new(&of.node), state, signed], notes }
 }

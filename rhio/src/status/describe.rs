@@ -209,6 +209,7 @@ pub fn publication(entry: PublicationStatus, names: &Names) -> model::Publicatio
         last_error_remedy: last.map(|last| last.diagnostic.remedy().to_owned()),
         last_error_at: last.map(|last| rfc3339(last.at)),
         troubles: troubles(report),
+        notices: obstacles(entry.notices),
         obstacle_count: entry.failure_count as u64,
         obstacles: obstacles(entry.failures),
     }

@@ -29,6 +29,7 @@ mod protocol_blobs;
 mod protocol_blobs_content;
 mod protocol_blobs_reader;
 mod protocol_reader;
+mod republishing;
 mod row;
 mod same_key;
 mod stopping;

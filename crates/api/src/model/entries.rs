@@ -171,6 +171,9 @@ pub struct Publication {
     pub readers: Vec<Reader>,
     /// Expiry of the forwarding grant unless it is renewed; `null` without a grant.
     pub forwardable_until: Option<String>,
+    /// Findings about the publication as a whole, each named after the setting that it concerns.
+    #[serde(default)]
+    pub notices: Vec<Obstacle>,
     /// Time of the last signed operation.
     pub last_progress: Option<String>,
     /// Message of the last error.
@@ -309,7 +312,7 @@ pub struct Subscription {
     pub restarts: u64,
     /// Whether a mass delete is held until an operator confirms it.
     pub held_deletes: bool,
-    /// Findings about a bucket subscription as a whole, each named after the setting that it concerns.
+    /// Findings about the subscription as a whole, each named after the setting that it concerns.
     #[serde(default)]
     pub notices: Vec<Obstacle>,
     /// How objects are written, and what the destination's server supports, as text for display; `null` for subjects.

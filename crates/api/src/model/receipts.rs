@@ -15,7 +15,7 @@ pub enum ReceiptState {
     NoReceipt,
     /// It runs a release without receipts.
     Unsupported,
-    /// The comparison failed.
+    /// The comparison failed, or the source has only items from other nodes.
     Unknown,
 }
 
@@ -81,6 +81,9 @@ pub struct ReaderReceipt {
     pub synced: bool,
     /// The state in words.
     pub detail: String,
+    /// Why it does not get the items that the source has from other nodes, and where to subscribe to them.
+    #[serde(default)]
+    pub notice: Option<String>,
     /// What it lacks.
     pub missing: Vec<Missing>,
     /// When it last signed, by its own clock.

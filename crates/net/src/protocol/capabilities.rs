@@ -17,6 +17,7 @@ const LOCAL: &[&str] = &[
     super::delta::CAPABILITY,
     super::exists::CAPABILITY,
     join::CAPABILITY,
+    super::notices::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,
     super::service::CAPABILITY,

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
+use crate::replication::notices::foreign::ForeignAuthors;
 use crate::replication::readership::Readership;
 use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
@@ -53,6 +54,7 @@ pub struct Publication {
     /// Most readers that this node serves itself, when others can serve the rest.
     max_direct: AtomicU32,
     pub redirects: Redirector,
+    pub foreign_authors: ForeignAuthors,
     /// What an operator sees of it.
     pub status: EntryStatus,
     /// Ends its task.
@@ -75,6 +77,7 @@ impl Publication {
             readership: Readership::new(readers),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
             redirects: Redirector::default(),
+            foreign_authors: ForeignAuthors::default(),
             status,
             stop,
         }

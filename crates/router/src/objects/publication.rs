@@ -27,6 +27,7 @@ use tracing::{error_span, warn};
 
 use super::failures::ObjectFailures;
 use super::validation::Candidate;
+use crate::replication::notices::foreign::ForeignAuthors;
 use crate::replication::readership::Readership;
 use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
@@ -130,6 +131,7 @@ pub struct BucketPublication {
     /// Who may read it, and who does now.
     pub readership: Readership,
     pub redirects: Redirector,
+    pub foreign_authors: Arc<ForeignAuthors>,
     max_direct: AtomicU32,
     /// Objects that can't be read, and what is there that can't be an object.
     pub failures: ObjectFailures,
@@ -165,6 +167,7 @@ impl BucketPublication {
             doubted: Notify::new(),
             readership: Readership::new(readers),
             redirects: Redirector::default(),
+            foreign_authors: Arc::default(),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
             failures: ObjectFailures::default(),
             unserved: Unserved::default(),

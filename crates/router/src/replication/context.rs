@@ -12,6 +12,7 @@ use rhio_net::links::Links;
 use super::forks::Forks;
 use super::grants::Grants;
 use super::instances::Instances;
+use super::notices::store::NoticeStore;
 use super::receipt_store::Receipts;
 use crate::runtime::barrier::Barrier;
 use crate::runtime::log_throttle::LogThrottle;
@@ -28,6 +29,7 @@ pub struct Context {
     pub grants: Arc<Grants>,
     pub forks: Forks,
     pub instances: Instances,
+    pub notices: NoticeStore,
     pub receipts: Receipts,
     pub forwarding: Forwarding,
     /// Limits the sessions that re-read a log.

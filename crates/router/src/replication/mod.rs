@@ -17,6 +17,7 @@ pub mod grants;
 pub mod instances;
 pub mod log_search;
 pub mod log_watch;
+pub mod notices;
 pub mod peer_records;
 pub mod readership;
 pub mod receipt_store;

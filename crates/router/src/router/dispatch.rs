@@ -103,6 +103,7 @@ async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incomi
         Ok(Ok(Some(rhio_net::protocol::partial::NOTICE))) => {
             cx.objects.registry.partial_readers.serve(incoming).await.map_err(Into::into)
         }
+        Ok(Ok(Some(rhio_net::protocol::notices::REQUEST))) => Box::pin(super::notices::serve(cx, incoming)).await,
         Ok(Ok(Some(rhio_net::protocol::receipts::REQUEST))) => Box::pin(super::receipts::serve(cx, incoming)).await,
         Ok(Ok(Some(rhio_net::protocol::receipts::AUDIT_REQUEST))) => Box::pin(super::audits::serve(cx, incoming)).await,
         Ok(Ok(Some(rhio_net::protocol::service::REQUEST))) => Box::pin(services.serve(incoming)).await,

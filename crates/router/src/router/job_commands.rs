@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::job_report;
 use super::jobs::{Admission, Entry, JobKind, Jobs, Part};
 use super::layers::Layers;
+use super::notices;
 use super::subscription_commands::{Target, find, left_out, request_resync, resync_result};
 use super::tasks::Tasks;
 use crate::messages::consumers::{self, PromoteOptions};
@@ -122,11 +123,13 @@ impl Runner {
             (JobKind::Demote, Target::Stream(entry)) => Box::pin(consumers::demote(cx, entry)).await.map(Output::Moved),
             (JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _permit = self.scan_permit(progress).await;
-                Ok(Output::Verified(Box::pin(messages::verify::run(cx, entry, deep, progress)).await))
+                let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
+                Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, target, verification)).await))
             }
             (JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _permit = self.scan_permit(progress).await;
-                Ok(Output::Verified(Box::pin(objects::verify::run(&self.layers.objects, entry, deep, progress)).await))
+                let verification = Box::pin(objects::verify::run(&self.layers.objects, entry, deep, progress)).await;
+                Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, target, verification)).await))
             }
             (JobKind::Prune, Target::Stream(entry)) => {
                 progress.phase("restoring missing messages", None);

@@ -48,6 +48,7 @@ mod jobs;
 mod layers;
 mod membership;
 mod names;
+mod notices;
 mod object_listing;
 mod peer_requests;
 mod pin_commands;
@@ -158,6 +159,7 @@ impl Router {
             grants,
             forks: Forks::new(Arc::clone(&state)),
             instances: Instances::new(fastrand::u128(..).to_be_bytes()),
+            notices: Default::default(),
             receipts: Receipts::new(me),
             forwarding: settings.forwarding,
             catch_ups: server::catch_ups(),
@@ -242,6 +244,7 @@ impl Router {
         tasks.spawn(|stop| async move { cx.forks.load(stop).await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
         tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
+        tasks.spawn_cancellable(notices::run(self.layers.clone()));
         tasks.spawn_cancellable(receipts::keep(self.layers.clone()));
         tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.layers.messages))));
         tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));

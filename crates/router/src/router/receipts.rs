@@ -14,6 +14,7 @@ use rhio_net::protocol::receipts::CAPABILITY;
 use tokio::time::{Instant, timeout_at};
 
 use super::layers::Layers;
+use super::notices::Findings;
 use crate::messages::receipts::wait::StreamWait;
 use crate::objects::receipts::wait;
 use crate::replication::readership::Readership;
@@ -72,6 +73,10 @@ pub struct ReaderReceipts {
     pub signed_at: Option<SystemTime>,
     /// What it lacks, or why that is unknown.
     pub missing: Result<Vec<Missing>, String>,
+    /// Why it does not get the items that the publication's source has from other nodes.
+    pub notice: Option<String>,
+    /// The source has no other items, so there is nothing to sign for.
+    pub gets_nothing: bool,
 }
 
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
@@ -92,6 +97,7 @@ fn readers(cx: &Layers, readership: &Readership, logs: &[LogId]) -> BTreeMap<Pub
 
 fn rows(
     cx: &Layers,
+    findings: &Findings,
     status: &EntryStatus,
     (stream, bucket): (Option<(String, String)>, Option<String>),
     readers: BTreeMap<PublicKey, Option<u64>>,
@@ -99,6 +105,8 @@ fn rows(
 ) -> Vec<ReaderReceipts> {
     let row = |(index, (reader, time)): (usize, (PublicKey, Option<u64>))| {
         let is_its = |missing: &&Missing| missing.node.is_none_or(|node| node == index);
+        let is_subscriber = time.is_some() || findings.has_reported(reader);
+        let skipped = findings.of_reader(status.id(), reader).filter(|_| is_subscriber);
         ReaderReceipts {
             publication: status.id().to_owned(),
             stream: stream.clone(),
@@ -111,6 +119,8 @@ fn rows(
                 .as_ref()
                 .map(|of| of.0.iter().filter(is_its).cloned().collect())
                 .map_err(ToString::to_string),
+            gets_nothing: skipped.as_ref().is_some_and(|finding| finding.is_total),
+            notice: skipped.map(|finding| finding.diagnostic.to_string()),
         }
     };
     readers.into_iter().enumerate().map(row).collect()
@@ -121,13 +131,14 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipts> {
     let (deadline, mut all) = (Instant::now() + REPORT_TIMEOUT, Vec::new());
     let timed_out = |_| Err(anyhow!("timed out comparing the receipts"));
     let _ = timeout_at(deadline, cx.replication.receipts.loaded()).await;
+    let findings = Findings::refreshed(cx);
     for publication in cx.objects.registry.publications() {
         let log = publication.view().borrow().as_ref().map(|view| view.log);
         let readers = readers(cx, &publication.readership, log.as_slice());
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, wait::lacking(&cx.objects, &publication, &nodes)).await;
         let about = (None, Some(publication.bucket.name().to_owned()));
-        all.extend(rows(cx, &publication.status, about, readers, &lacking.unwrap_or_else(timed_out)));
+        all.extend(rows(cx, &findings, &publication.status, about, readers, &lacking.unwrap_or_else(timed_out)));
     }
     for publication in cx.messages.registry.publications() {
         let logs = publication.logs().borrow().clone();
@@ -141,7 +152,7 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipts> {
         });
         let lacking = lacking.await.unwrap_or_else(timed_out);
         let about = (Some((publication.stream.clone(), publication.filter.to_string())), None);
-        all.extend(rows(cx, &publication.status, about, readers, &lacking));
+        all.extend(rows(cx, &findings, &publication.status, about, readers, &lacking));
     }
     all
 }

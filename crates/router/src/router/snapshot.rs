@@ -15,6 +15,7 @@ use rhio_net::records::PeerReport;
 use super::blocked::Placeholder;
 use super::layers::Layers;
 use super::names::Blocked;
+use super::notices::{Finding, Findings};
 use super::reconciler::View;
 use crate::messages::publication::Publication;
 use crate::messages::subscription::{Discards, Subscription};
@@ -28,7 +29,7 @@ use crate::replication::context::Context;
 use crate::replication::duplicate_keys;
 use crate::replication::readership::Reader;
 use crate::status::diagnostic::Diagnostic;
-use crate::status::{Count, LogEnd, Report};
+use crate::status::{Count, Lag, LogEnd, Report, summarize};
 
 /// Failed objects that are listed with an entry.
 const MAX_FAILURES: usize = 100;
@@ -92,6 +93,8 @@ pub struct PublicationStatus {
     pub readers: Vec<Reader>,
     /// When its forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
     pub forwardable_until: u64,
+    /// Findings about the publication as a whole.
+    pub notices: Vec<ObjectFailure>,
     /// How many objects have failed.
     pub failure_count: usize,
     /// The first of them.
@@ -135,7 +138,7 @@ pub struct SubscriptionStatus {
     pub objects: Count,
     /// Whether deletes wait for confirmation.
     pub holds_deletes: bool,
-    /// Findings about a bucket subscription as a whole.
+    /// Findings about the subscription as a whole.
     pub notices: Vec<ObjectFailure>,
     /// How it writes to its bucket, and what that bucket's server supports.
     pub write_strategy: Option<String>,
@@ -191,9 +194,11 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
     let mut degrade = |what: &str, conditions: Vec<Diagnostic>| {
         status.conditions.extend(conditions.into_iter().map(|condition| (what.to_owned(), condition)));
     };
+    let findings = Findings::new(layers);
     for entry in messages.registry.publications() {
-        degrade(entry.status.name(), entry.status.conditions());
-        status.publications.push(stream_publication(&entry));
+        let skipped = findings.of_publication(entry.status.id(), &entry.readership);
+        degrade(entry.status.name(), [entry.status.conditions(), skip_conditions(&skipped)].concat());
+        status.publications.push(stream_publication(&entry, skip_notices(skipped)));
     }
     for entry in messages.registry.subscriptions() {
         degrade(entry.status.name(), entry.status.conditions());
@@ -202,22 +207,46 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
         degrade(entry.status.name(), Vec::from_iter(discards.map(|discards| discards.diagnostic)));
         let until = until(entry.author, Interest::Messages(entry.filter.clone()));
         let consumers = if detail == Detail::Full { messages.consumers.status(entry.status.id()) } else { Vec::new() };
-        status.subscriptions.push(stream_subscription(cx, &entry, until, consumers));
+        let mut subscription = stream_subscription(cx, &entry, until, consumers);
+        let skipped = Vec::from_iter(findings.of_stream(&entry));
+        degrade(entry.status.name(), skip_conditions(&skipped));
+        subscription.notices.extend(skip_notices(skipped));
+        if let Some(waiting) = findings.waiting_publication(&entry) {
+            degrade(entry.status.name(), vec![waiting]);
+            subscription.report.lag = Lag::default();
+            subscription.report.lag_age = None;
+        }
+        status.subscriptions.push(subscription);
     }
     for entry in objects.registry.publications() {
         degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
-        status.publications.push(bucket_publication(cx, &entry));
+        let skipped = findings.of_publication(entry.status.id(), &entry.readership);
+        degrade(entry.status.name(), skip_conditions(&skipped));
+        status.publications.push(bucket_publication(cx, &entry, skip_notices(skipped)));
     }
     for entry in objects.registry.subscriptions() {
         degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
         degrade(entry.status.name(), [entry.handover.status().conditions(), entry.notices.conditions()].concat());
         let until = until(entry.author, Interest::Bucket(entry.remote.clone()));
-        status.subscriptions.push(bucket_subscription(cx, &entry, until));
+        let mut subscription = bucket_subscription(cx, &entry, until);
+        let skipped = Vec::from_iter(findings.of_bucket(&entry));
+        degrade(entry.status.name(), skip_conditions(&skipped));
+        subscription.notices.extend(skip_notices(skipped));
+        status.subscriptions.push(subscription);
     }
     degrade("blobs referenced by messages", objects.blob_requests.conditions());
     status.conditions.extend(duplicate_keys::conditions(cx));
     status.subscriptions.extend(view.placeholders.iter().map(blocked_subscription));
     status
+}
+
+fn skip_conditions(findings: &[Finding]) -> Vec<Diagnostic> {
+    summarize(findings.iter().filter(|finding| finding.is_total).map(|finding| &finding.diagnostic))
+}
+
+fn skip_notices(findings: Vec<Finding>) -> Vec<ObjectFailure> {
+    let notice = |Finding { diagnostic, since, .. }| ObjectFailure { name: "subscribe".to_owned(), diagnostic, since };
+    findings.into_iter().map(notice).collect()
 }
 
 fn peers(cx: &Context, view: &View) -> Vec<PeerStatus> {
@@ -230,7 +259,7 @@ fn peers(cx: &Context, view: &View) -> Vec<PeerStatus> {
     cx.links.report().into_iter().map(peer).collect()
 }
 
-fn stream_publication(publication: &Publication) -> PublicationStatus {
+fn stream_publication(publication: &Publication, notices: Vec<ObjectFailure>) -> PublicationStatus {
     let live = publication.logs().borrow().live.clone();
     let progress = live.map(|live| (live.log, *live.progress().borrow()));
     PublicationStatus {
@@ -252,12 +281,13 @@ fn stream_publication(publication: &Publication) -> PublicationStatus {
         objects: Count::default(),
         readers: publication.readership.list(),
         forwardable_until: publication.charter().map_or(0, |grant| grant.statement().until),
+        notices,
         failure_count: 0,
         failures: Vec::new(),
     }
 }
 
-fn bucket_publication(cx: &Context, publication: &BucketPublication) -> PublicationStatus {
+fn bucket_publication(cx: &Context, publication: &BucketPublication, notices: Vec<ObjectFailure>) -> PublicationStatus {
     let (bucket, view) = (publication.bucket.name(), publication.view().borrow().clone());
     let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
     let (unreadable, objects) = {
@@ -283,6 +313,7 @@ fn bucket_publication(cx: &Context, publication: &BucketPublication) -> Publicat
         objects,
         readers: publication.readership.list(),
         forwardable_until: grant.map_or(0, |grant| grant.statement().until),
+        notices,
         failure_count: publication.failures.count(),
         failures: publication.failures.list(None, MAX_FAILURES),
     }

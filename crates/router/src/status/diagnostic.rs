@@ -284,6 +284,10 @@ causes! {
         "The author has no matching publication, or that publication is starting or waiting.",
         "run 'rhio status' on the author: fix the publication if it is waiting; if it is not listed, compare this \
          'subject' with the author's 'publish'";
+    NotRepublished: "not-republished" =>
+        "A published stream or bucket holds items that were replicated from another node, and rhio never republishes those.",
+        "subscribe to their author; a node in between can forward them (docs/guides/forwarding.md); no action needed \
+         if only the publishing node's own items are wanted";
     PeerUnavailable: "peer-unavailable" =>
         "The peer is connected but cannot serve the data now.",
         "run 'rhio status' on the peer; rhio retries automatically";

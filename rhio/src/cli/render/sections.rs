@@ -118,6 +118,13 @@ fn obstacles(count: u64, first: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
     }
 }
 
+fn notices(notices: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
+    for notice in notices {
+        notes.push((Tone::Odd, notice.problem.clone()));
+        notes.push((Tone::Plain, format!("→ {}", notice.remedy)));
+    }
+}
+
 /// What was done a second since the last look.
 fn speed(view: &View<'_>, uptime: f64, kind: Kind, before: Option<Totals>, now: Totals) -> Option<(Tone, String)> {
     let seconds = uptime - view.before?.uptime_seconds;
@@ -223,10 +230,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
-        for notice in &entry.notices {
-            notes.push((Tone::Odd, notice.problem.clone()));
-            notes.push((Tone::Plain, format!("→ {}", notice.remedy)));
-        }
+        notices(&entry.notices, &mut notes);
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
             notes.push((Tone::Odd, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
             notes.push((Tone::Plain, format!("→ {}", reason.remedy)));
@@ -302,6 +306,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         }
         notes.extend(unclear(entry.losses, "the stream discarded"));
         obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
+        notices(&entry.notices, &mut notes);
         let left = time_left(status, entry.forwardable_until.as_deref());
         notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));
         let before = view.before.and_then(|before| before.publications.iter().find(|other| other.id == entry.id));

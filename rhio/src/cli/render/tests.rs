@@ -98,6 +98,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
         troubles: Default::default(),
         obstacle_count: 0,
         obstacles: Vec::new(),
+        notices: Vec::new(),
     }
 }
 

@@ -36,8 +36,10 @@ fn reader(of: ReaderReceipts) -> model::ReaderReceipt {
         _ if of.is_unsupported => (ReceiptState::Unsupported, "receipts not supported"),
         Err(error) => (ReceiptState::Unknown, error.as_str()),
         Ok(_) if of.signed_at.is_none() => (ReceiptState::NoReceipt, "no receipt"),
-        Ok(missing) if missing.is_empty() => (ReceiptState::Synced, "fully synced"),
-        Ok(_) => (ReceiptState::Behind, "behind"),
+        Ok(missing) if !missing.is_empty() => (ReceiptState::Behind, "behind"),
+        Ok(_) if of.gets_nothing => (ReceiptState::Unknown, "nothing to sign for"),
+        Ok(_) if of.notice.is_some() => (ReceiptState::Synced, "own items synced"),
+        Ok(_) => (ReceiptState::Synced, "fully synced"),
     };
     let (detail, (stream, subject)) = (detail.to_owned(), of.stream.unzip());
     let lacks = of.missing.ok().filter(|_| !of.is_unsupported).unwrap_or_default();
@@ -50,6 +52,7 @@ fn reader(of: ReaderReceipts) -> model::ReaderReceipt {
         state,
         synced: state == ReceiptState::Synced,
         detail,
+        notice: of.notice,
         missing: lacks.into_iter().map(|lack| missing(lack, unit, |_| Some(node.clone()))).collect(),
         signed_at: of.signed_at.map(rfc3339),
         node,

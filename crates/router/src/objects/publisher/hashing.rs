@@ -69,7 +69,7 @@ pub enum Imported {
     /// Another version is there than the one that was to be read; nothing was read.
     Other(Object),
     /// This version was fetched from another node, and is not to be published.
-    Foreign(Etag),
+    Foreign(Object),
     /// Nothing is there.
     Gone,
 }
@@ -99,7 +99,7 @@ pub async fn import(
         None => Ownership::Own,
     };
     if ownership == Ownership::Foreign {
-        return Ok(Imported::Foreign(object.etag));
+        return Ok(Imported::Foreign(object));
     }
     let version = (object.size, object.modified, &object.etag.0);
     if wanted.is_some_and(|wanted| (wanted.size, wanted.modified, &wanted.etag) != version) {
@@ -141,7 +141,7 @@ pub async fn import(
             VerifiedVersion::new(bucket.name(), key, &object.etag, &hashed.hash).record(&owner.state).await;
         }
         progress.done();
-        return Ok(Imported::Foreign(object.etag));
+        return Ok(Imported::Foreign(object));
     }
     hashed.sink.keep(hashed.hash, hashed.size)?;
     progress.done();

@@ -9,6 +9,7 @@ use super::hashing::{self, ImportError, Imported};
 use super::ownership::{Owner, Ownership, is_inherited};
 use crate::objects::side_files::SideFiles;
 use crate::objects::store::ObjectStore;
+use crate::replication::notices::foreign::ForeignAuthors;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 pub(super) fn listed(listed: Listed) -> ScannedObject {
@@ -17,6 +18,14 @@ pub(super) fn listed(listed: Listed) -> ScannedObject {
 
 fn seen(key: &ObjectKey, object: Object) -> ScannedObject {
     ScannedObject { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
+}
+
+/// The result for a replicated object. Its author is recorded for the publication's subscribers.
+fn foreign(object: Object, authors: &ForeignAuthors) -> ScanResult {
+    if let Some(origin) = object.own_origin() {
+        authors.record(origin.author.as_bytes());
+    }
+    ScanResult::Foreign(object.etag.0)
 }
 
 /// Whether the catalog says that an object has tags.
@@ -30,12 +39,13 @@ pub(super) async fn run(
     owner: &Owner,
     bucket: &dyn Bucket,
     side_files: &SideFiles,
+    authors: &ForeignAuthors,
     request: &ScanRequest,
     tagged: bool,
 ) -> Result<ScanResult, ImportError> {
     let key = request.key();
     if let ScanRequest::Glance(_) = request {
-        return describe(owner, bucket, key, tagged).await;
+        return describe(owner, bucket, authors, key, tagged).await;
     }
     let read = matches!(request, ScanRequest::Read { .. });
     // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
@@ -53,7 +63,7 @@ pub(super) async fn run(
             return Ok(link.map_or(ScanResult::Gone, ScanResult::Hidden));
         };
         if owner.classify(bucket.name(), key, &object).await == Ownership::Foreign {
-            return Ok(ScanResult::Foreign(object.etag.0));
+            return Ok(foreign(object, authors));
         }
         if !read {
             return Ok(ScanResult::There(seen(key, object)));
@@ -66,7 +76,7 @@ pub(super) async fn run(
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;
     match hashing::import(store, bucket, key, size, wanted, Some(owner)).await {
-        Ok(Imported::Foreign(etag)) => Ok(ScanResult::Foreign(etag.0)),
+        Ok(Imported::Foreign(object)) => Ok(foreign(object, authors)),
         Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, owner.key)) => {
             Ok(ScanResult::Foreign(put.etag))
         }
@@ -92,6 +102,7 @@ pub(super) async fn run(
 async fn describe(
     owner: &Owner,
     bucket: &dyn Bucket,
+    authors: &ForeignAuthors,
     key: &ObjectKey,
     tagged: bool,
 ) -> Result<ScanResult, ImportError> {
@@ -99,7 +110,7 @@ async fn describe(
     let Some(object) = object else { return Ok(ScanResult::Gone) };
     let ownership = owner.classify(bucket.name(), key, &object).await;
     if ownership == Ownership::Foreign {
-        return Ok(ScanResult::Foreign(object.etag.0));
+        return Ok(foreign(object, authors));
     }
     let mut attributes = object.attributes.clone();
     // Not every server reports tags in a HEAD, and S3 does not without the permission to read them.

@@ -138,6 +138,7 @@ impl<'a> Scanner<'a> {
             let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
                 && (self.publication.inventory().holds(request.key()) || self.census.remembered().holds(request.key()));
             let folder = Arc::clone(&self.publication.folder);
+            let authors = Arc::clone(&self.publication.foreign_authors);
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
@@ -145,7 +146,7 @@ impl<'a> Scanner<'a> {
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
-                let mut result = probe::run(&store, &owner, &*bucket, &side_files, &request, is_tagged).await;
+                let mut result = probe::run(&store, &owner, &*bucket, &side_files, &authors, &request, is_tagged).await;
                 if may_delete && matches!(result, Ok(ScanResult::Gone)) && !folder.allows_delete(&*bucket).await {
                     result = Ok(ScanResult::Failed(REASON_REPLACED.to_owned()));
                 }

@@ -46,8 +46,8 @@ function entryNotes(entry) {
   if (entry.held_back?.undecided || entry.held_back?.invalid) {
     notes.push({ id: "held", level: "warn", lead: "Objects held back", text: `${count(entry.held_back.undecided)} undecided, ${count(entry.held_back.invalid)} invalid` });
   }
-  for (const one of entry.notices ?? []) {
-    notes.push({ id: `notice-${one.name}`, level: "warn", lead: "Notice", text: one.problem, remedy: one.remedy });
+  for (const [index, one] of (entry.notices ?? []).entries()) {
+    notes.push({ id: `notice-${index}`, level: "warn", lead: "Notice", text: one.problem, remedy: one.remedy });
   }
   for (const [index, one] of (entry.handover?.reasons ?? []).entries()) {
     notes.push({ id: `handover-${index}`, level: "warn", lead: `Awaiting handover: ${count(one.count)}`, text: withNames(one.problem), remedy: one.remedy });

@@ -4,6 +4,7 @@
 
 use futures_util::FutureExt;
 use rhio_core::log::record::Position;
+use rhio_core::messages::headers::{self, PUBLIC_KEY};
 use rhio_core::messages::publisher::ingest::Gap;
 use rhio_core::messages::publisher::ingest::admission::Content;
 use rhio_core::messages::signed::Signatures;
@@ -60,6 +61,9 @@ impl Session {
             Some(message) => Box::pin(self.stamps.is_copied(&self.cx, &self.publication, source, message)).await?,
             None => false,
         };
+        if let Some(message) = stamped.as_ref().filter(|_| !is_copied) {
+            self.publication.foreign_authors.record(headers::get(&message.headers, PUBLIC_KEY).unwrap_or_default());
+        }
         let content = match record {
             _ if is_copied => Content::CopiedHeaders,
             Ok(Some(record)) => {

@@ -1,0 +1,188 @@
+//! The notices on the wire, and their text. They are JSON, and unknown fields are ignored. No IO.
+
+use std::fmt;
+
+use rhio_core::id::PublicKey;
+use rhio_core::subject::Filter;
+use rhio_core::text::plain;
+use rhio_net::protocol::notices::MAX_LEN;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// Subscriptions that one diagnostic recommends.
+const MAX_NAMED: usize = 3;
+
+/// What is published or subscribed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    Subject(#[serde(deserialize_with = "filter")] Filter),
+    Bucket { name: String, prefix: String },
+}
+
+fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Filter, D::Error> {
+    Filter::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+}
+
+impl Scope {
+    pub fn overlaps(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Subject(one), Self::Subject(other)) => one.overlaps(other),
+            (Self::Bucket { name, prefix }, Self::Bucket { name: other_name, prefix: other_prefix }) => {
+                name == other_name && (prefix.starts_with(other_prefix) || other_prefix.starts_with(prefix))
+            }
+            _ => false,
+        }
+    }
+
+    fn noun(&self) -> &'static str {
+        match self {
+            Self::Subject(_) => "messages",
+            Self::Bucket { .. } => "objects",
+        }
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Subject(filter) => write!(f, "subject '{}'", plain(filter.as_str())),
+            Self::Bucket { name, prefix } if prefix.is_empty() => write!(f, "bucket '{}'", plain(name)),
+            Self::Bucket { name, prefix } => write!(f, "prefix '{}' of bucket '{}'", plain(prefix), plain(name)),
+        }
+    }
+}
+
+/// Items in a publication's source that were replicated from another author, and are not republished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Skipped {
+    /// Where they are, in the publication's names.
+    pub scope: Scope,
+    pub author: PublicKey,
+    /// The same in that author's names; `None` if no subscription of the publishing node wrote them.
+    pub source: Option<Scope>,
+    /// The publication has no items of its own, so a subscriber gets nothing.
+    pub is_total: bool,
+}
+
+impl Skipped {
+    /// Whether a subscription gets such items from their author.
+    pub fn is_covered_by(&self, author: PublicKey, scope: &Scope) -> bool {
+        let is_same_kind = self.scope.noun() == scope.noun();
+        author == self.author && self.source.as_ref().map_or(is_same_kind, |source| source.overlaps(scope))
+    }
+}
+
+/// Tells `subscriber` where to get the skipped items; `None` if there are none. `name` gives a node's local name.
+pub fn diagnose(
+    skipped: &[Skipped],
+    subscriber: &str,
+    name: impl Fn(&PublicKey) -> Option<String>,
+) -> Option<Diagnostic> {
+    let noun = skipped.first()?.scope.noun();
+    let advice = |one: &Skipped| {
+        let node = name(&one.author).unwrap_or_else(|| one.author.to_string());
+        match &one.source {
+            Some(source) => format!("{source} of node {node}"),
+            None => format!("node {node}"),
+        }
+    };
+    let mut sources: Vec<_> = skipped.iter().take(MAX_NAMED).map(advice).collect();
+    if skipped.len() > MAX_NAMED {
+        sources.push(format!("{} more", skipped.len() - MAX_NAMED));
+    }
+    let share = if is_total(skipped) { "only" } else { "some" };
+    let message = format!(
+        "the publication's source has {share} {noun} from other nodes, and those are not passed on; to get them, \
+         {subscriber} must subscribe to {}",
+        sources.join(" and ")
+    );
+    Some(Diagnostic::new(ErrorCode::NotRepublished, message))
+}
+
+/// Whether a publication delivers nothing, because all of its items are skipped.
+pub fn is_total(skipped: &[Skipped]) -> bool {
+    skipped.iter().any(|one| one.is_total)
+}
+
+/// An author's notices for one subscriber. The subscriber's report repeats the skipped items that it does not get elsewhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Notices {
+    pub skipped: Vec<Skipped>,
+    /// Publications of messages that are waiting and serve no open log.
+    pub waiting: Vec<Scope>,
+}
+
+impl Notices {
+    pub fn is_empty(&self) -> bool {
+        self.skipped.is_empty() && self.waiting.is_empty()
+    }
+
+    /// The payload, without the notices that do not fit.
+    pub fn encode(mut self) -> Vec<u8> {
+        loop {
+            let payload = serde_json::to_vec(&self).unwrap_or_default();
+            if payload.len() <= MAX_LEN {
+                return payload;
+            }
+            if self.skipped.is_empty() {
+                self.waiting.truncate(self.waiting.len() / 2);
+            }
+            self.skipped.truncate(self.skipped.len() / 2);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn skipped(source: Option<Scope>) -> Skipped {
+        let author = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
+        Skipped { scope: bucket("copy", ""), author, source, is_total: true }
+    }
+
+    fn bucket(name: &str, prefix: &str) -> Scope {
+        Scope::Bucket { name: name.to_owned(), prefix: prefix.to_owned() }
+    }
+
+    #[test]
+    fn the_payload_is_pinned() {
+        let waiting = vec![Scope::Subject(Filter::parse("s.>").unwrap())];
+        let notices = Notices { skipped: vec![skipped(None)], waiting };
+        let author = skipped(None).author;
+        let text = format!(
+            r#"{{"skipped":[{{"scope":{{"bucket":{{"name":"copy","prefix":""}}}},"author":"{author}","source":null,"is_total":true}}],"waiting":[{{"subject":"s.>"}}]}}"#
+        );
+        assert_eq!(serde_json::from_str::<Notices>(&text).unwrap(), notices);
+        assert_eq!(notices.encode(), text.as_bytes());
+        assert!(serde_json::from_str::<Notices>(r#"{"later":1}"#).unwrap().is_empty());
+        assert!(serde_json::from_str::<Notices>(r#"{"waiting":[{"subject":"s. x"}]}"#).is_err());
+    }
+
+    #[test]
+    fn a_long_list_is_cut_to_fit() {
+        let payload = Notices { skipped: vec![skipped(None); 10_000], waiting: Vec::new() }.encode();
+        assert!(payload.len() <= MAX_LEN);
+        assert!(!serde_json::from_slice::<Notices>(&payload).unwrap().is_empty());
+    }
+
+    #[test]
+    fn only_a_subscription_to_the_same_source_covers_skipped_items() {
+        let one = skipped(Some(bucket("out", "a/")));
+        assert!(one.is_covered_by(one.author, &bucket("out", "")));
+        assert!(!one.is_covered_by(one.author, &bucket("out", "b/")));
+        assert!(!one.is_covered_by(one.author, &bucket("other", "")));
+        assert!(skipped(None).is_covered_by(one.author, &bucket("other", "")));
+    }
+
+    #[test]
+    fn a_peers_names_stay_on_one_line() {
+        let all = vec![skipped(Some(bucket("out\n\x1b[H", ""))); 5];
+        let message = diagnose(&all, "c", |_| Some("a".to_owned())).unwrap().to_string();
+        assert!(!message.contains(char::is_control) && message.ends_with("of node a and 2 more"), "{message}");
+    }
+}

@@ -1,0 +1,74 @@
+//! This node's notices, and those that its peers have sent.
+
+use std::sync::{Arc, Weak};
+use std::time::SystemTime;
+
+use parking_lot::Mutex;
+use rhio_core::id::PublicKey;
+use rhio_core::peers::access::Readers;
+use tokio::sync::watch;
+
+use super::format::Notices;
+use crate::runtime::quotas::Quotas;
+
+/// Notice streams that are served in total, and for one peer: its own, one of a dead connection, and those of `verify`.
+const MAX_STREAMS: (usize, usize) = (2048, 8);
+
+/// The notices of one local publication.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Published {
+    /// The publication's id.
+    pub id: String,
+    pub readers: Readers,
+    pub notices: Notices,
+}
+
+/// The latest frame of a peer's stream.
+#[derive(Debug)]
+pub struct Received {
+    pub peer: PublicKey,
+    pub notices: Notices,
+    pub at: SystemTime,
+}
+
+/// What open streams have received. Nothing outlasts its stream, so nothing dates from before a reconnect.
+#[derive(Debug, Default)]
+pub struct Inbox(Mutex<Vec<Weak<Received>>>);
+
+impl Inbox {
+    /// Lists the notices for as long as the result is kept.
+    #[must_use]
+    pub fn insert(&self, peer: PublicKey, notices: Notices) -> Arc<Received> {
+        let received = Arc::new(Received { peer, notices, at: SystemTime::now() });
+        let mut all = self.0.lock();
+        all.retain(|earlier| earlier.strong_count() > 0);
+        all.push(Arc::downgrade(&received));
+        received
+    }
+
+    /// The newest first.
+    pub fn all(&self) -> Vec<Arc<Received>> {
+        self.0.lock().iter().rev().filter_map(Weak::upgrade).collect()
+    }
+}
+
+pub struct NoticeStore {
+    /// Only the publications that have any.
+    pub published: watch::Sender<Vec<Published>>,
+    /// From authors.
+    pub notices: Inbox,
+    /// From subscribers.
+    pub reports: Inbox,
+    pub streams: Quotas,
+}
+
+impl Default for NoticeStore {
+    fn default() -> Self {
+        Self {
+            published: watch::Sender::default(),
+            notices: Inbox::default(),
+            reports: Inbox::default(),
+            streams: Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1),
+        }
+    }
+}

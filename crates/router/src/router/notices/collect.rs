@@ -1,0 +1,139 @@
+//! Finds the notices of this node's publications. No IO.
+
+use std::collections::{BTreeSet, HashMap};
+
+use rhio_core::id::PublicKey;
+use rhio_core::subject::Filter;
+
+use crate::messages::publication::Publication;
+use crate::messages::subscription::Subscription;
+use crate::objects::publication::BucketPublication;
+use crate::objects::subscription::BucketSubscription;
+use crate::replication::notices::format::{Notices, Scope, Skipped};
+use crate::replication::notices::store::Published;
+use crate::replication::readership::Readership;
+use crate::router::layers::Layers;
+use crate::status::EntryStatus;
+
+/// What a subscription requests, in its author's names.
+pub fn stream_scope(subscription: &Subscription) -> Scope {
+    Scope::Subject(subscription.filter.clone())
+}
+
+/// The same for a bucket.
+pub fn bucket_scope(subscription: &BucketSubscription) -> Scope {
+    Scope::Bucket { name: subscription.remote.clone(), prefix: subscription.keys.prefix.clone() }
+}
+
+/// The author and scope of every subscription.
+pub fn subscribed(layers: &Layers) -> Vec<(PublicKey, Scope)> {
+    let streams = layers.messages.registry.subscriptions().into_iter().map(|of| (of.author, stream_scope(&of)));
+    let buckets = layers.objects.registry.subscriptions().into_iter().map(|of| (of.author, bucket_scope(&of)));
+    streams.chain(buckets).collect()
+}
+
+/// Updates the store, which wakes the streams if anything has changed.
+pub fn refresh(layers: &Layers) {
+    let mut published = Vec::new();
+    let mut add = |status: &EntryStatus, readership: &Readership, mut notices: Notices| {
+        notices.skipped.retain(|skipped| skipped.author != layers.replication.me);
+        if !notices.is_empty() {
+            published.push(Published { id: status.id().to_owned(), readers: readership.rule(), notices });
+        }
+    };
+    let subscriptions = layers.messages.registry.subscriptions();
+    let mut by_stream: HashMap<&str, Vec<&Subscription>> = HashMap::new();
+    for subscription in &subscriptions {
+        by_stream.entry(&subscription.stream).or_default().push(subscription);
+    }
+    // The members of a collection compare their deltas themselves.
+    for publication in layers.messages.registry.publications().iter().filter(|of| !of.status.is_repaired()) {
+        let writers = by_stream.get(publication.stream.as_str()).map(Vec::as_slice).unwrap_or_default();
+        add(&publication.status, &publication.readership, of_stream(publication, writers));
+    }
+    let subscriptions = layers.objects.registry.subscriptions();
+    for publication in layers.objects.registry.publications() {
+        let writers = subscriptions.iter().filter(|of| of.bucket.name() == publication.bucket.name());
+        let skipped = of_bucket(&publication, writers.map(|of| &**of));
+        add(&publication.status, &publication.readership, Notices { skipped, waiting: Vec::new() });
+    }
+    layers.replication.notices.published.send_if_modified(|current| {
+        let has_changed = *current != published;
+        *current = published;
+        has_changed
+    });
+}
+
+fn of_stream(publication: &Publication, subscriptions: &[&Subscription]) -> Notices {
+    let whole = || Scope::Subject(publication.filter.clone());
+    let logs = publication.logs();
+    let logs = logs.borrow();
+    let Some(live) = &logs.live else {
+        let waiting = publication.status.is_waiting().then(whole).into_iter().collect();
+        return Notices { skipped: Vec::new(), waiting };
+    };
+    let is_empty = live.progress().borrow().tail.total.items == 0 && logs.closed.iter().all(|log| log.total.items == 0);
+    let found = publication.foreign_authors.all();
+    let mut has_writer = false;
+    let mut skipped = Vec::new();
+    for subscription in subscriptions {
+        let Some(shared) = subscription.local_filter.intersection(&publication.filter) else { continue };
+        has_writer = true;
+        // After a restart, a publication does not read again what precedes its own last message.
+        if found.contains(&subscription.author) || !is_empty && has_replicated(subscription, &shared) {
+            skipped.push(Skipped {
+                scope: Scope::Subject(shared),
+                author: subscription.author,
+                source: Some(stream_scope(subscription)),
+                is_total: is_empty,
+            });
+        }
+    }
+    if !has_writer {
+        skipped = without_source(&found, &whole(), is_empty);
+    }
+    Notices { skipped, waiting: Vec::new() }
+}
+
+/// Whether a subscription has applied a log with messages for these local subjects.
+fn has_replicated(subscription: &Subscription, local: &Filter) -> bool {
+    subscription.held.all().iter().any(|replica| {
+        replica.end().borrow().total.items > 0 && subscription.local_filter_of(&replica.descriptor).overlaps(local)
+    })
+}
+
+fn of_bucket<'a>(
+    publication: &BucketPublication,
+    subscriptions: impl Iterator<Item = &'a BucketSubscription>,
+) -> Vec<Skipped> {
+    let is_listed = publication.view().borrow().as_ref().is_some_and(|view| view.pending.is_some());
+    let is_empty = {
+        let inventory = publication.inventory();
+        if inventory.foreign_count() == 0 {
+            return Vec::new();
+        }
+        is_listed && inventory.is_empty() && inventory.unread() == 0
+    };
+    let local = |prefix: String| Scope::Bucket { name: publication.bucket.name().to_owned(), prefix };
+    let published = &publication.filter.prefix;
+    let whole = local(published.clone());
+    let found = publication.foreign_authors.all();
+    let writers: Vec<_> = subscriptions.filter(|of| local(of.keys.scope()).overlaps(&whole)).collect();
+    if writers.is_empty() {
+        return without_source(&found, &whole, is_empty);
+    }
+    let skipped = |subscription: &BucketSubscription| Skipped {
+        // One of the two starts with the other, and the longer one sorts last.
+        scope: local(subscription.keys.scope().max(published.clone())),
+        author: subscription.author,
+        source: Some(bucket_scope(subscription)),
+        is_total: is_empty,
+    };
+    writers.into_iter().filter(|of| found.contains(&of.author)).map(skipped).collect()
+}
+
+/// Items that came through a mirror, a copy or a former subscription. Beside a subscription these are not reported: their
+/// author is usually its peer's previous key.
+fn without_source(authors: &BTreeSet<PublicKey>, scope: &Scope, is_total: bool) -> Vec<Skipped> {
+    authors.iter().map(|&author| Skipped { scope: scope.clone(), author, source: None, is_total }).collect()
+}

@@ -1,0 +1,165 @@
+//! Both ends of a notice stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use rhio_core::codec::DecodeError;
+use rhio_core::id::PublicKey;
+use rhio_core::wire::CloseCode;
+use rhio_net::connection::Connection;
+use rhio_net::links::Incoming;
+use rhio_net::protocol::notices::{CAPABILITY, MAX_LEN, NOTICES, REQUEST};
+use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::debug;
+
+use super::collect;
+use crate::replication::notices::format::{Notices, Scope, Skipped};
+use crate::replication::notices::store::Published;
+use crate::replication::services::while_active;
+use crate::replication::session_error::SessionError;
+use crate::router::layers::Layers;
+use crate::runtime::supervisor::backoff;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
+
+/// How often publications and subscriptions are checked for changes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The author and scope of every subscription.
+type Subscribed = Vec<(PublicKey, Scope)>;
+
+/// Keeps this node's notices current, and a stream open to each author.
+pub async fn run(layers: Layers) {
+    let subscribed = watch::Sender::new(Subscribed::new());
+    let mut streams = BTreeMap::new();
+    loop {
+        collect::refresh(&layers);
+        let current = collect::subscribed(&layers);
+        if *subscribed.borrow() != current {
+            let authors: BTreeSet<PublicKey> = current.iter().map(|(author, _)| *author).collect();
+            subscribed.send_replace(current);
+            streams.retain(|author, _| authors.contains(author));
+            for author in authors {
+                let spawn = || tokio::spawn(keep_open(layers.clone(), author, subscribed.subscribe()));
+                streams.entry(author).or_insert_with(|| AbortOnDropHandle::new(spawn()));
+            }
+        }
+        sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+async fn keep_open(layers: Layers, author: PublicKey, mut subscribed: watch::Receiver<Subscribed>) {
+    let mut retries = backoff();
+    loop {
+        let connection = layers.replication.links.wait(&author).await;
+        if connection.supports(CAPABILITY).await {
+            let Err(error) = receive(&layers, author, &connection, &mut subscribed).await;
+            debug!(peer = %author, %error, "notice stream ended");
+        }
+        if timeout(retries.next_delay(), connection.closed()).await.is_ok() {
+            retries = backoff();
+        }
+    }
+}
+
+/// The subscriber's end.
+async fn receive(
+    layers: &Layers,
+    author: PublicKey,
+    connection: &Connection,
+    subscribed: &mut watch::Receiver<Subscribed>,
+) -> Result<Infallible, SessionError> {
+    let (mut writer, mut reader) = while_active(connection, open(connection)).await?;
+    let inbox = &layers.replication.notices.notices;
+    let mut latest = inbox.insert(author, while_active(connection, read(&mut reader, NOTICES)).await?);
+    loop {
+        let skipped = lacking(&latest.notices.skipped, author, &subscribed.borrow_and_update());
+        let report = Notices { skipped, waiting: Vec::new() }.encode();
+        within::<_, SessionError>(FRAME_TIMEOUT, writer.send_extension(REQUEST, &report)).await?;
+        tokio::select! {
+            notices = read(&mut reader, NOTICES) => latest = inbox.insert(author, notices?),
+            Ok(()) = subscribed.changed() => {}
+        }
+    }
+}
+
+/// The skipped items that this node subscribes to at `publisher`, and not at their own author.
+pub fn lacking(skipped: &[Skipped], publisher: PublicKey, subscribed: &[(PublicKey, Scope)]) -> Vec<Skipped> {
+    let is_lacking = |one: &&Skipped| {
+        subscribed.iter().any(|(author, scope)| *author == publisher && scope.overlaps(&one.scope))
+            && !subscribed.iter().any(|(author, scope)| one.is_covered_by(*author, scope))
+    };
+    skipped.iter().filter(is_lacking).cloned().collect()
+}
+
+/// Requests an author's current notices. An older release has none.
+pub async fn fetch(layers: &Layers, author: PublicKey) -> Result<Notices, SessionError> {
+    let connection = layers.replication.links.get(&author).ok_or(StreamError::Closed(CloseCode::Unavailable))?;
+    if !connection.supports(CAPABILITY).await {
+        return Ok(Notices::default());
+    }
+    let request = async {
+        let (_writer, mut reader) = open(&connection).await?;
+        read(&mut reader, NOTICES).await
+    };
+    while_active(&connection, request).await
+}
+
+async fn open(connection: &Connection) -> Result<(FrameWriter, FrameReader), StreamError> {
+    let (mut writer, reader) = stream::open(connection).await?;
+    writer.send_extension(REQUEST, &[]).await?;
+    Ok((writer, reader))
+}
+
+/// Cancel-safe.
+async fn read(reader: &mut FrameReader, kind: u8) -> Result<Notices, StreamError> {
+    let payload = reader.next_extension(kind, MAX_LEN).await?.ok_or(StreamError::Closed(CloseCode::Done))?;
+    Ok(serde_json::from_slice(&payload).map_err(|_| DecodeError::Invalid("publication notices"))?)
+}
+
+/// The author's end.
+///
+/// # Errors
+/// When the stream ends, or the subscriber sends an invalid report.
+pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionError> {
+    let Incoming { peer, mut reader, mut writer, .. } = incoming;
+    let store = &layers.replication.notices;
+    let Some(_share) = store.streams.try_take(peer) else {
+        writer.reset(CloseCode::Unavailable);
+        return Ok(());
+    };
+    within::<_, SessionError>(RESPONSE_TIMEOUT, reader.next_extension(REQUEST, 0)).await?;
+    collect::refresh(layers);
+    let mut published = store.published.subscribe();
+    let mut sent = None;
+    let mut _report;
+    loop {
+        let notices = addressed_to(peer, &published.borrow_and_update());
+        if sent.as_ref() != Some(&notices) {
+            sent = Some(notices.clone());
+            let payload = notices.clone().encode();
+            within::<_, SessionError>(FRAME_TIMEOUT, writer.send_extension(NOTICES, &payload)).await?;
+        }
+        tokio::select! {
+            report = read(&mut reader, REQUEST) => {
+                let reported = report?.skipped;
+                let skipped = notices.skipped.into_iter().filter(|one| reported.contains(one)).collect();
+                _report = store.reports.insert(peer, Notices { skipped, waiting: Vec::new() });
+            }
+            Ok(()) = published.changed() => {}
+        }
+    }
+}
+
+/// The notices of the publications that a peer may read. Its own items are no news to it.
+fn addressed_to(peer: PublicKey, published: &[Published]) -> Notices {
+    let mut all = Notices::default();
+    for Published { notices, .. } in published.iter().filter(|of| of.readers.admit(&peer)) {
+        all.skipped.extend(notices.skipped.iter().filter(|one| one.author != peer).cloned());
+        all.waiting.extend(notices.waiting.iter().cloned());
+    }
+    all
+}

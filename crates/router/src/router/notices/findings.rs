@@ -1,0 +1,174 @@
+//! What status, receipts and `verify` show of the notices.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rhio_api::model::{Comparison, Verification};
+use rhio_core::id::PublicKey;
+use rhio_net::protocol::notices::CAPABILITY;
+
+use super::collect::{self, bucket_scope, stream_scope};
+use super::exchange::{fetch, lacking};
+use crate::messages::subscription::Subscription;
+use crate::objects::subscription::BucketSubscription;
+use crate::replication::notices::format::{self, Scope, Skipped};
+use crate::replication::notices::store::{Published, Received};
+use crate::replication::readership::Readership;
+use crate::router::layers::Layers;
+use crate::router::subscription_commands::Target;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// Subscribers that a publication's status names.
+const MAX_SUBSCRIBERS: usize = 10;
+
+/// A subscriber does not get the items that a publication skips.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    pub diagnostic: Diagnostic,
+    /// It gets nothing at all, which degrades health. Otherwise it may want only the publishing node's own items.
+    pub is_total: bool,
+    pub since: SystemTime,
+}
+
+/// The notices and reports at one moment.
+pub struct Findings<'a> {
+    layers: &'a Layers,
+    published: Vec<Published>,
+    notices: Vec<Arc<Received>>,
+    reports: Vec<Arc<Received>>,
+    subscribed: Vec<(PublicKey, Scope)>,
+}
+
+impl<'a> Findings<'a> {
+    pub fn new(layers: &'a Layers) -> Self {
+        let store = &layers.replication.notices;
+        let mut notices = store.notices.all();
+        notices.retain(|received| !received.notices.is_empty());
+        let subscribed = if notices.is_empty() { Vec::new() } else { collect::subscribed(layers) };
+        let published = store.published.borrow().clone();
+        Self { layers, published, notices, reports: store.reports.all(), subscribed }
+    }
+
+    /// Like [`new`](Self::new), with the publications as they are now.
+    pub fn refreshed(layers: &'a Layers) -> Self {
+        collect::refresh(layers);
+        Self::new(layers)
+    }
+
+    pub fn of_stream(&self, subscription: &Subscription) -> Option<Finding> {
+        self.of_subscription(subscription.author, &stream_scope(subscription))
+    }
+
+    pub fn of_bucket(&self, subscription: &BucketSubscription) -> Option<Finding> {
+        self.of_subscription(subscription.author, &bucket_scope(subscription))
+    }
+
+    fn of_subscription(&self, author: PublicKey, scope: &Scope) -> Option<Finding> {
+        let received = self.notices.iter().find(|received| received.peer == author)?;
+        let skipped = within(scope, lacking(&received.notices.skipped, author, &self.subscribed));
+        finding(self.layers, &skipped, "this node", received.at)
+    }
+
+    /// A waiting publication that the subscription's own state does not show, because other publications or a replica keep
+    /// it active.
+    pub fn waiting_publication(&self, subscription: &Subscription) -> Option<Diagnostic> {
+        let received = self.notices.iter().find(|received| received.peer == subscription.author)?;
+        let is_direct = subscription.provider().is_none_or(|provider| provider == subscription.author);
+        let is_hidden = |scope: &&Scope| match scope {
+            Scope::Subject(filter) => {
+                filter.overlaps(&subscription.filter) && !(is_direct && filter.covers(&subscription.filter))
+            }
+            Scope::Bucket { .. } => false,
+        };
+        let scope = received.notices.waiting.iter().find(is_hidden).filter(|_| !subscription.status.is_waiting())?;
+        let message = format!("the author's publication of {scope} is waiting, so its new messages do not arrive");
+        Some(Diagnostic::new(ErrorCode::PeerUnavailable, message))
+    }
+
+    /// One finding for each of the first subscribers that lack a publication's skipped items.
+    pub fn of_publication(&self, id: &str, readership: &Readership) -> Vec<Finding> {
+        if self.skipped(id).is_empty() {
+            return Vec::new();
+        }
+        let mut since: BTreeMap<_, _> = self.reports.iter().map(|report| (report.peer, report.at)).collect();
+        let is_older_release = |peer: &PublicKey| {
+            let connection = self.layers.replication.links.get(peer);
+            connection.is_some_and(|connection| connection.capabilities().is_some_and(|has| !has.contains(CAPABILITY)))
+        };
+        let older = readership.list().into_iter().filter(|reader| is_older_release(&reader.peer));
+        since.extend(older.map(|reader| (reader.peer, reader.since)));
+        let of_reader = |(peer, since): (PublicKey, SystemTime)| {
+            let finding = self.of_reader(id, peer)?;
+            // An older release does not report whether it subscribes to their author too.
+            Some(Finding { is_total: finding.is_total && !is_older_release(&peer), since, ..finding })
+        };
+        since
+            .into_iter()
+            .filter(|(peer, _)| readership.admits(peer))
+            .filter_map(of_reader)
+            .take(MAX_SUBSCRIBERS)
+            .collect()
+    }
+
+    /// What a reader lacks of a publication's skipped items: those that it has reported, or else all but its own.
+    pub fn of_reader(&self, id: &str, reader: PublicKey) -> Option<Finding> {
+        let report = self.reports.iter().find(|report| report.peer == reader);
+        let is_lacking =
+            |one: &&Skipped| one.author != reader && report.is_none_or(|report| report.notices.skipped.contains(one));
+        let skipped: Vec<_> = self.skipped(id).iter().filter(is_lacking).cloned().collect();
+        let name = self.layers.replication.links.name(&reader).unwrap_or_else(|| reader.short());
+        finding(self.layers, &skipped, &format!("node {name}"), SystemTime::now())
+    }
+
+    /// Whether a peer has a notice stream open, as only a subscriber does.
+    pub fn has_reported(&self, peer: PublicKey) -> bool {
+        self.reports.iter().any(|report| report.peer == peer)
+    }
+
+    fn skipped(&self, id: &str) -> &[Skipped] {
+        self.published.iter().find(|of| of.id == id).map(|of| of.notices.skipped.as_slice()).unwrap_or_default()
+    }
+
+    /// Why this node's subscribers do not get what a subscription replicates.
+    fn downstream(&self, author: PublicKey, scope: &Scope) -> Vec<Finding> {
+        let of_report = |report: &Arc<Received>| {
+            let is_from_here = |one: &&Skipped| one.author == author && one.source.as_ref() == Some(scope);
+            let skipped: Vec<_> = report.notices.skipped.iter().filter(is_from_here).cloned().collect();
+            let name = self.layers.replication.links.name(&report.peer).unwrap_or_else(|| report.peer.short());
+            finding(self.layers, &skipped, &format!("node {name}"), report.at)
+        };
+        self.reports.iter().filter_map(of_report).take(MAX_SUBSCRIBERS).collect()
+    }
+}
+
+fn within(scope: &Scope, mut skipped: Vec<Skipped>) -> Vec<Skipped> {
+    skipped.retain(|one| one.scope.overlaps(scope));
+    skipped
+}
+
+fn finding(layers: &Layers, skipped: &[Skipped], subscriber: &str, since: SystemTime) -> Option<Finding> {
+    let diagnostic = format::diagnose(skipped, subscriber, |node| layers.replication.links.name(node))?;
+    Some(Finding { diagnostic, is_total: format::is_total(skipped), since })
+}
+
+/// Adds the notices about a subscription to its verification, which compares only what the author publishes.
+pub async fn annotate(layers: &Layers, target: &Target, mut verification: Verification) -> Verification {
+    let (author, scope) = match target {
+        Target::Stream(entry) => (entry.author, stream_scope(entry)),
+        Target::Bucket(entry) => (entry.author, bucket_scope(entry)),
+    };
+    let mut findings = Findings::new(layers).downstream(author, &scope);
+    match fetch(layers, author).await {
+        Ok(notices) => {
+            let skipped = within(&scope, lacking(&notices.skipped, author, &collect::subscribed(layers)));
+            findings.extend(finding(layers, &skipped, "this node", SystemTime::now()));
+        }
+        Err(error) if verification.result == Comparison::Equal => {
+            verification.notes.push(format!("failed to ask whether the author's source has replicated items: {error}"));
+        }
+        Err(_) => {}
+    }
+    verification.notes.extend(findings.iter().map(|finding| finding.diagnostic.to_string()));
+    verification
+}
