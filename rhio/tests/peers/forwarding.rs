@@ -26,7 +26,7 @@ pub async fn chain() -> [Cluster; 3] {
 }
 
 /// The same with a way between all of them.
-async fn triangle() -> [Cluster; 3] {
+pub async fn triangle() -> [Cluster; 3] {
     let [mut a, b, mut c] = chain().await;
     let (of_a, of_c) = (a.rhio.as_node(), c.rhio.as_node());
     a.rhio.rewrite_config(|config| config.nodes.retain(|node| node.public_key != of_c.public_key));

@@ -16,6 +16,7 @@ mod bucket_providers;
 mod chains;
 mod compact;
 mod discovery;
+mod false_health;
 mod fan_out;
 mod forks;
 mod forwarding;

@@ -86,6 +86,7 @@ struct Shared {
     provider: Option<PublicKey>,
     lags: HashMap<LogId, Lag>,
     discards: Option<Discards>,
+    unmatched: Option<(Diagnostic, SystemTime)>,
 }
 
 impl Subscription {
@@ -171,6 +172,15 @@ impl Subscription {
         }
         let since = before.map_or_else(SystemTime::now, |before| before.since);
         self.shared.lock().discards = finding.map(|diagnostic| Discards { diagnostic, since, degrades_health });
+    }
+
+    /// The notice that its subject has matched no message, and its time.
+    pub fn unmatched(&self) -> Option<(Diagnostic, SystemTime)> {
+        self.shared.lock().unmatched.clone()
+    }
+
+    pub fn set_unmatched(&self, notice: Option<(Diagnostic, SystemTime)>) {
+        self.shared.lock().unmatched = notice;
     }
 
     /// Sets or removes the lag of one log. The subscription's lag is the sum, and unknown while any part is.

@@ -29,7 +29,7 @@ use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
-use crate::status::{EntryStatus, Rejection};
+use crate::status::{EntryStatus, Lag, Rejection};
 
 /// The minimum time between comparisons of a log's head with one provider's. A lagging replica reports a new head with each
 /// batch.
@@ -327,6 +327,11 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
         self.remember(&provider, begun.elapsed(), &failure);
         self.conclude(&provider, &failure);
         Err(failure)
+    }
+
+    fn suspend(&self) {
+        // The lag was measured against this attempt's provider.
+        self.consumer.entry().status().set_lag(Lag::default());
     }
 
     fn classify_error(&mut self, failure: &F::Failure) -> RetryAction {

@@ -150,6 +150,8 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
             name_author(&subscription.status, desired, author);
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             tasks.tracker.spawn(messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));
+            let unmatched = messages::subscriber::unmatched::run(Arc::clone(cx), Arc::clone(&subscription));
+            tasks.tracker.spawn(subscription.stop.clone().run_until_cancelled_owned(unmatched));
             Some(subscription)
         },
     ));

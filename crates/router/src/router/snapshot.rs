@@ -1,7 +1,7 @@
 //! A snapshot of the router's state.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rhio_api::model::FollowedConsumer;
 use rhio_core::id::PublicKey;
@@ -28,7 +28,7 @@ use crate::objects::validation::HeldBack;
 use crate::replication::context::Context;
 use crate::replication::duplicate_keys;
 use crate::replication::readership::Reader;
-use crate::status::diagnostic::Diagnostic;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, Lag, LogEnd, Report, summarize};
 
 /// Failed objects that are listed with an entry.
@@ -287,13 +287,18 @@ fn stream_publication(publication: &Publication, notices: Vec<ObjectFailure>) ->
     }
 }
 
-fn bucket_publication(cx: &Context, publication: &BucketPublication, notices: Vec<ObjectFailure>) -> PublicationStatus {
+fn bucket_publication(
+    cx: &Context,
+    publication: &BucketPublication,
+    mut notices: Vec<ObjectFailure>,
+) -> PublicationStatus {
     let (bucket, view) = (publication.bucket.name(), publication.view().borrow().clone());
     let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
     let (unreadable, objects) = {
         let inventory = publication.inventory();
         (inventory.unread() as u64, Count { messages: inventory.len() as u64, bytes: inventory.bytes() })
     };
+    notices.extend(unmatched_prefix(publication));
     PublicationStatus {
         id: publication.status.id().to_owned(),
         label: publication.status.label(),
@@ -317,6 +322,23 @@ fn bucket_publication(cx: &Context, publication: &BucketPublication, notices: Ve
         failure_count: publication.failures.count(),
         failures: publication.failures.list(None, MAX_FAILURES),
     }
+}
+
+/// A notice while the listing of a published prefix is complete and empty.
+fn unmatched_prefix(publication: &BucketPublication) -> Option<ObjectFailure> {
+    let prefix = &publication.filter.prefix;
+    let view = publication.view().borrow().clone().filter(|view| view.pending == Some(0) && !prefix.is_empty())?;
+    let inventory = publication.inventory();
+    if inventory.len() + inventory.unread() + inventory.foreign_count() > 0 {
+        return None;
+    }
+    let message = format!("no published object in bucket '{}' has the prefix '{prefix}'", publication.bucket.name());
+    let since = publication.status.report().last_progress;
+    Some(ObjectFailure {
+        name: "prefix".to_owned(),
+        diagnostic: Diagnostic::new(ErrorCode::PrefixUnmatched, message),
+        since: since.unwrap_or(UNIX_EPOCH + Duration::from_millis(view.descriptor.epoch)),
+    })
 }
 
 fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> SubscriptionStatus {
@@ -365,6 +387,8 @@ fn stream_subscription(
     forwardable_until: u64,
     consumers: Vec<FollowedConsumer>,
 ) -> SubscriptionStatus {
+    let unmatched = |(diagnostic, since)| ObjectFailure { name: "subject".to_owned(), diagnostic, since };
+    let notices = [subscription.discards().map(discards_notice), subscription.unmatched().map(unmatched)];
     SubscriptionStatus {
         id: subscription.status.id().to_owned(),
         label: subscription.status.label(),
@@ -383,7 +407,7 @@ fn stream_subscription(
         report: subscription.status.report(),
         objects: Count::default(),
         holds_deletes: false,
-        notices: Vec::from_iter(subscription.discards().map(discards_notice)),
+        notices: notices.into_iter().flatten().collect(),
         write_strategy: None,
         handover: None,
         held_back: None,

@@ -284,6 +284,10 @@ causes! {
         "The author has no matching publication, or that publication is starting or waiting.",
         "run 'rhio status' on the author: fix the publication if it is waiting; if it is not listed, compare this \
          'subject' with the author's 'publish'";
+    SubjectUnmatched: "subject-matches-nothing" =>
+        "The author has published messages, but none that matches the subscription's subject is in the destination.",
+        "check the subscription's 'subject' against the author's messages; no action needed if such messages are yet to be \
+         published";
     NotRepublished: "not-republished" =>
         "A published stream or bucket holds items that were replicated from another node, and rhio never republishes those.",
         "subscribe to their author; a node in between can forward them (docs/guides/forwarding.md); no action needed \
@@ -412,8 +416,8 @@ causes! {
         "if it is needed, put it again at the source, and keep objects there for longer than a subscriber may be \
          offline; this clears after 15 minutes";
     PrefixUnmatched: "prefix-matches-nothing" =>
-        "No object in the author's catalog has the subscription's prefix.",
-        "check the subscription's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
+        "No object of the author has the prefix of a subscription or publication.",
+        "check the entry's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
     PinsLost: "pins-lost" =>
         "An on-demand subscription's bucket has replicated objects, but the state stream has no record of them or of any pins.",
         "pin the prefixes again with 'rhio pin'; to go on without pins, run 'rhio unpin NODE/BUCKET'";

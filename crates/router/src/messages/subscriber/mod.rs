@@ -22,5 +22,6 @@ pub mod session;
 pub mod skipped;
 pub mod start;
 pub mod superseded;
+pub mod unmatched;
 pub mod worker;
 pub mod writer;

@@ -124,7 +124,9 @@ pub fn lag(
             .gossip
             .advertiser()
             .and_then(|advertiser| advertiser.author_total(&author, log, ADVERTISEMENT_TTL));
-        advertised.map(|total| (total, Some(0)))
+        // The author may have written more since it disconnected, so its last advertisement cannot show a lag of zero.
+        let is_connected = cx.replication.links.get(&author).is_some();
+        advertised.filter(|total| is_connected || total.items > applied.items).map(|total| (total, Some(0)))
     } else {
         state.map(|state| (state.total, state.pending))
     };

@@ -1,0 +1,58 @@
+//! Notices a subscription whose subject matches none of the messages that its author has published, as after a typo.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rhio_core::id::SourceSeq;
+use rhio_core::messages::subscriber::start::Start;
+use rhio_nats::source::{SourceError, SourceStream};
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::messages::context::Context;
+use crate::messages::subscription::Subscription;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the subject is known to match a message.
+pub async fn run(cx: Arc<Context>, subscription: Arc<Subscription>) {
+    // Any other start skips messages that may match.
+    if subscription.start != Start::All {
+        return;
+    }
+    loop {
+        sleep(CHECK_INTERVAL.max(cx.client.idle_interval())).await;
+        let report = subscription.status.report();
+        let mut logs = subscription.held.all();
+        logs.retain(|log| log.end().borrow().total.items > 0);
+        let is_covered = logs.iter().filter_map(|log| log.descriptor.filter()).any(|of| subscription.filter.covers(of));
+        if report.verified.messages > 0 || is_covered {
+            return subscription.set_unmatched(None);
+        }
+        if logs.is_empty() || report.lag.messages != Some(0) || subscription.unmatched().is_some() {
+            continue;
+        }
+        match Box::pin(may_have_matched(&cx, &subscription)).await {
+            Ok(true) => return,
+            Ok(false) => {
+                let message =
+                    format!("the author has published messages, but none on '{}' is here", subscription.filter);
+                let diagnostic = Diagnostic::new(ErrorCode::SubjectUnmatched, message);
+                subscription.set_unmatched(Some((diagnostic, SystemTime::now())));
+            }
+            Err(error) => {
+                debug!(parent: subscription.status.span(), %error, "failed to read the destination; retrying")
+            }
+        }
+    }
+}
+
+/// Whether an earlier process, or an overlapping subscription, may have written a matching message.
+async fn may_have_matched(cx: &Context, subscription: &Subscription) -> Result<bool, SourceError> {
+    let stream = SourceStream::open(&cx.client, &subscription.stream, &subscription.local_filter).await?;
+    if stream.is_queue() {
+        return Ok(stream.range().1 > SourceSeq(0));
+    }
+    Ok(stream.first_under(&subscription.local_filter).await?.is_some())
+}
