@@ -30,6 +30,7 @@ fn spawn(rhio: &Rhio, arguments: &[&str]) -> Child {
     let mut command = Command::new(find_rhio().unwrap());
     command.arg("--config").arg(rhio.config_path()).args(arguments).current_dir(rhio.folder()).env_clear();
     command.env("AWS_EC2_METADATA_DISABLED", "true").env("RHIO_BIND_ADDRESS", "127.0.0.1");
+    command.env("RHIO_HTTP_BIND_ADDRESS", "127.0.0.1");
     command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
 }
 
@@ -72,13 +73,20 @@ async fn status_of(port: u16, path: &str) -> String {
     response.split(' ').nth(1).unwrap_or_default().to_owned()
 }
 
-/// Has the process log until it drops lines. At `DEBUG`, each invalid request is a line.
-async fn overflow_log(rhio: &Rhio) {
+/// Has the process log until it drops lines. A reload logs the new `log_level`, so twenty long ones fill the queue.
+async fn overflow_log(rhio: &Rhio, child: &Child) {
     wait_until_live(rhio).await;
+    let config = fs::read_to_string(rhio.config_path()).unwrap();
+    let config: Vec<_> = config.lines().filter(|line| !line.starts_with("log_level:")).collect();
+    let next = rhio.folder().join("next.yaml");
+    let mut target = "x".repeat(60_000);
     eventually!(SOON, "dropped lines", {
-        for _ in 0..1000 {
-            exchange(rhio.port(), "not HTTP\r\n\r\n").await;
-        }
+        target.push('x');
+        fs::write(&next, format!("{}\nlog_level: rhio=DEBUG,{target}=off\n", config.join("\n"))).unwrap();
+        fs::rename(&next, rhio.config_path()).unwrap();
+        send(child, Signal::HUP);
+        // The HTTP server logs an invalid request.
+        exchange(rhio.port(), "not HTTP\r\n\r\n").await;
         let metrics = rhio.get("/metrics").await.body;
         metrics.lines().find_map(|line| line.strip_prefix("rhio_log_lines_dropped_total ")).is_some_and(|n| n != "0")
     });
@@ -90,8 +98,8 @@ async fn the_daemon_replicates_and_stops_while_its_log_is_not_read() {
     let (mut a, b) = replicating_pair().await;
     expect_departures(&mut a);
     a.start().await;
-    let child = spawn(&b.rhio, &["--log-level", "DEBUG"]);
-    overflow_log(&b.rhio).await;
+    let child = spawn(&b.rhio, &[]);
+    overflow_log(&b.rhio, &child).await;
     publish(&a, "s.x", &[], "one").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["one"]);
     assert_stops(child, Signal::TERM).await;
@@ -101,8 +109,8 @@ async fn the_daemon_replicates_and_stops_while_its_log_is_not_read() {
 async fn the_relay_reports_dropped_lines_once_its_log_is_read_again() {
     let port = PortLease::take();
     let rhio = relay(&port);
-    let mut child = spawn(&rhio, &["relay", "--log-level", "DEBUG"]);
-    overflow_log(&rhio).await;
+    let mut child = spawn(&rhio, &["relay"]);
+    overflow_log(&rhio, &child).await;
     assert_eq!(status_of(port.port(), "/ping").await, "200");
 
     let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
