@@ -7,7 +7,8 @@ Without a command, rhio runs as a daemon.
 
 Signals:
   SIGHUP reloads the configuration. SIGTERM and SIGINT checkpoint and stop the daemon within 10
-  seconds. SIGKILL loses no data, but can cause duplicates in some destination streams.
+  seconds. SIGKILL loses no data, but can cause duplicates in some destination streams. SIGUSR1 and
+  SIGUSR2 are ignored.
 
 Configuration:
   rhio reads the file given with --config, else ./config.yaml, else
@@ -69,10 +70,11 @@ Checks, by their name in --json:
   s3_storage_class       a storage class that rhio does not know
   s3_events              the subject, but not that the S3 server publishes to it
   blobs_dir, import_dir  the directories are usable
-  relay                  it responds with a trusted certificate; admission is not tested
+  relay                  it accepts a WebSocket and is trusted; admission is not tested
   node                   the peer is connected to the daemon, or accepts a connection from this key
   publication,
   subscription           listed only while the running daemon reports it as waiting
+  daemon                 each other health problem of the running daemon
 
 Examples:
   rhio -c /etc/rhio/config.yaml check

@@ -221,9 +221,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         notes.extend(selection(entry));
         notes.extend(progress(entry));
         if let (true, Some(bucket)) = (entry.held_deletes, entry.bucket_path()) {
-            let bucket = if bucket.contains('/') { format!("'{}'", bucket.replace('\'', r"'\''")) } else { bucket };
             notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
-            notes.push((Tone::Plain, format!("→ rhio confirm-deletes {bucket}")));
+            notes.push((Tone::Plain, format!("→ rhio confirm-deletes {}", rhio_core::shell::operand(bucket))));
         }
         if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
             let (undecided, invalid) = (count(held.undecided), count(held.invalid));

@@ -69,9 +69,9 @@ async fn compare(
         && let Some(held) = query(subscription, |plan| plan.deletes_held()).await?
     {
         report.verification.notes.push(format!(
-            "deletes held as a mass delete: {}; to apply them, run: rhio confirm-deletes '{}'",
+            "deletes held as a mass delete: {}; to apply them, run: rhio confirm-deletes {}",
             held.count,
-            subscription.destination()
+            rhio_core::shell::operand(subscription.destination())
         ));
     }
     ensure!(subscription.catalog() == log, "the author has started a new catalog; repeat the command");

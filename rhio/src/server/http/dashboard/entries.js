@@ -40,7 +40,7 @@ function entryNotes(entry) {
     notes.push({
       id: "deletes", level: "warn", lead: "Deletes are held",
       text: "a mass delete at the source needs an operator's confirmation. The local objects are unchanged.",
-      remedy: `to confirm, run: rhio confirm-deletes '${bucketPath(entry) ?? entry.name}'`,
+      remedy: `to confirm, run: rhio confirm-deletes ${shellOperand(bucketPath(entry) ?? entry.name)}`,
     });
   }
   if (entry.held_back?.undecided || entry.held_back?.invalid) {
