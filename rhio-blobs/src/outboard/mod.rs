@@ -89,6 +89,12 @@ impl OutboardStore {
         Ok(Self(Arc::new(Folder { dir, drafts: AtomicU64::new(0), quota: Quota::new(max_bytes) })))
     }
 
+    /// The store's folder. Files in it that are not named like outboards or drafts are left alone.
+    #[doc(hidden)]
+    pub fn dir(&self) -> &Path {
+        &self.0.dir
+    }
+
     /// Begins an outboard. Nothing is on disk before its content is longer than 16 MiB or it is kept.
     pub fn draft(&self) -> OutboardDraft {
         OutboardDraft { folder: self.0.clone(), buffer: Vec::new(), file: None, written: 0 }

@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use common::buckets::{
     Kind, ask, bucket_pair, content, keys, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
@@ -90,14 +91,46 @@ const FILES: [&str; 3] = ["d/_SUCCESS", "d/one", "two"];
 /// A pair that follows deletes, and has replicated [`FILES`].
 async fn replicated_drive() -> (Cluster, Cluster) {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_events([REPLACED, "bucket-lists-empty", "bucket-missing"]);
-    expect_departures(&mut a);
-    for key in FILES {
-        put(&a, "out", key, key).await;
-    }
-    start(&mut a, &mut b).await;
-    wait_for_keys(&b, "inbox", &FILES).await;
+    replicate_files(&mut a, &mut b).await;
     (a, b)
+}
+
+async fn replicate_files(a: &mut Cluster, b: &mut Cluster) {
+    a.rhio.allow_events([REPLACED, "bucket-lists-empty", "bucket-missing"]);
+    expect_departures(a);
+    // `put` cannot write to another mount.
+    fs::create_dir_all(a.folder().join("out/d")).unwrap();
+    for key in FILES {
+        fs::write(a.folder().join("out").join(key), key).unwrap();
+    }
+    start(a, b).await;
+    wait_for_keys(b, "inbox", &FILES).await;
+}
+
+/// A mount, until it is dropped.
+struct Mounted(PathBuf);
+
+impl Mounted {
+    fn new(file_system: &str, point: &Path) -> Self {
+        Self::run(Command::new("mount").args(["-t", file_system, "none"]), point)
+    }
+
+    /// Mounts the same file system at another path too.
+    fn bind(&self, point: &Path) -> Self {
+        Self::run(Command::new("mount").arg("--bind").arg(&self.0), point)
+    }
+
+    fn run(mount: &mut Command, point: &Path) -> Self {
+        fs::create_dir_all(point).unwrap();
+        assert!(mount.arg(point).status().unwrap().success(), "failed to mount; run this test as root");
+        Self(point.to_owned())
+    }
+}
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).output();
+    }
 }
 
 /// Leaves an empty folder in the bucket's place, as an unmount does.
@@ -161,6 +194,92 @@ async fn a_source_folder_that_returns_or_is_restored_needs_no_confirmation() {
     sync(&a, &b, "restored").await;
     fs::remove_file(out.join("two")).unwrap();
     wait_until_gone(&b, "inbox", "two").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn an_unmounted_drive_below_the_source_folder_holds_only_its_own_deletes() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    let point = a.folder().join("out/d");
+    let drive = Mounted::new("tmpfs", &a.folder().join("drive"));
+    let mounted = drive.bind(&point);
+    replicate_files(&mut a, &mut b).await;
+    drop(mounted);
+    assert_nothing_deleted(&a, &b, "unmounted").await;
+    a.rhio.restart().await;
+    assert_nothing_deleted(&a, &b, "restarted").await;
+    fs::remove_file(a.folder().join("out/two")).unwrap();
+    wait_until_gone(&b, "inbox", "two").await;
+
+    let mounted = drive.bind(&point);
+    fs::write(point.join("three"), "three").unwrap();
+    wait_for_object(&b, "inbox", "d/three", b"three").await;
+    fs::remove_file(point.join("one")).unwrap();
+    wait_until_gone(&b, "inbox", "d/one").await;
+
+    drop(mounted);
+    let entry = waits_with(&a, REPLACED, "confirm-deletes").await;
+    assert!(entry.to_string().contains("'out/d/'"), "{entry}");
+    a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
+    wait_until_gone(&b, "inbox", "d/three").await;
+    drop(drive);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_source_without_creation_times_is_recognised_after_a_remount_but_not_when_unmounted() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    let root = a.folder().to_path_buf();
+    let out = root.join("out");
+    let mount_point = Mounted::new("ramfs", &root);
+    fs::create_dir(&out).unwrap();
+    let elsewhere = TempDir::with_prefix("rhio-volume-").unwrap();
+    let drive = Mounted::new("ramfs", elsewhere.path());
+    assert!(fs::metadata(&out).unwrap().created().is_err());
+    let mounted = drive.bind(&root);
+    replicate_files(&mut a, &mut b).await;
+    put(&a, "out", "old", "old").await;
+    wait_for_object(&b, "inbox", "old", b"old").await;
+
+    a.rhio.terminate().await;
+    drop(mounted);
+    let mounted = drive.bind(&root);
+    fs::remove_file(out.join("old")).unwrap();
+    a.start().await;
+    wait_until_gone(&b, "inbox", "old").await;
+
+    drop(mounted);
+    assert_nothing_deleted(&a, &b, "unmounted").await;
+    drop(mount_point);
+    drop(drive);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_replaced_source_folder_holds_its_deletes_after_a_loss_of_the_state_stream() {
+    let (mut a, mut b) = replicated_drive().await;
+    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    sync(&a, &b, "before").await;
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    unmount(&a);
+    // The second start finds a catalog again, which knows none of the drive's files.
+    for round in ["lost", "restarted"] {
+        a.start().await;
+        sync(&a, &b, round).await;
+        waits_with(&a, REPLACED, "confirm-deletes").await;
+        for key in FILES {
+            wait_for_object(&b, "inbox", key, key.as_bytes()).await;
+        }
+        a.rhio.terminate().await;
+    }
+    a.start().await;
+    waits_with(&a, REPLACED, "confirm-deletes").await;
+    a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
+    let left = keys(&a, "out").await;
+    wait_for_keys(&b, "inbox", &left.iter().map(String::as_str).collect::<Vec<_>>()).await;
     finish(a, b).await;
 }
 

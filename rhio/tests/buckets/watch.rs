@@ -357,7 +357,7 @@ async fn a_restart_of_nats_reads_and_brings_nothing_again() {
     assert_eq!(heard.keys_through_sync("destination").await, ["sync-destination-1", "sync-destination-2"]);
     assert_eq!(lines_with(&a, "catalog_started"), 2);
     let dir = PathBuf::from(a.rhio.config.blobs_dir.as_ref().expect("a folder"));
-    assert!(!dir.exists(), "nothing was read again");
+    assert!(!dir.exists() || outboards(&a).is_empty(), "nothing was read again");
     assert_eq!(get(&b, "inbox", "two").await, None);
     finish(a, b).await;
 }

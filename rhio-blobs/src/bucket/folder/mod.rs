@@ -17,6 +17,7 @@ mod names;
 mod notes;
 mod state;
 mod uploads;
+mod volumes;
 #[cfg(target_os = "linux")]
 mod watch;
 mod write;
@@ -39,6 +40,8 @@ use super::{
 };
 pub use files::mtime;
 use list::Walks;
+#[doc(hidden)]
+pub use volumes::Volumes;
 
 /// Every part costs a sync of the disk.
 const MIN_PART: u64 = 64 << 10;
@@ -197,6 +200,20 @@ impl FolderBucket {
     /// When the bucket is missing, read-only, or this process lacks permission.
     pub async fn check_writable(&self) -> Result<(), BucketError> {
         self.block(|place| place.check().and_then(|()| place.check_writable())).await
+    }
+
+    /// Identifies the bucket's folder and the drives that are mounted below it; with `key`, only those on the way to it.
+    ///
+    /// # Errors
+    /// When the folder or the mount table cannot be read.
+    #[doc(hidden)]
+    pub async fn volumes(&self, key: Option<&ObjectKey>) -> Result<Volumes, BucketError> {
+        let key = key.cloned();
+        self.block(move |place| {
+            let volumes = place.volumes(key.as_ref().map(ObjectKey::as_str));
+            volumes.map_err(|error| place.error("identify the bucket directory", &error))
+        })
+        .await
     }
 
     /// Does something that blocks where that is allowed.

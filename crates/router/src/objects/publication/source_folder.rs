@@ -1,101 +1,203 @@
-//! Holds a publication's deletes while its folder is not the one that the catalog describes.
+//! Holds a publication's deletes while its folder, or a drive below it, is not the one that the catalog describes.
 //!
-//! The mount point of an unmounted drive lacks every file, and one new file in it makes those look deleted. So the
-//! [generation](Bucket::generation) of the folder is recorded in the state stream. Another one takes its place only if it lacks no
-//! published file, or if the operator confirms it.
+//! The mount point of an unmounted drive lacks every file, and one new file in it makes those look deleted. So the identities of
+//! the [`Volumes`] are recorded in the state stream. Another volume takes the place of one only if it lacks no published file, or
+//! if the operator confirms it. A copy of the record in `blobs_dir` outlasts the state stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use rhio_blobs::bucket::Bucket;
+use rhio_blobs::bucket::Bucket as _;
+use rhio_blobs::bucket::folder::{FolderBucket, Volumes};
+use rhio_core::object::ObjectKey;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 
-/// `None` if the file system reports none, which still tells a network drive from its mount point.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Generation(Option<String>);
+use crate::status::EntryStatus;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-impl Generation {
-    pub async fn of(bucket: &dyn Bucket) -> Self {
-        Self(bucket.generation().await)
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    volumes: Volumes,
+    /// The catalog of these volumes was lost, so nothing shows which files another one lacks.
+    is_catalog_lost: bool,
+}
+
+impl Record {
+    /// The prefixes at which a volume has appeared, vanished or changed.
+    fn differences(&self, current: &Volumes) -> BTreeSet<String> {
+        let prefixes = self.volumes.keys().chain(current.keys());
+        prefixes.filter(|prefix| self.volumes.get(*prefix) != current.get(*prefix)).cloned().collect()
     }
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// `None` before the first listing of the first run.
-    accepted: Option<Generation>,
+    accepted: Option<Record>,
     /// `accepted` has yet to be recorded.
     is_dirty: bool,
-    /// The folder that lacks published files.
-    replacement: Option<Generation>,
+    /// The prefixes whose deletes are held, each with the volume that is there now.
+    held: BTreeMap<String, Option<String>>,
 }
 
 impl State {
-    fn accept(&mut self, generation: Generation) {
-        self.is_dirty |= self.accepted.as_ref() != Some(&generation);
-        self.accepted = Some(generation);
-        self.replacement = None;
+    fn accept(&mut self, prefix: String, identity: Option<String>) {
+        let Some(accepted) = &mut self.accepted else { return };
+        match identity {
+            Some(identity) => accepted.volumes.insert(prefix, identity),
+            None => accepted.volumes.remove(&prefix),
+        };
+        self.is_dirty = true;
+    }
+
+    fn hold(&mut self, prefix: String, current: &Volumes) {
+        let identity = current.get(&prefix).cloned();
+        self.held.insert(prefix, identity);
     }
 }
 
-/// The identity of a published folder. For an S3 bucket it stays unset, and holds nothing.
-#[derive(Debug, Default)]
-pub struct SourceFolder(Mutex<State>);
+#[derive(Debug)]
+struct Location {
+    folder: FolderBucket,
+    subject: StateSubject,
+    /// The record's copy.
+    copy: PathBuf,
+}
 
-fn subject(bucket: &dyn Bucket) -> StateSubject {
-    StateSubject::Generation(blake3::hash(format!("publication {}", bucket.name()).as_bytes()).to_hex().to_string())
+/// The identity of a published folder. For an S3 bucket it is never loaded, and holds nothing.
+#[derive(Debug, Default)]
+pub struct SourceFolder {
+    location: OnceLock<Location>,
+    state: Mutex<State>,
 }
 
 impl SourceFolder {
-    /// Reads the record. What this process has accepted outlasts a lost state stream.
-    pub async fn load(&self, store: &StateStore, bucket: &dyn Bucket) -> Result<(), StateError> {
-        let (_, recorded) = store.record::<Generation>(&subject(bucket)).await?;
-        let mut state = self.0.lock();
-        state.accepted = state.accepted.take().or_else(|| recorded.clone());
-        state.is_dirty = state.accepted != recorded;
+    /// Reads the record. If the state stream has lost it, this process or the copy may still have it.
+    pub async fn load(&self, store: &StateStore, folder: FolderBucket, blobs_dir: &Path) -> Result<(), StateError> {
+        let name = blake3::hash(format!("publication {}", folder.name()).as_bytes()).to_hex().to_string();
+        let copy = blobs_dir.join(format!("volumes-{name}.json"));
+        let location = self.location.get_or_init(|| Location { folder, subject: StateSubject::Generation(name), copy });
+        let (_, recorded) = store.record::<Record>(&location.subject).await?;
+        let path = location.copy.clone();
+        let copied = spawn_blocking(move || read_copy(&path)).await.ok().flatten();
+        let mut state = self.state.lock();
+        let mut accepted = state.accepted.take().or_else(|| recorded.clone()).or_else(|| copied.clone());
+        if let Some(accepted) = &mut accepted {
+            accepted.is_catalog_lost |= recorded.is_none();
+        }
+        state.is_dirty = accepted != recorded || accepted != copied;
+        state.accepted = accepted;
         Ok(())
     }
 
-    /// Records the accepted generation, if it has changed. After a failure, [`Self::load`] schedules that again.
-    pub async fn save(&self, store: &StateStore, bucket: &dyn Bucket) -> Result<(), StateError> {
+    /// Records the accepted volumes, if they have changed. After a failure, [`Self::load`] schedules that again.
+    pub async fn save(&self, store: &StateStore, status: &EntryStatus) -> Result<(), StateError> {
         let changed = {
-            let mut state = self.0.lock();
+            let mut state = self.state.lock();
             std::mem::take(&mut state.is_dirty).then(|| state.accepted.clone()).flatten()
         };
-        match changed {
-            Some(generation) => store.put_record(&subject(bucket), &generation).await,
-            None => Ok(()),
+        let Some((record, location)) = changed.zip(self.location.get()) else { return Ok(()) };
+        store.put_record(&location.subject, &record).await?;
+        let path = location.copy.clone();
+        let written = spawn_blocking(move || write_copy(&path, &record)).await;
+        if let Err(error) = written.unwrap_or_else(|error| Err(io::Error::other(error))) {
+            let message = format!("failed to write '{}': {error}", location.copy.display());
+            status.diagnostic(&Diagnostic::new(ErrorCode::BlobsDir, message));
+        }
+        Ok(())
+    }
+
+    /// The volumes that are there now. `None` on S3, and if the folder cannot be read.
+    pub async fn volumes(&self) -> Option<Volumes> {
+        self.location.get()?.folder.volumes(None).await.ok()
+    }
+
+    /// Whether a listing of these volumes may count as complete. After a loss of the catalog, the first one that does ends the new
+    /// epoch's snapshot, which deletes whatever it omits. If not, deletes are held.
+    pub fn allows_snapshot(&self, listed: Option<&Volumes>) -> bool {
+        let state = &mut *self.state.lock();
+        let Some(accepted) = state.accepted.as_mut().filter(|accepted| accepted.is_catalog_lost) else { return true };
+        let Some(listed) = listed else { return false };
+        let mut replaced = accepted.differences(listed);
+        replaced.retain(|prefix| accepted.volumes.contains_key(prefix));
+        accepted.is_catalog_lost = !replaced.is_empty();
+        state.is_dirty |= replaced.is_empty();
+        state.held.clear();
+        for prefix in replaced {
+            state.hold(prefix, listed);
+        }
+        state.held.is_empty()
+    }
+
+    /// A listing of these volumes is complete. `lacks_files` tells whether it lacked a published file below a prefix.
+    pub fn on_listed(&self, listed: Volumes, lacks_files: impl Fn(&str) -> bool) {
+        let mut state = self.state.lock();
+        let Some(accepted) = &state.accepted else {
+            state.accepted = Some(Record { volumes: listed, is_catalog_lost: false });
+            state.is_dirty = true;
+            return;
+        };
+        let differences = accepted.differences(&listed);
+        let held = std::mem::take(&mut state.held);
+        for prefix in differences {
+            if !lacks_files(&prefix) {
+                let identity = listed.get(&prefix).cloned();
+                state.accept(prefix, identity);
+            } else if held.contains_key(&prefix) {
+                state.hold(prefix, &listed);
+            }
         }
     }
 
-    /// A listing of this generation is complete. `is_intact`: it lacked no published file.
-    pub fn on_listed(&self, generation: Generation, is_intact: bool) {
-        let mut state = self.0.lock();
-        if is_intact || state.accepted.as_ref().is_none_or(|accepted| *accepted == generation) {
-            state.accept(generation);
-        }
-    }
-
-    /// Whether a published file that was just found absent may count as deleted. If not, deletes are held.
-    pub async fn allows_delete(&self, bucket: &dyn Bucket) -> bool {
-        let current = Generation::of(bucket).await;
-        let mut state = self.0.lock();
-        let is_accepted = state.accepted.as_ref().is_none_or(|accepted| *accepted == current);
-        if !is_accepted {
-            state.replacement = Some(current);
+    /// Whether a published file that was just found absent may count as deleted. If its volume was replaced, deletes are held.
+    pub async fn allows_delete(&self, key: &ObjectKey) -> bool {
+        let Some(location) = self.location.get() else { return true };
+        let Ok(current) = location.folder.volumes(Some(key)).await else { return false };
+        let mut state = self.state.lock();
+        let Some(accepted) = &state.accepted else { return true };
+        let mut replaced = accepted.differences(&current);
+        replaced.retain(|prefix| key.as_str().starts_with(prefix.as_str()));
+        let is_accepted = replaced.is_empty();
+        for prefix in replaced {
+            state.hold(prefix, &current);
         }
         is_accepted
     }
 
     pub fn holds_deletes(&self) -> bool {
-        self.0.lock().replacement.is_some()
+        !self.state.lock().held.is_empty()
     }
 
-    /// Accepts the folder whose deletes are held.
+    /// The first prefix whose deletes are held.
+    pub fn held_prefix(&self) -> Option<String> {
+        self.state.lock().held.keys().next().cloned()
+    }
+
+    /// Accepts the volumes whose deletes are held.
     pub fn confirm(&self) {
-        let mut state = self.0.lock();
-        if let Some(generation) = state.replacement.take() {
-            state.accept(generation);
+        let mut state = self.state.lock();
+        for (prefix, identity) in std::mem::take(&mut state.held) {
+            state.accept(prefix, identity);
         }
     }
+}
+
+fn read_copy(path: &Path) -> Option<Record> {
+    serde_json::from_slice(&fs::read(path).ok()?).ok()
+}
+
+fn write_copy(path: &Path, record: &Record) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let temporary = path.with_extension("tmp");
+    let mut file = File::create(&temporary)?;
+    file.write_all(&serde_json::to_vec(record)?)?;
+    file.sync_all()?;
+    fs::rename(temporary, path)
 }

@@ -66,7 +66,7 @@ async fn check(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) 
     if is_published(publication, key, owner).await? {
         return Ok(Some(true));
     }
-    Ok(publication.folder.allows_delete(&*publication.bucket).await.then_some(false))
+    Ok(publication.folder.allows_delete(key).await.then_some(false))
 }
 
 async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use rhio_blobs::bucket::folder::Volumes;
 use rhio_blobs::bucket::{BucketError, Page};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::ListingOutcome;
@@ -23,7 +24,6 @@ use crate::objects::bucket_probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::markers::commit_markers;
 use crate::objects::publication::BucketPublication;
-use crate::objects::publication::source_folder::Generation;
 use crate::objects::side_files::SideFiles;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -62,7 +62,7 @@ pub struct Scanner<'a> {
     /// Of the running listing.
     skipped: Skipped,
     /// Of the folder, when the running listing started. `None` on S3.
-    generation: Option<Generation>,
+    volumes: Option<Volumes>,
     /// [`Skipped::missing`] of the last complete listing.
     unreplicable: u64,
     /// The objects whose last request failed on `blobs_dir`, not on the bucket.
@@ -86,7 +86,7 @@ impl<'a> Scanner<'a> {
             rescan,
             side_files: Arc::new(SideFiles::new(&cx.store, publication.bucket.name(), &publication.filter.prefix)),
             skipped,
-            generation: None,
+            volumes: None,
             unreplicable: 0,
             uncached: BTreeSet::new(),
             has_logged_replicas: false,
@@ -147,7 +147,7 @@ impl<'a> Scanner<'a> {
                 };
                 let started = now_millis();
                 let mut result = probe::run(&store, &owner, &*bucket, &side_files, &authors, &request, is_tagged).await;
-                if may_delete && matches!(result, Ok(ScanResult::Gone)) && !folder.allows_delete(&*bucket).await {
+                if may_delete && matches!(result, Ok(ScanResult::Gone)) && !folder.allows_delete(request.key()).await {
                     result = Ok(ScanResult::Failed(REASON_REPLACED.to_owned()));
                 }
                 (request, result, started)
@@ -174,9 +174,7 @@ impl<'a> Scanner<'a> {
                     "cannot watch the bucket for changes; detecting them by periodic listing"
                 );
             }
-            if self.cx.store.buckets().are_folders() {
-                self.generation = Some(Generation::of(&*self.publication.bucket).await);
-            }
+            self.volumes = self.publication.folder.volumes().await;
             self.publication.inventory_mut().begin_listing();
             self.skipped = Skipped::default();
         }
@@ -274,7 +272,12 @@ impl<'a> Scanner<'a> {
 
     fn finish_listing(&mut self) {
         let BucketPublication { status, failures, unserved, .. } = self.publication;
-        let ended = self.census.end_listing(&mut self.publication.inventory_mut(), true, now_millis());
+        let volumes = self.volumes.take();
+        let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
+        let ended = self.census.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
+        if !is_complete {
+            return self.report_replaced();
+        }
         if let ListingOutcome::Empty { known } = ended {
             let prefix = &self.publication.filter.prefix;
             let under = if prefix.is_empty() { String::new() } else { format!(" under prefix '{prefix}'") };
@@ -284,12 +287,13 @@ impl<'a> Scanner<'a> {
             );
             return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }
-        if let (Some(generation), ListingOutcome::Gone(gone)) = (self.generation.take(), &ended) {
-            // A new epoch repeats the entries of held deletes, and what is logged during a listing counts as listed.
-            let is_intact = gone.is_empty()
-                && self.census.remembered().keys().next().is_none()
-                && self.census.unread().all(|(_, reason)| reason != REASON_REPLACED);
-            self.publication.folder.on_listed(generation, is_intact);
+        if let (Some(volumes), ListingOutcome::Gone(gone)) = (volumes, &ended) {
+            self.publication.folder.on_listed(volumes, |prefix| {
+                // A new epoch repeats the entries of held deletes, and what is logged during a listing counts as listed.
+                let held = self.census.unread().filter(|(_, reason)| *reason == REASON_REPLACED).map(|(key, _)| key);
+                let mut lacking = gone.iter().chain(self.census.remembered().keys()).chain(held);
+                lacking.any(|key| key.as_str().starts_with(prefix))
+            });
         }
         let Skipped { mut reasons, missing, .. } = std::mem::take(&mut self.skipped);
         self.unreplicable = missing;
@@ -334,8 +338,9 @@ impl<'a> Scanner<'a> {
 
     fn report_replaced(&self) {
         let message = format!(
-            "the folder of bucket '{}' is not the one that was published, and lacks some of its files; no deletes are published",
-            self.publication.bucket.name()
+            "folder '{}/{}' is not the one that was published; deletes of the files that it lacks are held",
+            self.publication.bucket.name(),
+            self.publication.folder.held_prefix().unwrap_or_default()
         );
         self.publication.status.waiting(Diagnostic::new(ErrorCode::SourceReplaced, message));
     }

@@ -44,15 +44,16 @@ impl Worker for BucketPublisher {
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
         let (cx, publication) = (&*self.cx, &*self.publication);
         let (mut catalog, census) = CatalogWriter::recover(cx, publication, self.recovery).await?;
-        if cx.store.buckets().are_folders() {
-            publication.folder.load(&cx.state, &*publication.bucket).await?;
+        if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
+            let folder = folder.with_prefix(&publication.filter.prefix);
+            publication.folder.load(&cx.state, folder, cx.store.outboards.dir()).await?;
         }
         cx.validation.catalog_loaded();
         let mut scanner = Scanner::new(cx, publication, census);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            publication.folder.save(&cx.state, &*publication.bucket).await?;
+            publication.folder.save(&cx.state, &publication.status).await?;
             catalog.show(scanner.pending());
             scanner.start_reads();
             catalog.flush(&mut scanner.census);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rhio_blobs::bucket::Bucket;
-use rhio_blobs::bucket::folder::FolderRoot;
+use rhio_blobs::bucket::folder::{FolderBucket, FolderRoot};
 use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server, S3Stats, WriteOptions};
 use rhio_core::settings::router;
 
@@ -46,6 +46,14 @@ impl Buckets {
     /// Whether the buckets are folders.
     pub(crate) fn are_folders(&self) -> bool {
         matches!(self.0, Some(Backend::Folder(_)))
+    }
+
+    /// A bucket, if it is a folder.
+    pub(crate) fn folder(&self, name: &str) -> Option<FolderBucket> {
+        match &self.0 {
+            Some(Backend::Folder(root)) => root.bucket(name).ok(),
+            Some(Backend::Server(..)) | None => None,
+        }
     }
 
     /// A bucket, which need not exist.

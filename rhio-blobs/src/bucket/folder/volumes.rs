@@ -1,0 +1,78 @@
+//! Identifies a bucket's folder and the drives that are mounted below it, so that an unmount can be told from a delete.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use super::Place;
+
+/// Opaque identities by key prefix: `""` for the bucket's folder, and `"a/b/"` for a drive that is mounted there.
+pub type Volumes = BTreeMap<String, String>;
+
+/// The identity of a drive that is mounted, but cannot be opened.
+const UNREADABLE: &str = "unreadable";
+
+struct Mount {
+    point: PathBuf,
+    file_system: String,
+}
+
+impl Place {
+    /// The volumes that can hold keys with the bucket's prefix; with `key`, only those on the way to it.
+    pub(super) fn volumes(&self, key: Option<&str>) -> io::Result<Volumes> {
+        let folder = fs::canonicalize(self.folder())?;
+        let mounts = mounts()?;
+        let mut volumes = Volumes::from([(String::new(), identity(&folder, &mounts)?)]);
+        for Mount { point, .. } in &mounts {
+            let below = point.strip_prefix(&folder).ok().and_then(Path::to_str);
+            let Some(prefix) = below.filter(|below| !below.is_empty()).map(|below| format!("{below}/")) else {
+                continue;
+            };
+            let is_covered = prefix.starts_with(&self.prefix) || self.prefix.starts_with(&prefix);
+            // A single file can be mounted too, and a mount can be hidden by a later one.
+            if is_covered && key.is_none_or(|key| key.starts_with(&prefix)) && may_be_directory(point) {
+                volumes.insert(prefix, identity(point, &mounts).unwrap_or_else(|_| UNREADABLE.to_owned()));
+            }
+        }
+        Ok(volumes)
+    }
+}
+
+fn may_be_directory(path: &Path) -> bool {
+    fs::metadata(path).map_or_else(|error| error.kind() != io::ErrorKind::NotFound, |found| found.is_dir())
+}
+
+/// The creation time, or else what a reboot does not change. Device numbers do change.
+fn identity(folder: &Path, mounts: &[Mount]) -> io::Result<String> {
+    let opened = File::open(folder.join("."))?;
+    let found = opened.metadata()?;
+    let created = found.created().ok().and_then(|created| created.duration_since(UNIX_EPOCH).ok());
+    if let Some(created) = created.filter(|created| !created.is_zero()) {
+        return Ok(created.as_nanos().to_string());
+    }
+    let mount = mounts.iter().filter(|mount| folder.starts_with(&mount.point)).max_by_key(|mount| &mount.point);
+    let point = mount.map_or(Path::new(""), |mount| &mount.point);
+    let file_system = mount.map_or("", |mount| &mount.file_system);
+    // Some file systems report their device number as their id.
+    let id = rustix::fs::fstatvfs(&opened).map(|stats| stats.f_fsid).ok().filter(|id| *id != found.dev());
+    // FUSE may number inodes in the order of their first use.
+    let inode = if file_system.starts_with("fuse") { 0 } else { found.ino() };
+    Ok(format!("{file_system} {:x} {inode} {}", id.unwrap_or(0), point.display()))
+}
+
+/// The mount table, oldest first. It is empty on a system without `/proc`.
+fn mounts() -> io::Result<Vec<Mount>> {
+    let table = match fs::read("/proc/self/mounts") {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        table => table?,
+    };
+    let mount = |line: &str| {
+        let mut fields = line.split(' ').skip(1);
+        let point = fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n");
+        Some(Mount { point: point.replace("\\134", "\\").into(), file_system: fields.next()?.to_owned() })
+    };
+    Ok(String::from_utf8_lossy(&table).lines().filter_map(mount).collect())
+}
