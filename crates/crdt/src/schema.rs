@@ -14,6 +14,7 @@ use crate::Properties;
 use crate::error::{Invalid, pointer_to};
 use crate::value::canonical;
 
+mod cycles;
 mod multiple_of;
 mod units;
 mod validator;
@@ -39,7 +40,8 @@ impl Schema {
     /// is read from files or the network.
     ///
     /// # Errors
-    /// When it is no valid schema, refers to another document, or has a pattern with look-around or backreferences.
+    /// When it is no valid schema, refers to another document, has a pattern with look-around or backreferences, or
+    /// has references whose cost cannot be bounded.
     pub fn compile(source: &Value) -> Result<Self, Invalid> {
         let entity = Validator::compile(source, &[])?;
         let rules_at = |uri: &str, source: Value| Validator::compile(&property_rules(uri, &source), &[(uri, &source)]);

@@ -15,6 +15,8 @@ pub(super) const REFERENCES: [&str; 2] = ["$ref", "$dynamicRef"];
 pub(super) const UNEVALUATED: [&str; 2] = ["unevaluatedProperties", "unevaluatedItems"];
 /// The most subschemas that one of those may depend on. jsonschema compiles one copy for each path to a subschema.
 const MAX_NEIGHBOURS: usize = 100_000;
+/// The most units. A target is one unit for each dynamic scope, so resources that refer to each other multiply.
+pub(super) const MAX_UNITS: usize = 10_000;
 /// Lists the references beside it that lead back to a unit which contains them.
 const RECURSIVE: &str = "rhio:recursive";
 const DOCUMENTS: &str = "json-schema:///rhio-units/";
@@ -38,9 +40,14 @@ impl Link {
 }
 
 /// A schema without ids, anchors and definitions.
+#[derive(Default)]
 pub(super) struct Unit {
     pub(super) uri: String,
     pub(super) has_links: bool,
+    /// The links that apply to the same value as the unit, and not to a part of it.
+    pub(super) in_place: Vec<Link>,
+    /// Whether a recursive link refers to it.
+    pub(super) is_recursion_target: bool,
 }
 
 /// What a subschema's meaning depends on, apart from its text. Units share a document if they share this.
@@ -72,6 +79,7 @@ pub(super) struct Units {
 }
 
 impl Units {
+    /// Stops following references beyond [`MAX_UNITS`].
     pub(super) fn split(root: ResourceRef<'_>, resolver: &Resolver<'_>) -> Result<Self, referencing::Error> {
         let mut units = Self::default();
         let resolver = resolver.in_subresource(root)?;
@@ -125,11 +133,12 @@ impl Units {
             self.documents.push((source.draft, Map::new()));
         }
         let index = self.units.len();
-        self.units.push(Unit { uri: format!("{DOCUMENTS}{document}#/{index}"), has_links: false });
+        self.units.push(Unit { uri: format!("{DOCUMENTS}{document}#/{index}"), ..Unit::default() });
         let links = self.links;
         let copy = self.copy(source);
         if let Some(unit) = self.units.get_mut(index) {
             unit.has_links = self.links > links;
+            unit.in_place = in_place_links(&copy);
         }
         if let Some((_, units)) = self.documents.get_mut(document) {
             units.insert(index.to_string(), copy);
@@ -228,6 +237,9 @@ impl Units {
         if let Some(unit) = self.finished.get(&key) {
             return forward(*unit);
         }
+        if self.units.len() > MAX_UNITS {
+            return None;
+        }
         self.unfinished.insert(uri.clone(), self.units.len());
         let unit = self.add(&Source { schema, resolver, draft });
         self.unfinished.remove(&uri);
@@ -236,7 +248,8 @@ impl Units {
     }
 
     fn write_link(&mut self, link: Link, keyword: &str, copy: &mut Map<String, Value>) {
-        let Some(Unit { uri, .. }) = self.units.get(link.unit) else { return };
+        let Some(Unit { uri, is_recursion_target, .. }) = self.units.get_mut(link.unit) else { return };
+        *is_recursion_target |= link.is_recursive;
         self.links += 1;
         copy.insert(keyword.to_owned(), json!(uri));
         if link.is_recursive
@@ -245,6 +258,24 @@ impl Units {
             recursive.push(json!(uri));
         }
     }
+}
+
+fn in_place_links(unit: &Value) -> Vec<Link> {
+    let mut links = Vec::new();
+    let mut pending = vec![unit];
+    while let Some(schema) = pending.pop() {
+        let Value::Object(schema) = schema else { continue };
+        for (keyword, value) in schema {
+            match (keyword.as_str(), value) {
+                ("allOf" | "anyOf" | "oneOf", Value::Array(branches)) => pending.extend(branches),
+                ("dependencies" | "dependentSchemas", Value::Object(members)) => pending.extend(members.values()),
+                ("not" | "if" | "then" | "else", _) => pending.push(value),
+                ("$ref" | "$dynamicRef", _) => links.extend(Link::read(schema, value)),
+                _ => {}
+            }
+        }
+    }
+    links
 }
 
 fn has_unevaluated(schema: &Value) -> bool {

@@ -14,8 +14,9 @@ use jsonschema::{Draft, Keyword, PatternOptions, Registry, Resource, Retrieve, U
 use jsonschema::{ValidationOptions, options};
 use serde_json::{Map, Value, json};
 
+use super::cycles::bounded_components;
 use super::multiple_of;
-use super::units::{Link, REFERENCES, UNEVALUATED, Units};
+use super::units::{Link, MAX_UNITS, REFERENCES, UNEVALUATED, Units};
 use crate::error::{Invalid, shorten};
 
 /// The base URI of a schema without an id.
@@ -33,6 +34,8 @@ pub(super) struct Validator(Arc<[Unit]>);
 struct Unit {
     validator: jsonschema::Validator,
     has_links: bool,
+    /// Equal for the units that can apply each other to the same value.
+    component: usize,
 }
 
 struct NoRetrieval;
@@ -48,12 +51,37 @@ fn base_options() -> ValidationOptions {
     options.with_pattern_options(PatternOptions::regex())
 }
 
+/// The units of a schema, and the registry of the documents that it may refer to.
+fn split<'a>(
+    schema: &Value,
+    draft: Draft,
+    others: impl Iterator<Item = (&'a str, Resource)>,
+) -> Result<(Registry, Units), referencing::Error> {
+    let root = draft.create_resource_ref(schema);
+    let uri = root.id().unwrap_or(DEFAULT_URI);
+    let mut sources = vec![(uri.to_owned(), draft.create_resource(schema.clone()))];
+    sources.extend(others.map(|(uri, other)| (uri.to_owned(), other)));
+    let registry = Registry::options().draft(draft).retriever(NoRetrieval).build(sources)?;
+    let units = Units::split(root, &registry.try_resolver(uri)?)?;
+    Ok((registry, units))
+}
+
 impl Validator {
     /// Compiles a schema, which may refer to `others` by their URIs.
     pub(super) fn compile(schema: &Value, others: &[(&str, &Value)]) -> Result<Self, Invalid> {
         let refuse = |error: ValidationError| Invalid::new(error.instance_path().as_str(), shorten(error.to_string()));
         let unresolved = |error: referencing::Error| Invalid::new("", shorten(error.to_string()));
         let others = || others.iter().map(|(uri, other)| (*uri, Resource::from_contents((*other).clone())));
+        let draft = Draft::default().detect(schema);
+        let split = split(schema, draft, others());
+        // This comes first, since the library would not finish compiling such a schema.
+        if split.as_ref().is_ok_and(|(_, units)| units.units.len() > MAX_UNITS) {
+            let problem = format!(
+                "references reach more than {MAX_UNITS} subschemas, counting each once per path through subschemas \
+                 with an `$id`; remove the nested `$id`s and refer to `#/$defs/NAME`"
+            );
+            return Err(Invalid::new("", problem));
+        }
         // The library finds the faults of the schema as it is written. It cannot compile a recursive `unevaluated…`.
         let mut whole = base_options().with_resources(others());
         for keyword in UNEVALUATED {
@@ -61,13 +89,12 @@ impl Validator {
         }
         whole.build(schema).map_err(refuse)?;
 
-        let draft = Draft::default().detect(schema);
-        let root = draft.create_resource_ref(schema);
-        let uri = root.id().unwrap_or(DEFAULT_URI);
-        let mut sources = vec![(uri, draft.create_resource(schema.clone()))];
-        sources.extend(others());
-        let registry = Registry::options().draft(draft).retriever(NoRetrieval).build(sources).map_err(unresolved)?;
-        let mut units = Units::split(root, &registry.try_resolver(uri).map_err(unresolved)?).map_err(unresolved)?;
+        let (registry, mut units) = split.map_err(unresolved)?;
+        let Some(components) = bounded_components(&units.units) else {
+            let problem = "too many references form cycles that apply to the same value, so a check could take \
+                           exponential time; recurse only below keywords such as `properties` or `items`";
+            return Err(Invalid::new("", problem));
+        };
         if !units.has_bounded_neighbours() {
             let problem =
                 "`unevaluatedProperties` or `unevaluatedItems` depends on references that form a cycle or multiply";
@@ -80,10 +107,11 @@ impl Validator {
             options = options.with_keyword(keyword, compile_link);
         }
         let mut compiled = Vec::new();
-        for unit in units.units {
+        for (unit, component) in units.units.into_iter().zip(components) {
             // In this draft, the library follows the reference itself.
             let entry = json!({ "$schema": "http://json-schema.org/draft-07/schema#", "$ref": unit.uri });
-            compiled.push(Unit { validator: options.build(&entry).map_err(refuse)?, has_links: unit.has_links });
+            let validator = options.build(&entry).map_err(refuse)?;
+            compiled.push(Unit { validator, has_links: unit.has_links, component });
         }
         Ok(Self(compiled.into()))
     }
@@ -106,7 +134,7 @@ struct Visit {
     unit: usize,
     /// The value's address.
     value: usize,
-    /// The units that are being applied to the same value through recursive links, sorted.
+    /// The units of its component that are being applied to the same value through recursive links, sorted.
     open: Vec<usize>,
 }
 
@@ -127,6 +155,13 @@ thread_local! {
 }
 
 impl Check {
+    /// The open units that `unit` can reach again on the value at this address.
+    fn open_for(&self, unit: usize, address: usize) -> Vec<usize> {
+        let component = |unit: usize| Some(self.validator.as_ref()?.0.get(unit)?.component);
+        let open = self.open.iter().rev().take_while(|(_, other)| *other == address).map(|(other, _)| *other);
+        open.filter(|other| component(*other) == component(unit)).collect()
+    }
+
     fn results(&mut self) -> &mut HashMap<Visit, bool> {
         self.scalar_results.as_mut().unwrap_or(&mut self.results)
     }
@@ -135,9 +170,7 @@ impl Check {
 /// Runs `apply` with the link open. Returns `None` for a cycle that consumes nothing of the value, which counts as valid.
 fn follow<T>(link: Link, value: &Value, apply: impl FnOnce(Visit) -> T) -> Option<T> {
     let address = std::ptr::from_ref(value).addr();
-    let mut open: Vec<_> = CHECK.with_borrow(|check| {
-        check.open.iter().rev().take_while(|(_, other)| *other == address).map(|(unit, _)| *unit).collect()
-    });
+    let mut open = CHECK.with_borrow(|check| check.open_for(link.unit, address));
     if link.is_recursive {
         if open.contains(&link.unit) {
             return None;

@@ -63,6 +63,72 @@ fn repeated_references_and_nested_unevaluated_keywords_are_checked() {
     site.write(put(nested(30, json!(1), |inner| json!({ "a": inner }))));
 }
 
+fn link(index: usize) -> Value {
+    json!({ "$ref": format!("#/definitions/{index}") })
+}
+
+/// A schema whose property `union` has the first of `count` definitions.
+fn defining(count: usize, definition: impl Fn(usize) -> Value) -> Value {
+    let definitions: Properties = (0..count).map(|index| (index.to_string(), definition(index))).collect();
+    json!({ "properties": { "union": link(0) }, "definitions": definitions })
+}
+
+#[test]
+fn many_cycles_on_the_same_value_are_refused() {
+    let wrappers: [fn(Value) -> Value; 6] = [
+        |link| link,
+        |link| json!({ "anyOf": [link] }),
+        |link| json!({ "not": link }),
+        |link| json!({ "if": true, "then": link }),
+        |link| json!({ "dependencies": { "a": link } }),
+        |link| json!({ "dependentSchemas": { "a": link } }),
+    ];
+    for wrap in wrappers {
+        let schema = defining(30, |_| json!({ "allOf": Vec::from_iter((0..30).map(link).map(wrap)) }));
+        assert!(Schema::compile(&schema).unwrap_err().message.contains("cycles"), "{}", wrap(link(0)));
+    }
+    for (count, cause) in [(6, "cycles"), (14, "`$id`")] {
+        let others = Vec::from_iter((0..count).map(|index| json!({ "$ref": format!("d{index}") })));
+        let mut schema = defining(count, |index| json!({ "$id": format!("d{index}"), "allOf": others }));
+        schema["$id"] = json!("https://example.com/entity");
+        let message = Schema::compile(&schema).unwrap_err().message;
+        assert!(message.contains(cause), "{count}: {message}");
+    }
+}
+
+/// Each definition includes all earlier ones. The references are recursive, but each cycle passes through `properties`.
+#[test]
+fn recursive_references_without_a_cycle_on_the_same_value_are_checked() {
+    let mut site = with_schema(&defining(30, |index| {
+        let earlier = Vec::from_iter((0..index).map(link).chain([json!({ "type": "object" })]));
+        json!({ "allOf": earlier, "properties": { "next": link((index + 1).min(29)) } })
+    }));
+    site.definition.resolvers.clear();
+    let chain = |leaf| json!({ "union": nested(30, leaf, |inner| json!({ "next": inner })) });
+    site.write(put(chain(json!({}))));
+    assert_eq!(site.refusal(put(chain(json!(1)))), (422, format!("/properties/union{}", "/next".repeat(30))));
+}
+
+/// OpenAPI's inheritance: a base type lists its subtypes, and each of them includes the base type.
+#[test]
+fn cycles_between_a_type_and_its_subtypes_have_the_verdicts_of_the_plain_library() {
+    for keyword in ["anyOf", "oneOf"] {
+        let schema = defining(101, |index| match index {
+            0 => json!({ keyword: Vec::from_iter((1..=100).map(link)), "required": ["kind"] }),
+            _ => json!({ "allOf": [link(0)], "properties": { "kind": { "const": index }, "friend": link(1) } }),
+        });
+        let values = [
+            json!({ "kind": 7 }),
+            json!({ "kind": 100, "friend": { "kind": 1 } }),
+            json!({ "kind": 7, "friend": { "kind": 2 } }),
+            json!({ "kind": 101 }),
+        ];
+        let mut counts = [0; 2];
+        compare_with_library(&schema, values.into_iter(), &mut counts);
+        assert_eq!(counts, [2, 2], "{keyword}");
+    }
+}
+
 fn any_value(random: &mut Rng, depth: u8) -> Value {
     match random.u8(..if depth == 0 { 3 } else { 8 }) {
         0 => json!(random.u8(..3)),
