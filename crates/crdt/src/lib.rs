@@ -34,7 +34,7 @@ pub use erasure::{confirm_erasure, list_erased};
 pub use error::{DecodeError, Invalid, Rejection, WriteError};
 pub use ids::{DeltaId, Key, Token, check_id, entity_token, id_from_kv_key, kv_key};
 pub use limits::*;
-pub use plan::plan;
+pub use plan::{check_import, plan};
 pub use reference::{Reference, references, replace_references};
 pub use reissue::{Reissues, SupersededAdds, complete_reissue};
 pub use resolver::Resolver;

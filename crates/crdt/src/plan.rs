@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rhio_core::id::PublicKey;
 use serde_json::Value;
 
 use crate::Properties;
@@ -78,6 +79,17 @@ pub fn plan(
         schema.check_entity(entity)?;
     }
     Ok(Some(delta))
+}
+
+/// Checks that the member `author` could import an entity's resolved values into an empty collection.
+///
+/// # Errors
+/// Those of that write. Valid writes can merge into an entity that no single write may create.
+pub fn check_import(definition: &Definition, state: &EntityState, author: PublicKey) -> Result<(), WriteError> {
+    let Some(properties) = state.resolved(definition) else { return Ok(()) };
+    let mut write = Write { properties, keep_newest: true, ..Write::new(Op::Put, state.id()) };
+    write.collapse_references();
+    plan(definition, &EntityState::default(), &write, DeltaId { author, session: 0, n: 1 }, 0).map(drop)
 }
 
 /// An author's next delta for an entity: a write without changes.

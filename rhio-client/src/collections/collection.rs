@@ -13,6 +13,8 @@ use serde_json::Value;
 use super::client::{Client, parse, request};
 use super::error::Error;
 use super::listing::Listing;
+#[cfg(feature = "commands")]
+use super::model::Exported;
 use super::model::{Delta, Entity, Erasure, Listed, Lossless, Properties};
 use super::patch::Patch;
 use super::query::{Query, Read};
@@ -121,6 +123,13 @@ impl<T> Collection<T> {
     /// The lossless view of each entity.
     pub fn list_lossless(&self, query: Query) -> Listing<Listed<Lossless>> {
         self.listing("entities", Read::Entities { lossless: true }, query, listed)
+    }
+
+    /// The resolved view of each entity. With `check_import`, which releases before 0.5 refuse, also whether it can be imported.
+    #[cfg(feature = "commands")]
+    pub(crate) fn export(&self, query: Query, check_import: bool) -> Listing<Exported> {
+        let read = if check_import { Read::Export } else { Read::Entities { lossless: false } };
+        self.listing("entities", read, query, |entity| serde_json::from_value(entity).map_err(Error::protocol))
     }
 
     /// The id of each entity.

@@ -35,6 +35,16 @@ pub struct Listed<T = Properties> {
     pub properties: T,
 }
 
+/// An entity of an export.
+#[cfg(feature = "commands")]
+#[derive(Deserialize)]
+pub(crate) struct Exported {
+    #[serde(flatten)]
+    pub entity: Listed,
+    /// Why an import would refuse it.
+    pub import_error: Option<String>,
+}
+
 /// An entity's version: its ETag without the quotes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -25,8 +25,14 @@ pub struct Query {
 /// What a query is sent for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Read {
-    Entity { lossless: bool },
-    Entities { lossless: bool },
+    Entity {
+        lossless: bool,
+    },
+    Entities {
+        lossless: bool,
+    },
+    /// Resolved entities, each with the reason why an import would refuse it.
+    Export,
     Ids,
     Deltas,
     Count,
@@ -87,11 +93,12 @@ impl Query {
             _ => None,
         };
         let is_of_deltas = matches!(read, Read::Deltas | Read::Count);
-        let is_paged = matches!(read, Read::Entities { .. } | Read::Ids | Read::Deltas);
+        let is_paged = matches!(read, Read::Entities { .. } | Read::Export | Read::Ids | Read::Deltas);
         let limit = self.limit.map(|limit| limit.to_string());
         let parameters = [
             ("view", Some("lossless"), lossless == Some(true)),
             ("expand", Some("true"), lossless.is_some() && self.expand),
+            ("check_import", Some("true"), read == Read::Export),
             ("author", self.author.as_deref(), true),
             ("at", self.at.as_deref(), true),
             ("prefix", self.prefix.as_deref(), is_paged && !is_of_deltas),

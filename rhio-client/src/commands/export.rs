@@ -7,14 +7,17 @@ use rhio_core::text::visible_json;
 
 use super::console::{Console, Failure};
 use super::health::Health;
-use crate::collections::{Client, Listed, MAX_LINE_LEN, Properties, Query};
+use crate::collections::{Client, Error, MAX_LINE_LEN, Properties, Query};
 use crate::import::Progress;
 
 const HELP: &str = "\
 Prints one line {\"id\": ID, \"properties\": {...}} for each entity, which `import` reads. It has the
 resolved view and no history. It is not a snapshot: writes during the export may be included.
 It has what this site has, and warns of members that it is not in sync with. If it fails midway, or
-the site is recovering lost deltas, the output is incomplete and the exit status is 1.";
+the site is recovering lost deltas, the output is incomplete and the exit status is 1.
+
+Concurrent writes or a changed schema can leave an entity invalid or too large, so that `import`
+refuses it. Each such entity is printed too, and named in an error; the exit status is then 1.";
 
 const BUFFER_LEN: usize = 64 * 1024;
 
@@ -35,14 +38,29 @@ impl Export {
         // A recovery that ends during the export has left the first pages incomplete.
         let before = Health::of(client, &self.collection).await?;
         let query = Query { prefix: self.prefix.clone(), ..Query::new() };
-        let mut listing = client.collection::<Properties>(&self.collection).list(query);
+        let collection = client.collection::<Properties>(&self.collection);
+        let mut listing = collection.export(query.clone(), true);
+        let mut next = listing.next().await;
+        if matches!(next, Err(Error::Invalid { status: 400, .. })) {
+            listing = collection.export(query, false);
+            next = Ok(listing.next().await?);
+            console.note("warning", "the node's release cannot check that each entity can be imported; upgrade it");
+        }
         let is_terminal = io::stdout().is_terminal();
         let (mut buffer, mut done, mut count) = (String::new(), 0, 0_u64);
+        let mut refused = 0_u64;
         let outcome = loop {
-            match listing.next().await {
-                Ok(Some(entity)) => buffer.extend([&line(&entity, is_terminal), "\n"]),
+            let exported = match next {
+                Ok(Some(exported)) => exported,
                 end => break end,
+            };
+            let json = serde_json::to_string(&exported.entity).unwrap_or_default();
+            let overlong = || format!("its line exceeds the limit of {MAX_LINE_LEN} bytes");
+            if let Some(reason) = exported.import_error.or_else(|| (json.len() > MAX_LINE_LEN).then(overlong)) {
+                console.note("error", format_args!("entity '{}' cannot be imported: {reason}", exported.entity.id));
+                refused += 1;
             }
+            buffer.extend([&line(json, is_terminal), "\n"]);
             count += 1;
             if buffer.len() >= BUFFER_LEN {
                 if !console.write(buffer.as_bytes()) {
@@ -54,6 +72,7 @@ impl Export {
                     console.progress(Progress { done, size: 0 });
                 }
             }
+            next = listing.next().await;
         };
         console.write(buffer.as_bytes());
         match outcome {
@@ -61,7 +80,12 @@ impl Export {
                 let after = Health::of(client, &self.collection).await.map_err(|error| {
                     Failure::new(format_args!("failed to check that the export is complete: {error}"))
                 })?;
-                self.conclude(count, &before, &after, console)
+                self.conclude(count, &before, &after, console)?;
+                if refused == 0 {
+                    return Ok(());
+                }
+                let remedy = "repair each with `collection put` or `patch` and export again, or correct its line";
+                Err(Failure::new(format_args!("{refused} of {count} exported entities cannot be imported; {remedy}")))
             }
             Err(error) if count == 0 => Err(error.into()),
             Err(error) => Err(Failure::new(format_args!("{error}; the export is incomplete after {count} entities"))),
@@ -89,8 +113,7 @@ impl Export {
 }
 
 /// Escapes invisible characters, unless that makes a line too long to import and no terminal shows it.
-fn line(entity: &Listed, is_terminal: bool) -> String {
-    let json = serde_json::to_string(entity).unwrap_or_default();
+fn line(json: String, is_terminal: bool) -> String {
     let escaped = visible_json(&json);
     if is_terminal || escaped.len() <= MAX_LINE_LEN { escaped } else { json }
 }

@@ -254,6 +254,54 @@ async fn an_empty_site_imports_an_export_with_concurrent_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_names_the_entities_that_an_import_refuses() {
+    let schema = json!({"not": {"required": ["card", "iban"]}});
+    let collection = json!({"name": "users", "schema": schema, "resolve": {"owner": "all"}});
+    let ([mut a, mut b], [empty]) =
+        tokio::join!(sharing(["a", "b"], collection.clone()), sharing(["empty"], collection));
+    common::expect_outages(&mut a);
+    common::expect_outages(&mut b);
+    b.isolate().await;
+    for (site, name) in [(&a, "card"), (&b, "iban")] {
+        let long = name.repeat(10_000);
+        // The values of `owner` exceed the limit together, but an import keeps only one.
+        let entities = [
+            ("fine", json!({"owner": long})),
+            ("invalid", json!({name: 1})),
+            ("large", json!({format!("{name}_scan"): long})),
+        ];
+        for (id, properties) in entities {
+            site.ok("PUT", &format!("/collections/users/entities/{id}"), json!({"properties": properties})).await;
+        }
+    }
+    b.rejoin().await;
+    eventually!(SOON, "the merge", ok(&a, "collection deltas users --count").await == "6");
+
+    let export = run(&a, &["collection", "export", "users"], "").await;
+    assert_eq!(text(&export.stdout).lines().count(), 3);
+    let imported = import(&empty, &export.stdout, &[]).await;
+    assert_eq!(text(&imported.stdout), "1 written, 0 unchanged, 2 failed");
+    assert_eq!(ok(&empty, "collection ids users").await, "fine");
+    let over_nats = run(&a, &["collection", "export", "users", "--nats"], "").await;
+    for output in [export, over_nats] {
+        let printed = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        let errors: Vec<_> = printed.lines().filter_map(|line| line.strip_prefix("error: ")).collect();
+        let [invalid, large, summary] = errors[..] else { panic!("{printed}") };
+        assert!(invalid.starts_with("entity 'invalid' cannot be imported: /properties"), "{invalid}");
+        assert!(large.starts_with("entity 'large' cannot be imported") && large.contains("65536"), "{large}");
+        assert!(summary.starts_with("2 of 3 ") && summary.contains("repair"), "{summary}");
+    }
+
+    for (id, name) in [("invalid", "card"), ("large", "card_scan")] {
+        a.ok("PATCH", &format!("/collections/users/entities/{id}"), json!({"properties": {name: null}})).await;
+    }
+    let exported = ok(&a, "collection export users").await;
+    assert_eq!(piped(&empty, "collection import users -", &exported).await, "2 written, 1 unchanged, 0 failed");
+    finish([a, b, empty]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn importing_an_export_changes_nothing() {
     let mut site = sites(["a"]).await;
     let (mut original, mut copy) = (users(), users());

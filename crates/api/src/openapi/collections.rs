@@ -157,6 +157,9 @@ fn parameter(place: &str, name: &str) -> Value {
         "author" => "Only this member's deltas: a name or a public key.",
         "at" => "Only deltas up to this RFC 3339 time.",
         "expand" => "Replaces references by the entities that they name.",
+        "check_import" => {
+            "Adds `import_error` to each entity that an empty collection with this definition would refuse."
+        }
         "erase" => "Also removes the entity's values and history from every member's streams.",
         "keep_newest" => "Takes the last of several values for an `all` property, as a listing shows them.",
         "entity" => "Only the deltas of the entity with this id.",
@@ -169,7 +172,7 @@ fn parameter(place: &str, name: &str) -> Value {
     };
     let schema = match name {
         "view" => json!({ "enum": ["resolved", "lossless"], "default": "resolved" }),
-        "expand" | "erase" | "keep_newest" => json!({ "type": "boolean", "default": false }),
+        "expand" | "check_import" | "erase" | "keep_newest" => json!({ "type": "boolean", "default": false }),
         "limit" => json!({ "type": "integer", "minimum": 1, "default": 100 }),
         _ => json!({ "type": "string" }),
     };

@@ -246,7 +246,7 @@ operations! {
             route: get("/api/v1/collections/{collection}/entities"),
             subject: per_collection("list"),
             content: &[],
-            parameters: &["prefix", "view", "author", "at", "expand", "limit", "cursor"],
+            parameters: &["prefix", "view", "author", "at", "expand", "check_import", "limit", "cursor"],
         },
         Deltas: "List deltas" => CollectionSpec {
             route: get("/api/v1/collections/{collection}/deltas"),

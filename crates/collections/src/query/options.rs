@@ -19,6 +19,8 @@ pub struct ReadOptions {
     pub at: Option<String>,
     /// Replaces references by their entities.
     pub expand: bool,
+    /// Fills in [`Found::import_error`](super::Found::import_error).
+    pub check_import: bool,
 }
 
 /// Selects a page of entities.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use rhio_crdt::{EntityState, Entry, Properties};
+use rhio_crdt::{EntityState, Entry, Properties, check_import};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -23,6 +23,9 @@ pub struct Found {
     /// The ETag of the folded state, without quotes.
     #[serde(skip)]
     pub version: String,
+    /// Why an empty collection with the same definition would refuse its resolved values. Only on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub import_error: Option<String>,
 }
 
 impl Found {
@@ -34,13 +37,14 @@ impl Found {
 /// The parsed options of a read.
 pub(super) struct View {
     is_lossless: bool,
+    checks_import: bool,
     filter: Filter,
 }
 
 impl View {
     pub fn new(collection: &Collection, options: &ReadOptions) -> Result<Self, Error> {
         let filter = Filter::parse(collection, options.author.as_deref(), options.at.as_deref())?;
-        Ok(Self { is_lossless: options.lossless, filter })
+        Ok(Self { is_lossless: options.lossless, checks_import: options.check_import, filter })
     }
 
     pub fn is_filtered(&self) -> bool {
@@ -91,7 +95,9 @@ impl View {
         } else {
             state.resolved(&definition)?
         };
-        Some(Found { id: state.id().to_owned(), properties, version: state.etag(&definition) })
+        let refusal = self.checks_import.then(|| check_import(&definition, state, collection.node()));
+        let import_error = refusal.and_then(Result::err).map(|error| error.to_string());
+        Some(Found { id: state.id().to_owned(), properties, version: state.etag(&definition), import_error })
     }
 }
 

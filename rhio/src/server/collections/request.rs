@@ -265,6 +265,7 @@ impl Reader {
             author: self.text("author")?,
             at: self.text("at")?,
             expand: self.flag("expand")?,
+            check_import: self.flag("check_import")?,
         })
     }
 
