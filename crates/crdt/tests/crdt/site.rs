@@ -154,7 +154,8 @@ impl Site {
 
     /// Reissues its late writes, lists and drops the erased deltas, and confirms. Returns whether there was anything to do.
     pub fn purge(&mut self) -> bool {
-        let (epoch, len) = (self.state.epoch(), self.next.n);
+        let epoch = self.state.epoch();
+        let len = self.next.n;
         self.reissue();
         let purged: Vec<_> = self.log.extract_if(.., |delta| delta.is_erased_in(epoch)).collect();
         let erased: Seen = purged.iter().map(|delta| delta.id).collect();
