@@ -133,11 +133,22 @@ impl Page {
             node.scrollIntoView({ block: 'nearest' });
             const box = node.getBoundingClientRect();
             if (!box.width) throw new Error('the element is not visible');
+            window.isHit = false;
+            document.addEventListener('pointerdown', (event) => { window.isHit = node.contains(event.target); }, { capture: true, once: true });
             return { x: box.x + box.width / 2, y: box.y + box.height / 2, button: 'left', clickCount: 1 };
         }";
-        let mut event = self.evaluate(&format!("({MIDDLE})(document.querySelector({}))", json!(selector))).await;
-        event["type"] = "mousePressed".into();
-        self.call("Input.dispatchMouseEvent", event.clone()).await;
+        // A refresh can move the element between its measurement and the press.
+        let mut event = crate::eventually!(LOADED_WITHIN, format!("a press on {selector}"), {
+            let mut event = self.evaluate(&format!("({MIDDLE})(document.querySelector({}))", json!(selector))).await;
+            event["type"] = "mousePressed".into();
+            self.call("Input.dispatchMouseEvent", event.clone()).await;
+            let is_hit = self.evaluate("window.isHit").await == true;
+            if !is_hit {
+                let release = json!({ "type": "mouseReleased", "x": 0, "y": 0, "button": "left" });
+                self.call("Input.dispatchMouseEvent", release).await;
+            }
+            is_hit.then_some(event)
+        });
         meanwhile.await;
         event["type"] = "mouseReleased".into();
         self.call("Input.dispatchMouseEvent", event).await;

@@ -160,7 +160,9 @@ async fn a_wrong_token_changes_nothing_and_the_right_one_stays_in_the_tab() {
 async fn a_refresh_that_moves_the_rows_does_not_lose_a_click() {
     let (a, b, dashboard) = open_with_commands().await;
     // From the press on, the status has a problem, which pushes the rows down, and an estimate.
-    let change_on_press = "document.addEventListener('pointerdown', () => {
+    let change_on_press = "document.addEventListener('pointerdown', function change() {
+          if (!window.isHit) return;
+          document.removeEventListener('pointerdown', change);
           const json = Response.prototype.json;
           Response.prototype.json = async function () {
             const answer = await json.call(this);
@@ -169,7 +171,7 @@ async fn a_refresh_that_moves_the_rows_does_not_lose_a_click() {
             window.changed = true;
             return answer;
           };
-        }, { once: true })";
+        })";
     dashboard.page().evaluate(change_on_press).await;
     let changed = dashboard.wait_until("a changed status", "window.changed === true");
     dashboard.page().click_slowly(&format!("{METERS} [data-slot=pause]"), changed).await;
