@@ -173,7 +173,7 @@ pub enum Command {
     /// Pause this site's consumers, and let them follow the source
     #[command(after_help = help::DEMOTE_HELP)]
     Demote(MoveArgs),
-    /// Apply the held deletes of a bucket subscription
+    /// Confirm a mass delete that is held
     #[command(after_help = help::CONFIRM_DELETES_HELP)]
     ConfirmDeletes(SubscriptionArgs),
     /// Print a single-use token with which another node joins this one

@@ -169,7 +169,8 @@ deliver nothing until the next `rhio promote` here. The other site need not be r
 pub const CONFIRM_DELETES_HELP: &str = command_help!(
     "\
 With 'deletes: follow', rhio holds a mass delete until you confirm it. `rhio status` shows it.
-An author holds the deletes of a published folder that was replaced; give it that bucket's name."
+An author holds the deletes of a published folder that was replaced; give it that bucket's name.
+If `rhio resync --prune` has held a KV bucket's keys, confirm them, then repeat that command."
 );
 
 pub const PIN_HELP: &str = command_help!(

@@ -203,3 +203,49 @@ async fn only_the_authors_compacted_keys_are_pruned() {
     }
     finish(a, b).await;
 }
+
+/// Writes two revisions of each key.
+async fn put_keys(bucket: &async_nats::jetstream::kv::Store, group: &str, count: u32) {
+    for key in (0..count).chain(0..count) {
+        bucket.put(format!("{group}.{key}"), "value".into()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_mass_prune_is_held_until_exactly_those_keys_are_confirmed() {
+    let (mut a, mut b, source, copy) = buckets().await;
+    // Neither local keys nor older revisions count towards the fifth.
+    put_keys(&copy, "local", 200).await;
+    start(&mut a, &mut b).await;
+    for (group, count) in [("fifth", 12), ("mass", 24), ("rest", 24)] {
+        put_keys(&source, group, count).await;
+    }
+    wait_for_commits(&b, 120).await;
+    let client = a.client().await;
+    let purge = async |filter: &str| api(&client, "STREAM.PURGE.KV_K", json!({"filter": filter})).await;
+    let assert_held = async |counts: &str| {
+        let before = b.stream_len("KV_K").await;
+        let output = b.rhio.cli(&["resync", "KV_K", "--prune"]).await;
+        assert_eq!(b.stream_len("KV_K").await, before, "{output:?}");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains(counts) && error.contains("rhio confirm-deletes '"), "{error}");
+        error.split('\'').nth(1).unwrap().to_owned()
+    };
+
+    purge("$KV.K.fifth.>").await;
+    assert_eq!(prune(&b).await["removed"], 12);
+    assert_eq!(b.rhio.cli(&["confirm-deletes", "KV_K"]).await.status.code(), Some(1));
+
+    purge("$KV.K.mass.>").await;
+    assert_held("24 of 48").await;
+    let suggested = assert_held("24 of 48").await;
+    b.rhio.cli_ok(&["confirm-deletes", &suggested]).await;
+    purge("$KV.K.>").await;
+    assert_held("48 of 48").await;
+
+    b.rhio.cli_ok(&["confirm-deletes", "KV_K"]).await;
+    assert_eq!(prune(&b).await["removed"], 48);
+    assert_eq!(b.stream_len("KV_K").await, 400);
+    finish(a, b).await;
+}

@@ -22,6 +22,7 @@ use tracing::error_span;
 use tracing::field::Empty;
 
 use super::journal::Journal;
+use super::prune_guard::PruneGuard;
 use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
@@ -75,6 +76,7 @@ pub struct Subscription {
     pub readership: Readership,
     /// What its sessions report for receipts.
     pub journal: Arc<Journal>,
+    pub prune_guard: Mutex<PruneGuard>,
     shared: Mutex<Shared>,
 }
 
@@ -112,6 +114,7 @@ impl Subscription {
             held: LogReplicas::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             journal: Arc::default(),
+            prune_guard: Mutex::default(),
             shared: Mutex::default(),
         };
         subscription.update(entry);

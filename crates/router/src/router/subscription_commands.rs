@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use rhio_api::{CommandError, ErrorKind};
+use rhio_core::shell;
 use rhio_nats::state::StateError;
 use rhio_nats::survey::{Retention, Survey};
 use tokio::time::timeout;
@@ -222,8 +223,37 @@ async fn audit_bucket(subscription: &BucketSubscription) -> String {
     }
 }
 
-/// Applies the held deletes of one publication or subscription.
+/// Confirms the held deletes of one publication or subscription.
 pub fn confirm_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    confirm_object_deletes(layers, name).or_else(|error| confirm_prune(layers, name).unwrap_or(Err(error)))
+}
+
+/// Lets the next `resync --prune` remove the keys that the last one held. `None` if `name` selects no KV bucket.
+fn confirm_prune(layers: &Layers, name: &str) -> Option<Result<String, CommandError>> {
+    let mut found = layers.messages.registry.subscriptions();
+    found.retain(|entry| {
+        let is_named =
+            entry.stream == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name);
+        is_named && entry.stream.starts_with("KV_")
+    });
+    let stream = found.first()?.stream.clone();
+    found.retain(|entry| entry.prune_guard.lock().is_holding());
+    match &found[..] {
+        [] => Some(Err(CommandError::conflict(format!("no prune is held for stream '{stream}'")))),
+        [only] => {
+            let keys = counted(only.prune_guard.lock().confirm(), "key");
+            let command = shell::command("rhio resync", name, "--prune");
+            Some(Ok(format!("confirmed the removal of {keys} from stream '{stream}'; to remove them, run: {command}")))
+        }
+        several => {
+            let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.status.id())).collect();
+            let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
+            Some(Err(CommandError::conflict(reason)))
+        }
+    }
+}
+
+fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
     let publication = layers.objects.registry.publications().into_iter().find(|entry| {
         entry.bucket.name() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
     });

@@ -90,6 +90,11 @@ pub const MAX_LARGE_TRANSFERS: usize = 24;
 /// Up to this many deletes never need confirmation.
 pub const MASS_DELETE_THRESHOLD: usize = 10;
 
+/// Whether deleting so many of `total` items needs confirmation: more than [`MASS_DELETE_THRESHOLD`], and more than a fifth.
+pub fn is_mass_delete(deleted: usize, total: usize) -> bool {
+    deleted > MASS_DELETE_THRESHOLD && deleted.saturating_mul(5) > total
+}
+
 /// Whether the author's deletes are replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Deletes {
@@ -626,9 +631,7 @@ impl TransferPlan {
             return None;
         }
         let applied = self.recent_deletes.count();
-        let deleted = count + applied;
-        (deleted > MASS_DELETE_THRESHOLD && deleted.saturating_mul(5) > of + applied)
-            .then_some(UnconfirmedDeletes { count, of })
+        is_mass_delete(count + applied, of + applied).then_some(UnconfirmedDeletes { count, of })
     }
 
     /// Confirms the deletes that are pending now. Later ones are counted separately.

@@ -1,13 +1,18 @@
 //! Removes the KV keys that the source no longer has.
 //!
 //! A key is purged only up to the revision that was read before the author was asked, so a concurrent write survives. No
-//! tombstone is written, because a two-way setup would replicate it back.
+//! tombstone is written, because a two-way setup would replicate it back. A first pass finds the keys, so that a mass delete is
+//! held before any is removed.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use rhio_api::CommandError;
 use rhio_api::model::Pruned;
 use rhio_core::id::LocalSeq;
 use rhio_core::messages::verify::wire::MAX_BATCH;
+use rhio_core::objects::subscriber::transfer_plan::is_mass_delete;
+use rhio_core::ranges::Ranges;
+use rhio_core::shell;
+use rhio_nats::scan::walk::Walk;
 use rhio_nats::sink::Sink;
 
 use super::keys::{self, Revision};
@@ -42,25 +47,116 @@ pub async fn prune(cx: &Context, subscription: &Subscription, progress: &Progres
 
 async fn prune_all(cx: &Context, subscription: &Subscription, report: &mut Pruned, progress: &Progress) -> Result<()> {
     ensure!(!subscription.control.is_paused(), PAUSED);
-    progress.phase("pruning keys", None);
+    progress.phase("comparing keys", None);
     let sources = source::discover(cx, subscription).await?;
     for source in &sources {
         let is_caught_up = source::catch_up(subscription, &source.stream).await;
         ensure!(is_caught_up, "the subscription has not caught up with the author; see 'rhio status'");
-        let sink =
-            Box::pin(Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author))
-                .await?;
-        let (mut walk, mut batch) = (sink.walk(&source.local_filter, LocalSeq(1), sink.end_when_opened()), Vec::new());
-        while let Some(message) = walk.next().await? {
-            batch.extend(Revision::of(source, &message).filter(|_| writes(subscription, &message.subject)));
-            if batch.len() == MAX_BATCH {
-                Box::pin(prune_batch(source, &sink, std::mem::take(&mut batch), report)).await?;
-            }
-            progress.add(1);
+    }
+    let sink =
+        Box::pin(Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author)).await?;
+    let removable = Box::pin(find_removable(&sources, &sink, report, progress)).await?;
+
+    let unconfirmed = subscription.prune_guard.lock().start(sink.created(), &removable);
+    if let Some(total) = Box::pin(mass_delete_total(&sources, &sink, unconfirmed)).await? {
+        let count = removable.count();
+        subscription.prune_guard.lock().hold(removable);
+        bail!(
+            "held as a mass delete: the source lacks {count} of {total} replicated keys; restore them there, or confirm \
+             and repeat this command after: rhio confirm-deletes {}",
+            shell::operand(source::label(subscription))
+        );
+    }
+    if removable.is_empty() {
+        return Ok(());
+    }
+
+    progress.phase("pruning keys", Some(removable.count()));
+    for source in &sources {
+        let mut revisions = Revisions::new(source, &sink);
+        while let Some(mut batch) = revisions.next_batch().await? {
+            batch.retain(|revision| removable.contains(revision.local_seq));
+            let count = batch.len() as u64;
+            Box::pin(prune_batch(source, &sink, batch, report)).await?;
+            progress.add(count);
         }
-        Box::pin(prune_batch(source, &sink, batch, report)).await?;
     }
     Ok(())
+}
+
+/// Reads the values that the subscription has replicated from one source.
+struct Revisions<'a> {
+    source: &'a Source<'a>,
+    walk: Walk,
+    has_ended: bool,
+}
+
+impl<'a> Revisions<'a> {
+    fn new(source: &'a Source<'a>, sink: &Sink) -> Self {
+        Self { source, walk: sink.walk(&source.local_filter, LocalSeq(1), sink.end_when_opened()), has_ended: false }
+    }
+
+    async fn next_batch(&mut self) -> Result<Option<Vec<Revision>>> {
+        let mut batch = Vec::new();
+        while !self.has_ended && batch.len() < MAX_BATCH {
+            match self.walk.next().await? {
+                Some(message) if writes(self.source.subscription, &message.subject) => {
+                    batch.extend(Revision::of(self.source, &message));
+                }
+                Some(_) => {}
+                None => self.has_ended = true,
+            }
+        }
+        Ok((!batch.is_empty()).then_some(batch))
+    }
+}
+
+/// The destination sequences of the current values whose keys can be removed.
+async fn find_removable(
+    sources: &[Source<'_>],
+    sink: &Sink,
+    report: &mut Pruned,
+    progress: &Progress,
+) -> Result<Ranges> {
+    let mut removable = Ranges::default();
+    for source in sources {
+        let mut revisions = Revisions::new(source, sink);
+        while let Some(batch) = revisions.next_batch().await? {
+            progress.add(batch.len() as u64);
+            for revision in keys::absent(source, batch).await? {
+                if !keys::is_current(source, &revision.key, revision.local_seq).await? {
+                    continue;
+                }
+                if has_other_writer(source, &revision).await? {
+                    report.kept += 1;
+                } else {
+                    removable.insert_one(revision.local_seq);
+                }
+            }
+        }
+    }
+    Ok(removable)
+}
+
+/// The number of replicated keys, if removing so many of them is a mass delete. Counts no further than it must.
+async fn mass_delete_total(sources: &[Source<'_>], sink: &Sink, deleted: u64) -> Result<Option<usize>> {
+    let deleted = usize::try_from(deleted).unwrap_or(usize::MAX);
+    let mut total = 0;
+    if !is_mass_delete(deleted, total) {
+        return Ok(None);
+    }
+    for source in sources {
+        let mut revisions = Revisions::new(source, sink);
+        while let Some(batch) = revisions.next_batch().await? {
+            for revision in batch {
+                total += usize::from(keys::is_current(source, &revision.key, revision.local_seq).await?);
+                if !is_mass_delete(deleted, total) {
+                    return Ok(None);
+                }
+            }
+        }
+    }
+    Ok(Some(total))
 }
 
 /// Whether a local subject is written by this subscription, and not by one that overlaps it.
@@ -69,13 +165,10 @@ fn writes(subscription: &Subscription, subject: &[u8]) -> bool {
     !subscription.scope.primaries.iter().any(|primary| primary.matches(&*subject))
 }
 
+/// Asks the author again, since a key may have been restored after the first pass.
 async fn prune_batch(source: &Source<'_>, sink: &Sink, batch: Vec<Revision>, report: &mut Pruned) -> Result<()> {
     for revision in keys::absent(source, batch).await? {
         if !keys::is_current(source, &revision.key, revision.local_seq).await? {
-            continue;
-        }
-        if has_other_writer(source, &revision).await? {
-            report.kept += 1;
             continue;
         }
         let is_replaced = sink.is_replaced().await?;
