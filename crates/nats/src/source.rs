@@ -185,6 +185,11 @@ impl SourceStream {
         self.queue
     }
 
+    /// Whether a message that one consumer acknowledges is gone for all others.
+    pub fn is_work_queue(&self) -> bool {
+        matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue)
+    }
+
     fn failed(&self, source: impl Into<async_nats::Error>) -> SourceError {
         SourceError::Nats { stream: self.name.clone(), source: self.client.explained(source) }
     }

@@ -24,6 +24,7 @@ mod local_subject;
 mod migration;
 mod order;
 mod overlaps;
+mod queue_consumers;
 mod recovery;
 mod removal;
 mod replication;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_nats::jetstream::ErrorCode;
 use async_nats::jetstream::consumer::{AckPolicy, Consumer, DeliverPolicy, pull};
 use async_nats::jetstream::context::ConsumerInfoErrorKind;
-use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionPolicy};
+use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind};
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::queue::orphans::ConsumerCounts;
@@ -68,7 +68,7 @@ impl SourceStream {
         name: &str,
         former: &[Filter],
     ) -> Result<Consumer<pull::Config>, SourceError> {
-        let is_exclusive = matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue);
+        let is_exclusive = self.is_work_queue();
         if is_exclusive {
             self.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
             if self.counts(name, filter).await?.is_none() {
@@ -91,6 +91,14 @@ impl SourceStream {
             self.delete_consumers(node, former.iter().filter(|former| filter.covers(former))).await?;
         }
         Ok(consumer)
+    }
+
+    /// Deletes this node's consumer of a work queue, so that a worker can create its own. No message is removed.
+    ///
+    /// # Errors
+    /// When NATS refuses, or does not reply.
+    pub async fn release_work_queue(&self, node: PublicKey) -> Result<(), SourceError> {
+        self.delete_consumers(node, std::iter::once(&self.filter)).await
     }
 
     async fn delete_consumers(

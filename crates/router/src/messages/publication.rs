@@ -12,6 +12,7 @@ use rhio_core::settings::router::ConsumerPatterns;
 use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
+use rhio_nats::source::SourceStream;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
@@ -21,6 +22,7 @@ use crate::replication::readership::Readership;
 use crate::replication::redirect::Redirector;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
+use crate::status::diagnostic::Diagnostic;
 use lineage::Lineage;
 use live_log::LiveLog;
 
@@ -122,6 +124,14 @@ impl Publication {
 
     pub fn set_consumers(&self, consumers: ConsumerPatterns) {
         *self.consumers.lock() = consumers;
+    }
+
+    /// Why its `consumers` do not suit this source; `None` if they do, or it has none.
+    pub fn consumers_conflict(&self, source: &SourceStream) -> Option<Diagnostic> {
+        if !source.is_queue() || self.consumers.lock().is_empty() {
+            return None;
+        }
+        Diagnostic::consumers_on_queue(&source.info())
     }
 
     /// Its logs, now and whenever they change.

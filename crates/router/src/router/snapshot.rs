@@ -198,6 +198,8 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
     for entry in messages.registry.publications() {
         let skipped = findings.of_publication(entry.status.id(), &entry.readership);
         degrade(entry.status.name(), [entry.status.conditions(), skip_conditions(&skipped)].concat());
+        let live = entry.logs().borrow().live.clone();
+        degrade(entry.status.name(), Vec::from_iter(live.and_then(|live| entry.consumers_conflict(&live.source))));
         status.publications.push(stream_publication(&entry, skip_notices(skipped)));
     }
     for entry in messages.registry.subscriptions() {

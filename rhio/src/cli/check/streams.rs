@@ -69,6 +69,9 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
     match timeout(OPEN, SourceStream::open(client, &entry.stream, &entry.subject)).await {
         Ok(Ok(source)) => {
             let stream = source.info();
+            if let Some(conflict) = Diagnostic::consumers_on_queue(&stream).filter(|_| !entry.consumers.is_empty()) {
+                return CheckResult::fail(format!("{about}: {conflict}"), conflict.remedy());
+            }
             let storage = queue_storage::check(&Survey::new(client, ANSWER), &world.config.nats, &stream).await;
             storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
         }

@@ -22,6 +22,9 @@ pub enum PublishError {
     /// The NATS connection is blocked.
     #[error("timeout sending an acknowledgement to NATS")]
     AckTimeout,
+    /// The publication has `consumers`, and its source is a work queue.
+    #[error("{0}")]
+    ConsumersOnQueue(String),
     /// The end of the log has to be recovered.
     #[error(transparent)]
     Recover(#[from] Recovery),
@@ -34,6 +37,7 @@ impl From<&PublishError> for ErrorCode {
             PublishError::State(error) => error.into(),
             PublishError::OtherWriter => Self::SameKey,
             PublishError::AckTimeout => Self::NatsSilent,
+            PublishError::ConsumersOnQueue(_) => Self::ConsumersOnQueue,
             PublishError::Recover(..) => Self::StateFailed,
         }
     }

@@ -11,6 +11,7 @@ use rhio_core::messages::queue::drained::Drained;
 use rhio_core::messages::queue::lookup::Evidence;
 use rhio_core::messages::queue::{Ledger, Stall};
 use rhio_core::receipts::format::{Receipt, Scope};
+use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
 use tracing::debug;
@@ -50,6 +51,16 @@ impl Evidence for Streams {
 
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, PublishError> {
         Ok(self.live.source.time_of(seq).await?)
+    }
+}
+
+/// Refuses a work queue whose publication has `consumers`: those are local workers, and rhio would take their jobs.
+///
+/// An interest stream is published anyway. It keeps each message for every consumer, and would keep none for an absent rhio.
+pub(super) fn check_consumers(publication: &Publication, source: &SourceStream) -> Result<(), PublishError> {
+    match source.is_work_queue().then(|| publication.consumers_conflict(source)).flatten() {
+        Some(conflict) => Err(PublishError::ConsumersOnQueue(conflict.to_string())),
+        None => Ok(()),
     }
 }
 

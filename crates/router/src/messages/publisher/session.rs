@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::blocked::Blocked;
 use super::error::{PublishError, is_full};
-use super::queue::{StrandedCheck, Streams};
+use super::queue::{self, StrandedCheck, Streams};
 use super::stamps::Stamps;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
@@ -126,6 +126,7 @@ impl Session {
                 () = self.live.wait_for_pace(), if is_ahead => {}
                 () = tick.tick(), if poll.is_none() => {
                     self.check_server()?;
+                    queue::check_consumers(&self.publication, &self.live.source)?;
                     poll = Some(self.poll(follower.consumer().cloned(), redeliver, &tick));
                 }
                 delivered = follower.next_update(), if may_read => {
@@ -133,6 +134,7 @@ impl Session {
                     tick.touch();
                     // A restarted server may deliver other messages under sequences that are already signed.
                     self.check_server()?;
+                    queue::check_consumers(&self.publication, &self.live.source)?;
                     self.take_burst(delivered, &mut follower).await?;
                 }
             }

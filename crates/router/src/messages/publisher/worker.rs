@@ -81,9 +81,10 @@ impl Worker for MessagePublisher {
             // A server restart causes this once; it is reported only if it persists.
             PublishError::Source(SourceError::Interrupted(_)) => RetryAction::Transient(failure.into()),
             PublishError::OtherWriter => self.conflicts.classify_error(failure.into()),
-            PublishError::Source(_) | PublishError::State(_) | PublishError::AckTimeout => {
-                RetryAction::Backoff(failure.into())
-            }
+            PublishError::Source(_)
+            | PublishError::State(_)
+            | PublishError::AckTimeout
+            | PublishError::ConsumersOnQueue(_) => RetryAction::Backoff(failure.into()),
         }
     }
 }

@@ -192,6 +192,10 @@ causes! {
     ConsumerUnsupported: "consumer-unsupported" =>
         "A selected consumer cannot follow its source.",
         "fix the cause named in the error, or narrow the subscription's 'consumers' to leave that consumer out";
+    ConsumersOnQueue: "consumers-on-queue" =>
+        "A publication of a work queue or an interest stream has `consumers`. A work queue is not published then.",
+        "for site failover, use a stream with limits retention; to send the queue's messages to another site instead, \
+         remove 'consumers' from the publication";
     ConsumersNotShared: "consumers-not-shared" =>
         "The subscription has `consumers`, but the author's publication shares none.",
         "on the author, add 'consumers' to the publication; or remove it from this subscription";

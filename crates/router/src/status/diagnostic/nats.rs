@@ -8,7 +8,7 @@ use rhio_nats::reader::ReadError;
 use rhio_nats::sink::SinkError;
 use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
-use rhio_nats::survey::{self, StreamFacts};
+use rhio_nats::survey::{self, Retention, StreamFacts};
 
 use super::{Diagnostic, ErrorCode};
 
@@ -23,6 +23,17 @@ impl Diagnostic {
             stream.name
         );
         Some(Self::new(ErrorCode::StreamForgetsConsumers, words))
+    }
+
+    /// Why a publication of this stream cannot have `consumers`; `None` if it can.
+    pub fn consumers_on_queue(stream: &StreamFacts) -> Option<Self> {
+        let cause = match stream.retention {
+            Retention::Limits => return None,
+            Retention::WorkQueue => "is a work queue; it is not published, because that would take its workers' jobs",
+            Retention::Interest => "has interest retention; its messages are replicated, but no consumer can follow",
+        };
+        let message = format!("'consumers' needs limits retention, and stream '{}' {cause}", stream.name);
+        Some(Self::new(ErrorCode::ConsumersOnQueue, message))
     }
 }
 

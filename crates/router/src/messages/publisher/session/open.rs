@@ -13,6 +13,7 @@ use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
 use tokio::time::Instant;
+use tracing::debug;
 
 use super::Session;
 use crate::messages::context::Context;
@@ -21,7 +22,7 @@ use crate::messages::publication::{Logs, Publication};
 use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::recovery::{Recovered, find_log};
 use crate::messages::publisher::stamps::Stamps;
-use crate::messages::publisher::{failback, identity, lost_logs, pruning, sent};
+use crate::messages::publisher::{failback, identity, lost_logs, pruning, queue, sent};
 use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;
 
@@ -36,6 +37,12 @@ impl Session {
         let server = cx.server_id();
         cx.state.ensure().await?;
         let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
+        if let Err(refusal) = queue::check_consumers(publication, &stream) {
+            if let Err(error) = Box::pin(stream.release_work_queue(cx.me)).await {
+                debug!(%error, "failed to delete the work queue's consumer; the next attempt retries");
+            }
+            return Err(refusal);
+        }
         if publication.status.lacks_room() {
             pruning::make_room(cx, publication, &stream).await?;
         }
