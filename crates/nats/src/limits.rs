@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::survey::{Retention, StreamFacts};
 
 /// The most that rhio's headers add to a message's stored size, in bytes, apart from escaped headers.
-pub(crate) const MESSAGE_OVERHEAD: u64 = 300;
+pub const MESSAGE_OVERHEAD: u64 = 300;
 /// The JetStream API level of NATS 2.12, which checks limits before it records a `Nats-Msg-Id`.
 const LIMITS_BEFORE_IDS_LEVEL: u32 = 2;
 

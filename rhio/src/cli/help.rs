@@ -64,6 +64,7 @@ Checks, by their name in --json:
   state_stream           it exists or can be created, and retains what is written
   publish_stream,
   subscribe_stream       the stream exists and captures the subject; explains its retention and guarantees
+  standby_stream         a stream with 'consumers' suits an application that moves here
   overlap                no subject is published from two streams
   publish_bucket,
   subscribe_bucket       the bucket can be listed; write access is not tested

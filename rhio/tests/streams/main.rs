@@ -13,6 +13,7 @@ mod altered;
 mod consumers;
 mod control;
 mod create;
+mod declared;
 mod discards;
 mod evidence;
 mod failover;

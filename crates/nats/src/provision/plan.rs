@@ -10,7 +10,7 @@ use super::subjects::{self, SubjectsError};
 use crate::limits::MESSAGE_OVERHEAD;
 
 /// The settings that are copied. Others route messages, depend on the site, or would reject rhio's writes.
-const COPIED: [&str; 17] = [
+const COPIED: [&str; 20] = [
     "retention",
     "storage",
     "discard",
@@ -28,7 +28,15 @@ const COPIED: [&str; 17] = [
     "allow_direct",
     "allow_msg_ttl",
     "subject_delete_marker_ttl",
+    "allow_atomic",
+    "allow_batched",
+    "allow_msg_schedules",
 ];
+
+/// The JetStream API level of NATS 2.12, which added `allow_atomic` and `allow_msg_schedules`.
+const ATOMIC_LEVEL: u32 = 2;
+/// The JetStream API level of NATS 2.14, which added `allow_batched`.
+const FAST_INGEST_LEVEL: u32 = 4;
 
 /// Headroom for rhio's headers, and for escaped ones, in the largest message.
 const MESSAGE_HEADROOM: i32 = 1024;
@@ -114,6 +122,7 @@ impl Plan<'_> {
         self.add_headroom(&mut config);
         self.reject_when_full(&mut config);
         self.resolve_conflicts(&mut config);
+        self.limit_publish_features(&mut config, api_level);
         // Also unlimited. With -1, `creation` picks a limit if the account requires one, which would discard messages.
         config.max_bytes = config.max_bytes.max(0);
         check_support(&config, api_level)?;
@@ -193,6 +202,15 @@ impl Plan<'_> {
         config.subject_delete_marker_ttl =
             config.subject_delete_marker_ttl.filter(|ttl| keeps_markers && !ttl.is_zero());
     }
+
+    /// Only local applications need these features, so one that this stream cannot have does not prevent replication.
+    fn limit_publish_features(&self, config: &mut Config, api_level: u32) {
+        config.allow_atomic_publish &= api_level >= ATOMIC_LEVEL;
+        config.allow_batch_publish &= api_level >= FAST_INGEST_LEVEL || !self.copies("allow_batched");
+        // NATS refuses schedules with `discard: new`, and for their sake would turn rollups and purges on.
+        let suits_schedules = config.discard == DiscardPolicy::Old && config.allow_rollup && !config.deny_purge;
+        config.allow_message_schedules &= api_level >= ATOMIC_LEVEL && suits_schedules && !self.is_exclusive;
+    }
 }
 
 /// An older server may ignore a setting without an error.
@@ -200,7 +218,7 @@ fn check_support(config: &Config, api_level: u32) -> Result<(), PlanError> {
     let features = [
         (config.allow_message_ttl, 1, "allow_msg_ttl", "2.11"),
         (config.subject_delete_marker_ttl.is_some(), 1, "subject_delete_marker_ttl", "2.11"),
-        (config.allow_batch_publish, 4, "allow_batched", "2.14"),
+        (config.allow_batch_publish, FAST_INGEST_LEVEL, "allow_batched", "2.14"),
     ];
     match features.into_iter().find(|(is_used, level, ..)| *is_used && api_level < *level) {
         Some((.., setting, version)) => Err(PlanError::Unsupported { setting, version }),
@@ -225,6 +243,15 @@ mod tests {
         source: Value,
         overrides: &[(&'static str, StreamSetting)],
     ) -> Result<Config, PlanError> {
+        planned_at(0, is_shared, source, overrides)
+    }
+
+    fn planned_at(
+        api_level: u32,
+        is_shared: bool,
+        source: Value,
+        overrides: &[(&'static str, StreamSetting)],
+    ) -> Result<Config, PlanError> {
         let mut settings = copied(json!(Config::default()).as_object().unwrap());
         settings.extend(source.as_object().unwrap().clone());
         let create = CreateStream { subjects: Vec::new(), overrides: overrides.iter().cloned().collect() };
@@ -239,7 +266,7 @@ mod tests {
             is_exclusive: false,
             is_shared,
         };
-        plan.config(0, "_INBOX")
+        plan.config(api_level, "_INBOX")
     }
 
     #[test]
@@ -288,6 +315,25 @@ mod tests {
             assert_eq!(config.discard == DiscardPolicy::New, rejects, "{retention} {overrides:?}");
             assert_eq!(config.discard_new_per_subject, rejects, "{retention} {overrides:?}");
         }
+    }
+
+    #[test]
+    fn publish_features_are_copied_where_the_stream_can_have_them() {
+        let source = json!({"allow_atomic": true, "allow_batched": true, "allow_msg_schedules": true, "allow_rollup_hdrs": true});
+        for (api_level, overrides, expected) in [
+            (4, vec![], [true, true, true]),
+            (2, vec![], [true, false, true]),
+            (1, vec![], [false, false, false]),
+            (4, vec![("allow_batched", StreamSetting::Flag(false))], [true, false, true]),
+            (4, vec![("discard", StreamSetting::Text("new".into()))], [true, true, false]),
+            (4, vec![("allow_rollup_hdrs", StreamSetting::Flag(false))], [true, true, false]),
+        ] {
+            let config = planned_at(api_level, false, source.clone(), &overrides).unwrap();
+            let features = [config.allow_atomic_publish, config.allow_batch_publish, config.allow_message_schedules];
+            assert_eq!(features, expected, "{api_level} {overrides:?}");
+        }
+        let explicit = planned(source, &[("allow_batched", StreamSetting::Flag(true))]);
+        assert!(matches!(explicit, Err(PlanError::Unsupported { .. })));
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod queue_storage;
 mod relays;
 mod replicas;
 mod s3_gateway;
+mod standby_streams;
 mod streams;
 mod world;
 
@@ -72,6 +73,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     replicas::plan(&mut plan, &world);
     nats::plan(&mut plan, &world);
     streams::plan(&mut plan, &world);
+    standby_streams::plan(&mut plan, &world);
     collections::plan(&mut plan, &world);
     buckets::plan(&mut plan, &world);
     local::plan_folders(&mut plan, &world);

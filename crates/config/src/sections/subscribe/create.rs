@@ -27,7 +27,7 @@ keys! {
         .default_doc("the state stream's");
     /// Lets the server enforce order. Needs NATS 2.14.
     ALLOW_BATCHED: Key<bool> = key("subscribe.nats_subjects[].create.allow_batched", &values::BOOLEAN)
-        .default_doc("off");
+        .default_doc("the source's");
     /// `limits`, `workqueue` or `interest`. Required if the source has `interest`.
     RETENTION: Key<&str> = key("subscribe.nats_subjects[].create.retention", &RETENTIONS)
         .default_doc("the source's");
