@@ -9,12 +9,13 @@ use rhio_api::model::{InviteRequest, Ttl};
 use rhio_api::operations::Verb;
 use rhio_config::NodeEndpoint;
 use rhio_core::duration;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::client::Target;
 use super::jobs;
 use super::receipts::{WaitOptions, parse_timeout};
 use super::status::StatusOptions;
+use crate::server::options::parse_consumer;
 use crate::server::request::{Request, parse_endpoint};
 
 /// How a command reaches the daemon.
@@ -73,6 +74,10 @@ pub struct MoveArgs {
     #[arg(long, conflicts_with = "name")]
     all: bool,
 
+    /// Move only the consumer with this exact name
+    #[arg(long, value_name = "NAME", value_parser = parse_consumer)]
+    consumer: Option<String>,
+
     #[command(flatten)]
     target: TargetArgs,
 }
@@ -80,18 +85,22 @@ pub struct MoveArgs {
 impl MoveArgs {
     /// The request of `rhio promote`, and where it goes.
     pub fn promote(self, dry_run: bool, force: bool, timeout: Duration) -> (Target, Request) {
-        let options = json!({ "name": self.name(), "dry_run": dry_run, "force": force, "timeout": timeout.as_secs() });
-        (self.target.into(), jobs::request(Verb::Promote, options))
+        self.request(Verb::Promote, json!({ "dry_run": dry_run, "force": force, "timeout": timeout.as_secs() }))
     }
 
     /// The request of `rhio demote`, and where it goes.
     pub fn demote(self) -> (Target, Request) {
-        let options = json!({ "name": self.name() });
-        (self.target.into(), jobs::request(Verb::Demote, options))
+        self.request(Verb::Demote, json!({}))
     }
 
-    fn name(&self) -> &str {
-        if self.all { "*" } else { self.name.as_deref().unwrap_or_default() }
+    fn request(self, verb: Verb, mut options: Value) -> (Target, Request) {
+        let name = if self.all { "*" } else { self.name.as_deref().unwrap_or_default() };
+        if let Some(options) = options.as_object_mut() {
+            options.insert("name".to_owned(), name.into());
+            // Only when given, because 0.4 nodes refuse this option.
+            options.extend(self.consumer.map(|consumer| ("consumer".to_owned(), consumer.into())));
+        }
+        (self.target.into(), jobs::request(verb, options))
     }
 }
 

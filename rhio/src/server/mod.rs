@@ -14,7 +14,7 @@ mod collections;
 pub mod command;
 pub mod http;
 pub mod nats;
-mod options;
+pub(crate) mod options;
 pub mod request;
 pub(crate) mod tunnel;
 pub mod votes;

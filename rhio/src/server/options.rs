@@ -5,6 +5,7 @@ use std::time::Duration;
 use rhio_api::CommandError;
 use rhio_api::operations::{Verb, encoded};
 use rhio_core::duration;
+use rhio_core::settings::streams::is_jetstream_name;
 use rhio_router::{Command, JobKind};
 use serde_json::{Map, Value};
 
@@ -40,11 +41,12 @@ impl Options {
         let (name, wait) = (self.name().trim().to_owned(), self.duration("wait")?);
         let kind = match verb {
             Verb::Promote => JobKind::Promote {
+                consumer: self.consumer()?,
                 dry_run: self.flag("dry_run")?,
                 force: self.flag("force")?,
                 timeout: self.duration("timeout")?.unwrap_or(DEFAULT_TIMEOUT),
             },
-            Verb::Demote => JobKind::Demote,
+            Verb::Demote => JobKind::Demote { consumer: self.consumer()? },
             Verb::Verify => JobKind::Verify { deep: self.flag("deep")? },
             Verb::Resync if self.flag("prune")? => JobKind::Prune,
             Verb::Resync => return Ok(Command::Resync(name)),
@@ -52,6 +54,13 @@ impl Options {
             _ => return Err(CommandError::invalid(format!("{} takes no options", verb.name()))),
         };
         Ok(Command::StartJob { name, kind, wait: wait.unwrap_or(DEFAULT_WAIT) })
+    }
+
+    /// An empty or null value is an error, so that a script's unset variable does not move every consumer.
+    fn consumer(&self) -> Result<Option<String>, CommandError> {
+        let Some(value) = self.0.get("consumer") else { return Ok(None) };
+        let name = parse_consumer(value.as_str().unwrap_or_default());
+        name.map(Some).map_err(|expected| CommandError::invalid(format!("invalid 'consumer': {expected}")))
     }
 
     fn flag(&self, key: &str) -> Result<bool, CommandError> {
@@ -68,6 +77,12 @@ impl Options {
         let expected = "expected whole seconds or a duration such as 5m, up to one day";
         parsed.map(Some).ok_or_else(|| CommandError::invalid(format!("invalid '{key}': {expected}")))
     }
+}
+
+/// Checks the name of one consumer.
+pub fn parse_consumer(name: &str) -> Result<String, &'static str> {
+    let expected = "expected one consumer's exact name: 1 to 255 bytes without whitespace, '.', '*', '>' or slashes";
+    is_jetstream_name(name).then(|| name.to_owned()).ok_or(expected)
 }
 
 fn text(value: &Value) -> String {

@@ -255,6 +255,7 @@ pub fn subscription(entry: SubscriptionStatus, names: &Names) -> model::Subscrip
         provider_name: names.of(entry.provider),
         via_replica: entry.reaches_author,
         consumers: entry.consumers,
+        standby_ready: entry.standby_ready,
         percent_complete: None,
         seconds_remaining: None,
         provider: entry.provider.map(|peer| peer.to_string()),

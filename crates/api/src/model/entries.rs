@@ -265,6 +265,10 @@ pub struct Subscription {
     /// The durable consumers that its `consumers` setting selects.
     #[serde(default)]
     pub consumers: Vec<FollowedConsumer>,
+    /// Whether the standby could take over: false if a consumer is not ready, or `consumers` matches nothing. `null`
+    /// without `consumers`, or if no consumer has a verdict.
+    #[serde(default)]
+    pub standby_ready: Option<bool>,
     /// Subscribers to which this node forwards it.
     #[serde(default)]
     pub readers: Vec<Reader>,

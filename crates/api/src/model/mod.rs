@@ -23,7 +23,7 @@ mod votes;
 pub use catalog::{Catalog, CatalogObject, CatalogPage, StoredObject};
 pub use collection_status::{CollectionMember, CollectionState, CollectionStatus};
 pub use commands::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer, Outcome, Ttl};
-pub use consumers::{ConsumerRole, FollowedConsumer, Move, MovedConsumer};
+pub use consumers::{ActiveSite, ConsumerRole, FollowedConsumer, Move, MovedConsumer};
 pub use content::{Blob, BlobTotals, Direction, Transfer};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
 pub use entries::{Handover, HandoverReason, HeldBack};

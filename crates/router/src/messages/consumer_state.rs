@@ -143,6 +143,18 @@ impl ConsumerState {
             .collect()
     }
 
+    /// Whether the standby could take over every consumer; `None` if no consumer has a verdict.
+    pub fn is_ready(&self, subscription_id: &str) -> Option<bool> {
+        self.status(subscription_id).iter().filter_map(|consumer| consumer.ready).min()
+    }
+
+    /// A finding that does not degrade health.
+    pub fn notice(&self, subscription_id: &str) -> Option<Diagnostic> {
+        let follower = self.followers.lock().get(subscription_id).cloned()?;
+        let view = follower.view.lock();
+        view.problem.clone().filter(|_| view.is_promoted)
+    }
+
     pub fn condition(&self, subscription_id: &str) -> Option<Diagnostic> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();

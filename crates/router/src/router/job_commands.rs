@@ -29,7 +29,7 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts or joins a job, and returns its id.
 pub fn start(layers: &Layers, tasks: &Tasks, jobs: &Jobs, name: &str, kind: JobKind) -> Result<String, CommandError> {
-    let targets = targets(layers, name, kind)?;
+    let targets = targets(layers, name, &kind)?;
     let entry = match jobs.admit(kind, targets.iter().map(part).collect())? {
         Admission::New(entry) => entry,
         Admission::Joined(id) => return Ok(id),
@@ -40,7 +40,7 @@ pub fn start(layers: &Layers, tasks: &Tasks, jobs: &Jobs, name: &str, kind: JobK
 }
 
 /// The subscriptions that `name` selects and to which the job applies.
-fn targets(layers: &Layers, name: &str, kind: JobKind) -> Result<Vec<Target>, CommandError> {
+fn targets(layers: &Layers, name: &str, kind: &JobKind) -> Result<Vec<Target>, CommandError> {
     let mut targets: Vec<Target> = if name == "*" && !kind.is_scan() {
         layers.messages.registry.subscriptions().into_iter().map(Target::Stream).collect()
     } else {
@@ -52,10 +52,20 @@ fn targets(layers: &Layers, name: &str, kind: JobKind) -> Result<Vec<Target>, Co
         (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
         (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
     });
-    if targets.is_empty() { Err(inapplicable(kind)) } else { Ok(targets) }
+    if targets.is_empty() {
+        return Err(inapplicable(kind));
+    }
+    let Some(consumer) = kind.consumer() else { return Ok(targets) };
+    targets.retain(|target| matches!(target, Target::Stream(entry) if entry.consumers().matches(consumer)));
+    if targets.is_empty() {
+        return Err(CommandError::conflict(format!(
+            "no selected subscription has 'consumers' that match '{consumer}'"
+        )));
+    }
+    Ok(targets)
 }
 
-fn inapplicable(kind: JobKind) -> CommandError {
+fn inapplicable(kind: &JobKind) -> CommandError {
     match kind {
         JobKind::Prune => CommandError::invalid("only a KV bucket can be pruned"),
         _ => CommandError::conflict(
@@ -99,7 +109,7 @@ impl Runner {
                 Err(error) => job.errors.push(error),
             }
         }
-        self.entry.finish(job_report::conclude(self.entry.kind, job));
+        self.entry.finish(job_report::conclude(&self.entry.kind, job));
     }
 
     async fn run_part(&self, target: &Target, part: &Part) -> Result<Output, String> {
@@ -115,18 +125,20 @@ impl Runner {
 
     async fn execute(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
         let cx = &*self.layers.messages;
-        match (self.entry.kind, target) {
-            (JobKind::Promote { dry_run, force, timeout }, Target::Stream(entry)) => {
-                let options = PromoteOptions { dry_run, force, timeout };
+        match (&self.entry.kind, target) {
+            (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {
+                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout };
                 Box::pin(consumers::promote(cx, entry, options, progress)).await.map(Output::Moved)
             }
-            (JobKind::Demote, Target::Stream(entry)) => Box::pin(consumers::demote(cx, entry)).await.map(Output::Moved),
-            (JobKind::Verify { deep }, Target::Stream(entry)) => {
+            (JobKind::Demote { consumer }, Target::Stream(entry)) => {
+                Box::pin(consumers::demote(cx, entry, consumer.as_deref())).await.map(Output::Moved)
+            }
+            (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _permit = self.scan_permit(progress).await;
                 let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
                 Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, target, verification)).await))
             }
-            (JobKind::Verify { deep }, Target::Bucket(entry)) => {
+            (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _permit = self.scan_permit(progress).await;
                 let verification = Box::pin(objects::verify::run(&self.layers.objects, entry, deep, progress)).await;
                 Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, target, verification)).await))

@@ -8,10 +8,10 @@ use rhio_core::text::visible;
 use super::jobs::JobKind;
 
 /// Sets `state` and `message` from the results. The message ends with one line for each error.
-pub fn conclude(kind: JobKind, job: Job) -> Job {
+pub fn conclude(kind: &JobKind, job: Job) -> Job {
     let has_succeeded = job.errors.is_empty()
         && job.verifications.iter().all(|one| one.result == Comparison::Equal)
-        && !job.moves.iter().any(|one| would_wait(kind, one));
+        && !job.moves.iter().any(|one| fails_readiness_check(kind, one));
     let mut lines: Vec<String> = job.moves.iter().flat_map(|one| move_lines(kind, one)).collect();
     lines.extend(job.verifications.iter().flat_map(verification_lines));
     lines.extend(job.pruned.iter().flat_map(prune_lines));
@@ -25,8 +25,8 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn would_wait(kind: JobKind, moved: &Move) -> bool {
-    matches!(kind, JobKind::Promote { dry_run: true, force: false, .. }) && !moved.drained
+fn fails_readiness_check(kind: &JobKind, moved: &Move) -> bool {
+    matches!(kind, JobKind::Promote { dry_run: true, force: false, .. }) && !moved.ready
 }
 
 fn notes(notes: &[String]) -> impl Iterator<Item = String> {
@@ -42,24 +42,29 @@ fn is_moved(consumer: &MovedConsumer) -> bool {
     matches!(consumer.role, ConsumerRole::Following | ConsumerRole::Promoted)
 }
 
-fn move_lines(kind: JobKind, moved: &Move) -> Vec<String> {
+fn move_lines(kind: &JobKind, moved: &Move) -> Vec<String> {
     let verb = match kind {
-        JobKind::Demote => "demoted",
+        JobKind::Demote { .. } => "demoted",
         _ if moved.dry_run => "would promote",
         _ => "promoted",
     };
     let count = counted(moved.consumers.iter().filter(|one| is_moved(one)).count() as u64, "consumer");
-    let when = if would_wait(kind, moved) { " once the source is drained" } else { "" };
-    let mut lines = vec![format!("{}: {verb} {count} of stream '{}'{when}", moved.subscription, moved.stream)];
+    let Move { subscription, stream, .. } = moved;
+    let mut lines = vec![if fails_readiness_check(kind, moved) {
+        format!("{subscription}: the standby is not ready to take over stream '{stream}'")
+    } else {
+        format!("{subscription}: {verb} {count} of stream '{stream}'")
+    }];
     lines.extend(moved.consumers.iter().map(|consumer| consumer_line(kind, consumer)));
     lines.extend(notes(&moved.notes));
     lines
 }
 
-fn consumer_line(kind: JobKind, consumer: &MovedConsumer) -> String {
+fn consumer_line(kind: &JobKind, consumer: &MovedConsumer) -> String {
+    let is_demotion = matches!(kind, JobKind::Demote { .. });
     let position = match consumer.next_sequence {
         _ if !is_moved(consumer) => format!("not moved ({})", consumer.role.as_str()),
-        Some(sequence) if kind == JobKind::Demote => format!("paused at sequence {sequence}"),
+        Some(sequence) if is_demotion => format!("paused at sequence {sequence}"),
         Some(sequence) => format!("continues at sequence {sequence}"),
         None => consumer.role.as_str().to_owned(),
     };
@@ -68,7 +73,14 @@ fn consumer_line(kind: JobKind, consumer: &MovedConsumer) -> String {
         (_, Some(age)) => format!("up to {count} replayed (position is {age}s old)"),
         (_, None) => format!("up to {count} replayed"),
     });
-    let counts: Vec<_> = consumer.pending.map(|count| format!("{count} pending")).into_iter().chain(replayed).collect();
+    let skipped = match consumer.skipped {
+        _ if is_demotion => None,
+        Some(0) => Some("none skipped".to_owned()),
+        Some(count) => Some(format!("{count} skipped")),
+        None => (is_moved(consumer) && replayed.is_some()).then(|| "skipped count unknown".to_owned()),
+    };
+    let pending = consumer.pending.map(|count| format!("{count} pending"));
+    let counts: Vec<_> = [pending, replayed, skipped].into_iter().flatten().collect();
     let mut facts = vec![position, counts.join(", "), consumer.reason.clone().unwrap_or_default()];
     facts.retain(|fact| !fact.is_empty());
     format!("  {}: {}", consumer.name, facts.join("; "))
@@ -136,14 +148,55 @@ mod tests {
 
     use super::*;
 
+    fn promotion(dry_run: bool, force: bool) -> JobKind {
+        JobKind::Promote { consumer: None, dry_run, force, timeout: Duration::ZERO }
+    }
+
     #[test]
-    fn a_dry_run_fails_if_the_promotion_would_wait() {
-        let state = |force, drained| {
-            let job = Job { moves: vec![Move { dry_run: true, drained, ..Move::default() }], ..Job::default() };
-            conclude(JobKind::Promote { dry_run: true, force, timeout: Duration::ZERO }, job).state
+    fn a_dry_run_fails_unless_the_standby_is_ready() {
+        for (force, ready, state, headline) in [
+            (false, false, JobState::Failed, "orders: the standby is not ready to take over stream 'S'"),
+            (false, true, JobState::Succeeded, "orders: would promote 1 consumer of stream 'S'"),
+            (true, false, JobState::Succeeded, "orders: would promote 1 consumer of stream 'S'"),
+        ] {
+            let moved = Move {
+                subscription: "orders".to_owned(),
+                stream: "S".to_owned(),
+                dry_run: true,
+                drained: !ready,
+                ready,
+                consumers: vec![MovedConsumer::default()],
+                notes: Vec::new(),
+            };
+            let job = conclude(&promotion(true, force), Job { moves: vec![moved], ..Job::default() });
+            assert_eq!((job.state, job.message.lines().next()), (state, Some(headline)));
+        }
+    }
+
+    #[test]
+    fn a_promotion_reports_what_it_skips() {
+        let line = |kind: &JobKind, replayed, skipped| {
+            let consumer = MovedConsumer {
+                name: "billing".to_owned(),
+                next_sequence: Some(4),
+                pending: Some(17),
+                replayed,
+                skipped,
+                ..MovedConsumer::default()
+            };
+            consumer_line(kind, &consumer)
         };
-        assert_eq!(state(false, false), JobState::Failed);
-        assert_eq!([state(false, true), state(true, false)], [JobState::Succeeded; 2]);
+        for (replayed, skipped, counts) in [
+            (Some(0), Some(0), "17 pending, none replayed, none skipped"),
+            (Some(2), Some(3), "17 pending, up to 2 replayed, 3 skipped"),
+            (Some(2), None, "17 pending, up to 2 replayed, skipped count unknown"),
+            (None, None, "17 pending"),
+        ] {
+            let expected = format!("  billing: continues at sequence 4; {counts}");
+            assert_eq!(line(&promotion(false, true), replayed, skipped), expected);
+        }
+        let demoted = line(&JobKind::Demote { consumer: None }, None, Some(0));
+        assert_eq!(demoted, "  billing: paused at sequence 4; 17 pending");
     }
 
     #[test]
@@ -153,7 +206,7 @@ mod tests {
             found.record(Difference { name: Some("a\ndocs: equal".to_owned()), ..Difference::default() });
         }
         let job = conclude(
-            JobKind::Verify { deep: false },
+            &JobKind::Verify { deep: false },
             Job { verifications: vec![found.finish(None)], ..Job::default() },
         );
         let lines: Vec<_> = job.message.lines().collect();

@@ -22,10 +22,12 @@ const MAX_WAIT: Duration = Duration::from_secs(15);
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a job does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobKind {
     /// Hands the following consumers to this site's applications.
     Promote {
+        /// Moves only this consumer.
+        consumer: Option<String>,
         /// Changes nothing.
         dry_run: bool,
         /// Does not wait for the source.
@@ -34,7 +36,10 @@ pub enum JobKind {
         timeout: Duration,
     },
     /// Pauses the consumers, and lets them follow the source.
-    Demote,
+    Demote {
+        /// Moves only this consumer.
+        consumer: Option<String>,
+    },
     /// Compares the destination with the source.
     Verify {
         /// Also rehashes the content.
@@ -46,8 +51,23 @@ pub enum JobKind {
 
 impl JobKind {
     /// Whether it reads a whole destination.
-    pub(super) fn is_scan(self) -> bool {
+    pub(super) fn is_scan(&self) -> bool {
         matches!(self, Self::Verify { .. } | Self::Prune)
+    }
+
+    /// The only consumer that it moves.
+    pub(super) fn consumer(&self) -> Option<&str> {
+        match self {
+            Self::Promote { consumer, .. } | Self::Demote { consumer } => consumer.as_deref(),
+            Self::Verify { .. } | Self::Prune => None,
+        }
+    }
+
+    /// Whether it cancels an earlier job on the same subscription: a promotion that still waits for its source would
+    /// undo a demotion later.
+    fn supersedes(&self, earlier: &Self) -> bool {
+        let overlaps = self.consumer().zip(earlier.consumer()).is_none_or(|(own, other)| own == other);
+        matches!(self, Self::Demote { .. }) && matches!(earlier, Self::Promote { .. }) && overlaps
     }
 }
 
@@ -146,8 +166,7 @@ impl Jobs {
             if entry.kind == kind && shared == parts.len() && shared == entry.parts.len() {
                 return Ok(Admission::Joined(entry.id.clone()));
             }
-            // A promotion that still waits for its source would undo the demotion later.
-            if kind == JobKind::Demote && matches!(entry.kind, JobKind::Promote { .. }) && shared > 0 {
+            if kind.supersedes(&entry.kind) && shared > 0 {
                 entry.superseded.cancel();
             } else if entry.kind.is_scan() == kind.is_scan() {
                 unfinished += 1;
@@ -206,7 +225,15 @@ mod tests {
     use super::*;
 
     const VERIFY: JobKind = JobKind::Verify { deep: false };
-    const PROMOTE: JobKind = JobKind::Promote { dry_run: false, force: false, timeout: Duration::ZERO };
+
+    fn promote(consumer: Option<&str>) -> JobKind {
+        let consumer = consumer.map(str::to_owned);
+        JobKind::Promote { consumer, dry_run: false, force: false, timeout: Duration::ZERO }
+    }
+
+    fn demote(consumer: Option<&str>) -> JobKind {
+        JobKind::Demote { consumer: consumer.map(str::to_owned) }
+    }
 
     fn admit(jobs: &Jobs, kind: JobKind, id: usize) -> Result<Admission, CommandError> {
         jobs.admit(kind, vec![Part { id: id.to_string(), title: id.to_string(), progress: Progress::default() }])
@@ -223,17 +250,43 @@ mod tests {
         let scans: Vec<_> = (0..MAX_UNFINISHED).map(|id| start(&jobs, VERIFY, id)).collect();
         assert!(matches!(admit(&jobs, VERIFY, 0), Ok(Admission::Joined(id)) if id == scans[0].id));
         assert!(admit(&jobs, JobKind::Prune, 0).is_err());
-        assert!(admit(&jobs, PROMOTE, 0).is_ok());
+        assert!(admit(&jobs, promote(None), 0).is_ok());
     }
 
     #[test]
     fn a_demotion_cancels_the_waiting_promotion_of_its_subscription() {
         let jobs = Jobs::default();
-        let (same, other) = (start(&jobs, PROMOTE, 0), start(&jobs, PROMOTE, 1));
-        start(&jobs, JobKind::Demote, 0);
+        let (same, other) = (start(&jobs, promote(None), 0), start(&jobs, promote(None), 1));
+        start(&jobs, demote(None), 0);
         assert!(same.cancelled().now_or_never().is_some());
         assert!(other.cancelled().now_or_never().is_none());
-        assert_ne!(start(&jobs, PROMOTE, 0).id, same.id);
+        assert_ne!(start(&jobs, promote(None), 0).id, same.id);
+    }
+
+    #[test]
+    fn only_jobs_for_the_same_consumer_are_joined() {
+        for kind in [promote, demote] {
+            let jobs = Jobs::default();
+            let first = start(&jobs, kind(Some("billing")), 0);
+            start(&jobs, kind(Some("audit")), 0);
+            start(&jobs, kind(None), 0);
+            assert!(matches!(admit(&jobs, kind(Some("billing")), 0), Ok(Admission::Joined(id)) if id == first.id));
+        }
+    }
+
+    #[test]
+    fn a_demotion_cancels_only_a_promotion_whose_consumers_overlap() {
+        for (promoted, demoted, is_cancelled) in [
+            (Some("billing"), Some("audit"), false),
+            (Some("billing"), Some("billing"), true),
+            (Some("billing"), None, true),
+            (None, Some("billing"), true),
+        ] {
+            let jobs = Jobs::default();
+            let promotion = start(&jobs, promote(promoted), 0);
+            start(&jobs, demote(demoted), 0);
+            assert_eq!(promotion.cancelled().now_or_never().is_some(), is_cancelled, "{promoted:?} {demoted:?}");
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::layers::Layers;
 use super::names::Blocked;
 use super::notices::{Finding, Findings};
 use super::reconciler::View;
+use crate::messages::consumer_state::ConsumerState;
 use crate::messages::publication::Publication;
 use crate::messages::subscription::{Discards, Subscription};
 use crate::objects::failures::ObjectFailure;
@@ -132,6 +133,8 @@ pub struct SubscriptionStatus {
     pub reaches_author: bool,
     /// The consumers that it selects.
     pub consumers: Vec<FollowedConsumer>,
+    /// Whether the standby could take them over; `None` without a verdict.
+    pub standby_ready: Option<bool>,
     /// State and counters.
     pub report: Report,
     /// The objects that it has stored.
@@ -208,8 +211,7 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
         let discards = entry.discards().filter(|discards| discards.degrades_health);
         degrade(entry.status.name(), Vec::from_iter(discards.map(|discards| discards.diagnostic)));
         let until = until(entry.author, Interest::Messages(entry.filter.clone()));
-        let consumers = if detail == Detail::Full { messages.consumers.status(entry.status.id()) } else { Vec::new() };
-        let mut subscription = stream_subscription(cx, &entry, until, consumers);
+        let mut subscription = stream_subscription(cx, &entry, until, &messages.consumers, detail);
         let skipped = Vec::from_iter(findings.of_stream(&entry));
         degrade(entry.status.name(), skip_conditions(&skipped));
         subscription.notices.extend(skip_notices(skipped));
@@ -369,6 +371,7 @@ fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> Subscrip
         provider: None,
         reaches_author: false,
         consumers: Vec::new(),
+        standby_ready: None,
         report: status.report(),
         objects: Count::default(),
         holds_deletes: false,
@@ -387,12 +390,18 @@ fn stream_subscription(
     cx: &Context,
     subscription: &Subscription,
     forwardable_until: u64,
-    consumers: Vec<FollowedConsumer>,
+    consumers: &ConsumerState,
+    detail: Detail,
 ) -> SubscriptionStatus {
+    let id = subscription.status.id();
     let unmatched = |(diagnostic, since)| ObjectFailure { name: "subject".to_owned(), diagnostic, since };
-    let notices = [subscription.discards().map(discards_notice), subscription.unmatched().map(unmatched)];
+    let notices = [
+        subscription.discards().map(discards_notice),
+        subscription.unmatched().map(unmatched),
+        consumers.notice(id).map(|diagnostic| consumers_notice(subscription, diagnostic)),
+    ];
     SubscriptionStatus {
-        id: subscription.status.id().to_owned(),
+        id: id.to_owned(),
         label: subscription.status.label(),
         kind: Kind::Messages,
         source: subscription.filter.to_string(),
@@ -405,7 +414,8 @@ fn stream_subscription(
         author_name: cx.links.name(&subscription.author),
         provider: subscription.provider(),
         reaches_author: subscription.held.reaches_author(),
-        consumers,
+        consumers: if detail == Detail::Full { consumers.status(id) } else { Vec::new() },
+        standby_ready: consumers.is_ready(id),
         report: subscription.status.report(),
         objects: Count::default(),
         holds_deletes: false,
@@ -424,6 +434,11 @@ fn discards_notice(Discards { diagnostic, since, .. }: Discards) -> ObjectFailur
     ObjectFailure { name: "stream".to_owned(), diagnostic, since }
 }
 
+fn consumers_notice(subscription: &Subscription, diagnostic: Diagnostic) -> ObjectFailure {
+    let since = subscription.status.report().last_progress.unwrap_or_else(SystemTime::now);
+    ObjectFailure { name: "consumers".to_owned(), diagnostic, since }
+}
+
 fn bucket_subscription(cx: &Context, subscription: &BucketSubscription, forwardable_until: u64) -> SubscriptionStatus {
     SubscriptionStatus {
         id: subscription.status.id().to_owned(),
@@ -440,6 +455,7 @@ fn bucket_subscription(cx: &Context, subscription: &BucketSubscription, forwarda
         provider: subscription.provider(),
         reaches_author: subscription.held.reaches_author(),
         consumers: Vec::new(),
+        standby_ready: None,
         report: subscription.status.report(),
         objects: subscription.here(),
         holds_deletes: subscription.holds_deletes(),

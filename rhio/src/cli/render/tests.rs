@@ -31,6 +31,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
         provider_name: None,
         via_replica: false,
         consumers: Vec::new(),
+        standby_ready: None,
         percent_complete: None,
         seconds_remaining: None,
         readers: Vec::new(),

@@ -13,7 +13,10 @@ use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 
 /// Safe to cancel and to repeat.
-pub async fn demote(cx: &Context, subscription: &Subscription) -> Result<Move, CommandError> {
+pub async fn demote(cx: &Context, subscription: &Subscription, consumer: Option<&str>) -> Result<Move, CommandError> {
+    if consumer.is_some() {
+        return Err(CommandError::invalid("this node cannot move a single consumer"));
+    }
     let mut report = begin_move(cx, subscription)?;
     let paused = Box::pin(pause_all(cx, subscription, &mut report)).await;
     paused.map_err(|error| CommandError::unavailable(format!("failed to demote: {error}; repeat the command")))?;

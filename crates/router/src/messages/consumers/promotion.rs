@@ -27,8 +27,10 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 const FORCED_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct PromoteOptions {
+    /// Move only this consumer.
+    pub consumer: Option<String>,
     /// Evaluate once and change nothing.
     pub dry_run: bool,
     /// Do not wait for the source.
@@ -66,9 +68,20 @@ pub async fn promote(
     options: PromoteOptions,
     progress: &Progress,
 ) -> Result<Move, CommandError> {
+    if options.consumer.is_some() {
+        return Err(CommandError::invalid("this node cannot move a single consumer"));
+    }
     let (report, started) = (Move { dry_run: options.dry_run, ..begin_move(cx, subscription)? }, Instant::now());
-    let mut promotion =
-        Promotion { cx, subscription, options, started, reached: started, activity: None, refusal: None, report };
+    let mut promotion = Promotion {
+        cx,
+        subscription,
+        options: options.clone(),
+        started,
+        reached: started,
+        activity: None,
+        refusal: None,
+        report,
+    };
     progress.phase("reading the source's consumers", None);
     loop {
         let (obstacle, error) = match Box::pin(promotion.attempt()).await {
@@ -97,7 +110,8 @@ pub async fn promote(
 impl Promotion<'_> {
     /// Promotes, or returns what prevents it.
     async fn attempt(&mut self) -> Result<Vec<String>> {
-        let (cx, subscription, PromoteOptions { dry_run, force, timeout }) = (self.cx, self.subscription, self.options);
+        let (cx, subscription) = (self.cx, self.subscription);
+        let PromoteOptions { dry_run, force, timeout, .. } = self.options;
         let (follower, record) =
             (cx.consumers.follower(subscription.status.id()), cx.consumers.record(&subscription.stream));
         let mut cache = follower.cache.lock().await;
@@ -134,6 +148,7 @@ impl Promotion<'_> {
             }
         }
         self.report.drained = !force && blockers.is_empty();
+        self.report.ready = self.report.drained;
         let time = cache.snapshot.as_ref().map(|snapshot| snapshot.time);
         // An earlier attempt may have stored the promotion and failed to resume a consumer. Its report stands.
         if !was_promoted || self.report.consumers.is_empty() {

@@ -333,6 +333,7 @@ pub fn show(destination: &Destination<'_>, outcomes: &[Outcome], time: Option<u6
             age_seconds: None,
             pinned_by: pin.map(|cursor| cursor.next),
             reason: outcome.reason.clone(),
+            ..FollowedConsumer::default()
         };
         let before = earlier.and_then(|row| row.applied);
         let applied = match outcome.completed() {
