@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use prometheus::core::Collector;
 use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
-use rhio_api::model::{self, CheckState, CollectionState, ConsumerRole, EntryState, Kind, Verdict};
+use rhio_api::model::{self, ActiveSite, CheckState, CollectionState, ConsumerRole, EntryState, Kind, Verdict};
 use rhio_router::ErrorCode;
 use rhio_router::Rejection;
 
@@ -372,13 +372,27 @@ fn consumers(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::
         "Selected durable consumers, by role",
         &["kind", "name", "local", "author", "role"],
     )?;
+    let active = page.gauge(
+        "rhio_consumers_active",
+        "Selected durable consumers, by the site at which they deliver messages",
+        &["kind", "name", "local", "author", "site"],
+    )?;
+    let ready = page.gauge("rhio_subscription_standby_ready", "1 if the standby could take over", SUBSCRIPTION)?;
     let age = page.gauge(
         "rhio_consumer_position_age_seconds",
         "Age of the oldest position of a following consumer",
         SUBSCRIPTION,
     )?;
-    for subscription in subscriptions.iter().filter(|entry| !entry.consumers.is_empty()) {
+    // A selection that matches nothing has no consumers, and is not ready.
+    for subscription in subscriptions.iter().filter(|it| !it.consumers.is_empty() || it.standby_ready.is_some()) {
         let labels = labels(subscription);
+        if let Some(is_ready) = subscription.standby_ready {
+            ready.with_label_values(&labels).set(flag(is_ready));
+        }
+        for site in ActiveSite::ALL {
+            let count = subscription.consumers.iter().filter(|one| one.active == site).count();
+            active.with_label_values(&with(labels, site.as_str())).set(count as f64);
+        }
         let in_role = |role: ConsumerRole| subscription.consumers.iter().filter(move |one| one.role == role);
         for role in ConsumerRole::ALL {
             roles.with_label_values(&with(labels, role.as_str())).set(in_role(role).count() as f64);

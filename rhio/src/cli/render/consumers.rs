@@ -1,6 +1,6 @@
 //! The table of consumers that follow a source site.
 
-use rhio_api::model::{ConsumerRole, FollowedConsumer, NodeStatus, Subscription};
+use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer, NodeStatus, Subscription};
 
 use super::View;
 use super::numbers::{count, duration};
@@ -13,6 +13,8 @@ pub(super) fn consumers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         Column::name("NAME"),
         Column::name("SUBSCRIPTION"),
         Column::text("ROLE"),
+        Column::text("ACTIVE"),
+        Column::text("READY"),
         Column::number("NEXT SEQUENCE"),
         Column::number("AGE"),
     ];
@@ -30,9 +32,28 @@ fn row(subscription: &Subscription, consumer: &FollowedConsumer) -> Row {
         Cell::new(&consumer.name),
         Cell::new(subscription.label.as_ref().unwrap_or(&subscription.name)),
         Cell::toned(if is_held { Tone::Odd } else { Tone::Good }, consumer.role.as_str()),
+        Cell::toned(active_tone(consumer.active), consumer.active.as_str()),
+        readiness(consumer.ready),
         known(consumer.next_sequence.map(count)),
         known(consumer.age_seconds.map(|age| duration(age as f64))),
     ];
-    let tone = if is_held { Tone::Odd } else { Tone::Dim };
+    let needs_attention = is_held || consumer.ready == Some(false) || active_tone(consumer.active) != Tone::Good;
+    let tone = if needs_attention { Tone::Odd } else { Tone::Dim };
     Row { cells, notes: consumer.reason.iter().map(|reason| (tone, reason.clone())).collect() }
+}
+
+fn active_tone(active: ActiveSite) -> Tone {
+    match active {
+        ActiveSite::Here | ActiveSite::Source => Tone::Good,
+        ActiveSite::Neither | ActiveSite::Unknown => Tone::Odd,
+        ActiveSite::Both => Tone::Bad,
+    }
+}
+
+fn readiness(ready: Option<bool>) -> Cell {
+    match ready {
+        Some(true) => Cell::toned(Tone::Good, "yes"),
+        Some(false) => Cell::toned(Tone::Odd, "no"),
+        None => Cell::new("-"),
+    }
 }

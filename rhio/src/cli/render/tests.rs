@@ -324,6 +324,30 @@ fn what_is_not_known_of_losses_is_said() {
 }
 
 #[test]
+fn consumers_show_their_active_site_and_readiness() {
+    let consumers = serde_json::json!([
+        { "name": "audit", "role": "promoted", "active": "here", "next_sequence": 7 },
+        { "name": "billing", "role": "following", "active": "source", "ready": true, "next_sequence": 1042 },
+        { "name": "mail", "role": "local", "active": "both", "ready": false, "reason": "demote one site" },
+        // As a 0.4 node reports it.
+        { "name": "old", "role": "following" },
+    ]);
+    let consumers = serde_json::from_value(consumers).unwrap();
+    let mut status = idle();
+    status.subscriptions = vec![Subscription { consumers, ..subscription("a", Kind::Subject, "s.>", "S") }];
+    let text = shown(&status, 80);
+    let table = [
+        "  NAME     SUBSCRIPTION  ROLE       ACTIVE   READY  NEXT SEQUENCE  AGE",
+        "  audit    s.>           promoted   here     -                  7    -",
+        "  billing  s.>           following  source   yes            1,042    -",
+        "  mail     s.>           local      both     no                 -    -",
+        "    demote one site",
+        "  old      s.>           following  unknown  -                  -    -",
+    ];
+    assert!(text.contains(&table.join("\n")), "{text}");
+}
+
+#[test]
 fn watching_shows_rates_and_only_of_the_same_process() {
     let before = busy();
     let mut after = busy();

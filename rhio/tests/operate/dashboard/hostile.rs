@@ -16,7 +16,7 @@ const POISON: &str = r#"
     const evil = '<img src=x onerror=alert(1)><script>alert(2)</script>"\'>&amp;{{7*7}}\u202e\u0007';
     const poison = (value, key) => {
       if (typeof value === "string") {
-        const own = ["id", "kind", "state", "status", "direction", "author", "public_key", "time", "log", "begun", "since"];
+        const own = ["id", "kind", "state", "status", "direction", "author", "public_key", "time", "log", "begun", "since", "active"];
         return own.includes(key) || /_at$|_since$|_progress$|_checked$|^started$|^peer$/.test(key) ? value : evil + value;
       }
       if (Array.isArray(value)) return value.map((item) => poison(item, key));
@@ -32,7 +32,9 @@ const POISON: &str = r#"
       answer.health.status = "Degraded";
       answer.health.problems.push({ what: "", problem: "", remedy: "", blocks_readiness: true });
       answer.subscriptions[0]?.consumers.push({ name: "billing", role: "following", next_sequence: 1042,
-        source_ack_floor: 7, age_seconds: 3, pinned_by: null, reason: "" });
+        source_ack_floor: 7, age_seconds: 3, pinned_by: null, active: "source", ready: true, reason: null },
+        { name: "audit", role: "local", next_sequence: null, source_ack_floor: null, age_seconds: null, pinned_by: null,
+          active: "both", ready: false, reason: "" });
       answer.transfers.push({ direction: "receive", bucket: "", key: "", size: 10, done: 4, bytes_per_second: 1,
         seconds_left: 6, peer: answer.public_key, peer_name: null, begun: answer.time });
       return poison(answer, "");
@@ -51,7 +53,9 @@ async fn every_text_is_shown_as_text() {
     for place in ["#problems", "#subscriptions", "#transfers", "#peers", "#needs", "#node", ".top"] {
         dashboard.wait_for(place, EVIL).await;
     }
-    dashboard.wait_for("#subscriptions", "following, next sequence 1,042, position is 3 s old").await;
+    let ready = "following, active at the source, standby ready, next sequence 1,042, position is 3 s old";
+    dashboard.wait_for("#subscriptions", ready).await;
+    dashboard.wait_for("#subscriptions", &format!("local, active at both sites, standby not ready; {EVIL}")).await;
     // What turns the rest around, or can't be seen, is spelled out.
     dashboard.wait_for("#subscriptions .name", r"\u202e\u0007").await;
     dashboard.page().evaluate("document.querySelectorAll('.toggle').forEach((toggle) => toggle.click())").await;

@@ -9,15 +9,21 @@ const lagCount = (entry) => (entry.kind === "bucket" ? entry.lag.objects : entry
 const done = (entry) => entry.applied ?? entry.sealed;
 
 /** Whether an operator should look at it. */
-const troubled = (entry) => entry.state === "waiting" || entry.held_deletes || entry.obstacle_count > 0 || isRecent(entry);
+const troubled = (entry) => entry.state === "waiting" || entry.held_deletes || entry.obstacle_count > 0 || isRecent(entry) ||
+  entry.standby_ready === false || (entry.consumers ?? []).some(needsAttention);
 
 /** Whether its last trouble is worth a line in the overview; older ones are among the details. */
 const isRecent = (entry) => entry.last_error !== null && !(now() - seconds(entry.last_error_at) > RECENT);
 
-const isHeld = (consumer) => consumer.role === "unsupported" || consumer.pinned_by !== null;
+const ACTIVE_SITES = {
+  here: "active here", source: "active at the source", both: "active at both sites", neither: "active at neither site", unknown: "active site unknown",
+};
+const needsAttention = (consumer) =>
+  consumer.role === "unsupported" || consumer.pinned_by !== null || consumer.ready === false || !["here", "source"].includes(consumer.active);
 
-function consumerSummary({ role, next_sequence: next, age_seconds: age, reason }) {
-  const parts = [role];
+function consumerSummary({ role, active, ready, next_sequence: next, age_seconds: age, reason }) {
+  const parts = [role, ACTIVE_SITES[active] ?? ACTIVE_SITES.unknown];
+  if (typeof ready === "boolean") parts.push(ready ? "standby ready" : "standby not ready");
   if (next !== null) parts.push(`next sequence ${count(next)}`);
   if (age !== null) parts.push(`position is ${duration(age)} old`);
   return parts.join(", ") + (reason ? `; ${reason}` : "");
@@ -25,8 +31,8 @@ function consumerSummary({ role, next_sequence: next, age_seconds: age, reason }
 
 /** The first few consumers, those that need attention first. The details list all of them. */
 function consumerNotes(consumers) {
-  const shown = [...consumers].sort((a, b) => isHeld(b) - isHeld(a)).slice(0, 5);
-  const notes = shown.map((one) => ({ id: `consumer-${one.name}`, level: isHeld(one) ? "warn" : "past", lead: "Consumer", text: `${one.name}: ${consumerSummary(one)}` }));
+  const shown = [...consumers].sort((a, b) => needsAttention(b) - needsAttention(a)).slice(0, 5);
+  const notes = shown.map((one) => ({ id: `consumer-${one.name}`, level: needsAttention(one) ? "warn" : "past", lead: "Consumer", text: `${one.name}: ${consumerSummary(one)}` }));
   const rest = consumers.length - shown.length;
   return rest ? [...notes, { id: "consumers", level: "past", lead: "Consumers", text: `${count(rest)} more in the details` }] : notes;
 }
