@@ -359,6 +359,57 @@ tests:
       - alertname: RhioMassDeleteHeld
         eval_time: 10m
         exp_alerts: []
+  # A drill leaves both sites active, until one is demoted.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_consumers_active{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="s.>",local="S",author="1925c049c2",site="source"}', values: '1x4 0x9 1x9' }
+      - { series: 'rhio_consumers_active{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="s.>",local="S",author="1925c049c2",site="both"}', values: '0x4 1x9 0x9' }
+      - { series: 'rhio_consumers_active{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="s.>",local="S",author="1925c049c2",site="neither"}', values: '0x24' }
+    alert_rule_test:
+      - alertname: RhioTwoActiveSites
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: RhioTwoActiveSites
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", kind: "subject", name: "s.>", local: "S", author: "1925c049c2", site: "both", severity: "critical" }
+      - alertname: RhioNoActiveSite
+        eval_time: 14m
+        exp_alerts: []
+      - alertname: RhioTwoActiveSites
+        eval_time: 16m
+        exp_alerts: []
+  # A planned move takes three minutes. Later, a demotion is not followed by a promotion.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_consumers_active{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="s.>",local="S",author="1925c049c2",site="neither"}', values: '0x4 1x2 0x6 1x9' }
+      - { series: 'rhio_consumers_active{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="s.>",local="S",author="1925c049c2",site="both"}', values: '0x24' }
+    alert_rule_test:
+      - alertname: RhioNoActiveSite
+        eval_time: 7m
+        exp_alerts: []
+      - alertname: RhioNoActiveSite
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", kind: "subject", name: "s.>", local: "S", author: "1925c049c2", site: "neither", severity: "warning" }
+      - alertname: RhioTwoActiveSites
+        eval_time: 21m
+        exp_alerts: []
+  # The standby is not ready for five minutes, then for good. After its promotion it has no verdict.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_subscription_standby_ready{namespace="messaging",service="link-rhio-http",instance="rhio:3000",kind="subject",name="s.>",local="S",author="1925c049c2"}', values: '1x4 0x4 1x4 0x14 stale' }
+    alert_rule_test:
+      - alertname: RhioStandbyNotReady
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: RhioStandbyNotReady
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", kind: "subject", name: "s.>", local: "S", author: "1925c049c2", severity: "warning" }
+      - alertname: RhioStandbyNotReady
+        eval_time: 31m
+        exp_alerts: []
   # Wanted and away.
   - interval: 1m
     input_series:

@@ -255,6 +255,38 @@
       Publisher {{ $labels.author }} deleted many objects from {{ $labels.name }} at once. rhio deletes nothing from
       {{ $labels.local }} until you confirm with: nats request rhio.deletes {{ $labels.local }}
 
+# ---- Site failover ---------------------------------------------------------------------------------------------------
+
+- alert: RhioTwoActiveSites
+  expr: rhio_consumers_active{SELECTOR,site="both"} > 0
+  for: 2m
+  labels: { severity: critical }
+  annotations:
+    summary: Consumers are active at both sites
+    description: >-
+      {{ $value }} consumers of stream {{ $labels.local }} are active both here and at {{ $labels.author }}, so messages
+      can be processed twice. rhio status lists them. Run rhio demote at the site that should be the standby.
+
+- alert: RhioNoActiveSite
+  expr: rhio_consumers_active{SELECTOR,site="neither"} > 0
+  for: 5m
+  labels: { severity: warning }
+  annotations:
+    summary: Consumers are active at neither site
+    description: >-
+      {{ $value }} consumers of stream {{ $labels.local }} have been paused both here and at {{ $labels.author }} for 5
+      minutes, so their applications receive nothing. Run rhio promote at the site that should be active.
+
+- alert: RhioStandbyNotReady
+  expr: rhio_subscription_standby_ready{SELECTOR} == 0
+  for: 10m
+  labels: { severity: warning }
+  annotations:
+    summary: The standby site could not take over
+    description: >-
+      The consumers of stream {{ $labels.local }} have not been ready to move between this site and {{ $labels.author }}
+      for 10 minutes. A failover could skip or replay messages. rhio status shows the reason.
+
 # ---- Other nodes ------------------------------------------------------------------------------------------------------
 
 - alert: RhioPeerDisconnected
