@@ -160,10 +160,10 @@ pub enum Command {
         /// The subscriptions.
         #[command(flatten)]
         args: MoveArgs,
-        /// Change nothing; exits with 1 if the promotion would have to wait
+        /// Change nothing; without --force, exits with 1 unless the standby is ready
         #[arg(long)]
         dry_run: bool,
-        /// Do not wait for the source; messages may be replayed
+        /// Do not wait for the source; messages may be skipped or replayed
         #[arg(long)]
         force: bool,
         /// How long the source may take to drain, such as 90s or 5m

@@ -153,9 +153,12 @@ Exit status:
 
 pub const PROMOTE_HELP: &str = command_help!(
     "\
-Run it against the standby, after you stop the producers and applications at the source. It waits
-until the source is drained, so that nothing is skipped or repeated. If the source is lost, use
---force: it skips nothing that was replicated, and reports how much may be replayed.
+Run it against the standby, after `rhio demote` at the source. It compares the backlog with the
+source, and refuses if a message would be skipped or replayed. If the source is lost, use --force,
+which reports what it knows to be skipped or replayed.
+
+--dry-run is the readiness check for a cron job. It exits with 0 only if every selected consumer
+could move and the standby holds its backlog. Producers and applications may keep running.
 
 Promotion survives restarts. Ctrl-C does not cancel one that is waiting; `rhio demote` does.
 See docs/operations/site-failover.md."
@@ -163,8 +166,9 @@ See docs/operations/site-failover.md."
 
 pub const DEMOTE_HELP: &str = command_help!(
     "\
-Run it against the site that the applications leave. The durable consumers that 'consumers' selects
-deliver nothing until the next `rhio promote` here. The other site need not be reachable."
+Run it against the site that the application leaves, before you stop the application, so that it
+can acknowledge the messages that it has prefetched. The selected consumers deliver nothing until
+the next `rhio promote` here. The other site need not be reachable."
 );
 
 pub const CONFIRM_DELETES_HELP: &str = command_help!(

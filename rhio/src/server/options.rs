@@ -88,3 +88,38 @@ pub fn parse_consumer(name: &str) -> Result<String, &'static str> {
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn decode(verb: Verb, options: Value) -> Option<JobKind> {
+        match Options(serde_json::from_value(options).unwrap()).decode(verb) {
+            Ok(Command::StartJob { kind, .. }) => Some(kind),
+            _ => None,
+        }
+    }
+
+    #[test]
+    fn a_move_takes_one_consumer() {
+        for consumer in [None, Some("billing".to_owned())] {
+            let options = consumer.as_ref().map_or_else(|| json!({}), |name| json!({ "consumer": name }));
+            let promotion =
+                JobKind::Promote { consumer: consumer.clone(), dry_run: false, force: false, timeout: DEFAULT_TIMEOUT };
+            assert_eq!(decode(Verb::Promote, options.clone()), Some(promotion));
+            assert_eq!(decode(Verb::Demote, options), Some(JobKind::Demote { consumer }));
+        }
+    }
+
+    #[test]
+    fn an_invalid_consumer_is_refused() {
+        let names = ["", " ", "billing*", "a.b", "a\n", &"x".repeat(256)].map(Value::from);
+        for consumer in names.into_iter().chain([Value::Null, json!(true), json!(["billing"])]) {
+            for verb in [Verb::Promote, Verb::Demote] {
+                assert_eq!(decode(verb, json!({ "consumer": consumer })), None, "{consumer}");
+            }
+        }
+    }
+}

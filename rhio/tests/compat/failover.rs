@@ -2,20 +2,42 @@
 
 use common::admin::{holds, send};
 use common::buckets::Kind;
-use common::failover::drills;
+use common::failover::{app, drills, runbook};
 use common::{SOON, finish, start, waits_with};
 use testkit::eventually;
 
-use crate::versions::{Version, cluster, with_release};
+use crate::versions::{Version, cluster, install, with_release};
 
 with_release!(v0_2, V0_2, an_old_author_replicates_and_its_missing_capability_is_named);
 with_release!(v0_3, V0_3, an_old_author_replicates_and_its_missing_capability_is_named);
-with_release!(v0_4, V0_4, an_application_moves_to_an_upgraded_site_and_back);
+with_release!(v0_4, V0_4, an_application_moves_to_an_upgraded_site_and_back, an_old_node_refuses_to_move_one_consumer);
 
 async fn an_application_moves_to_an_upgraded_site_and_back(version: Version) {
     let (old, new) =
         tokio::join!(cluster("old", Kind::Folder, version), cluster("new", Kind::Folder, Version::Current));
     drills::planned(old, new).await;
+}
+
+async fn an_old_node_refuses_to_move_one_consumer(version: Version) {
+    let (mut primary, mut standby) =
+        tokio::join!(cluster("primary", Kind::Folder, version), cluster("standby", Kind::Folder, version));
+    runbook::set_up(&mut primary, &mut standby).await;
+    for site in [&mut primary, &mut standby] {
+        site.rhio.rewrite_config(|config| config.extra.push_str("\napi: { token: sesame-0123456789 }\n"));
+    }
+    app::declare(&primary).await;
+    start(&mut primary, &mut standby).await;
+    for (site, command, role) in [(&primary, "demote", "local"), (&standby, "promote", "following")] {
+        runbook::wait_for_role(&site.rhio, role, None).await;
+        install(site, Version::Current);
+        for transport in ["--nats".to_owned(), format!("--url={}", site.rhio.http_url())] {
+            let output = site.rhio.cli(&[command, "orders", "--consumer", "billing", &transport]).await;
+            assert_eq!(output.status.code(), Some(1), "{output:?}");
+            assert!(String::from_utf8_lossy(&output.stderr).contains("too old"), "{output:?}");
+        }
+        runbook::wait_for_role(&site.rhio, role, None).await;
+    }
+    finish(primary, standby).await;
 }
 
 async fn an_old_author_replicates_and_its_missing_capability_is_named(version: Version) {

@@ -106,7 +106,8 @@ pub async fn switch(cluster: &mut Cluster, version: Version) {
     assert_eq!(running.parent(), version.binary().canonicalize().unwrap().parent());
 }
 
-fn install(cluster: &Cluster, version: Version) {
+/// Replaces the executable, and so the CLI. A running daemon keeps its version.
+pub fn install(cluster: &Cluster, version: Version) {
     let (link, next) = (cluster.rhio.folder().join("rhio"), cluster.rhio.folder().join("rhio.new"));
     std::os::unix::fs::symlink(version.binary(), &next).unwrap();
     std::fs::rename(next, link).unwrap();

@@ -32,7 +32,7 @@ async fn jobs_run_over_every_transport_and_reject_bad_options() {
     assert!(different.status.code() == Some(1) && out(&different).contains("extra  s.stray"), "{different:?}");
     let refused = b.rhio.cli(&["promote", "--all"]).await;
     assert!(refused.status.code() == Some(1) && err(&refused).contains("'consumers'"), "{refused:?}");
-    for line in [&["promote"][..], &["demote", "S", "--all"]] {
+    for line in [&["promote"][..], &["demote", "S", "--all"], &["demote", "S", "--consumer", "billing*"]] {
         assert_eq!(b.rhio.cli(line).await.status.code(), Some(2), "{line:?}");
     }
 
@@ -45,6 +45,8 @@ async fn jobs_run_over_every_transport_and_reject_bad_options() {
         ("S/promote", "{", 400),
         ("S/promote", r#"{"timeout": 18446744073709551615}"#, 400),
         ("S/demote?dry_run=true", "", 400),
+        ("S/demote?consumer=billing", "", 409),
+        ("S/demote?consumer=", "", 400),
         ("S/resync?prune=true", "", 400),
         ("S/resync?ignored=1", "{", 200),
     ] {
