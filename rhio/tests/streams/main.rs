@@ -31,6 +31,7 @@ mod removal;
 mod replication;
 mod sharing;
 mod signed;
+mod single_consumer;
 mod sizes;
 mod source;
 mod start;

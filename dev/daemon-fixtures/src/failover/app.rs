@@ -14,14 +14,20 @@ use tokio::task::JoinHandle;
 use crate::SOON;
 use crate::ha::FAILOVER;
 
+const CONSUMER: &str = "billing";
+
 /// Declares the durable consumer `billing` of stream `S`, as the application does at every start.
 pub async fn declare(site: &Cluster) -> PullConsumer {
+    declare_named(site, CONSUMER).await
+}
+
+async fn declare_named(site: &Cluster, name: &str) -> PullConsumer {
     let context = async_nats::jetstream::new(site.client().await);
-    let config = pull::Config { durable_name: Some("billing".into()), ..pull::Config::default() };
+    let config = pull::Config { durable_name: Some(name.into()), ..pull::Config::default() };
     eventually!(SOON, "the consumer to be declared", context.create_consumer_on_stream(config.clone(), "S").await)
 }
 
-/// Records and acknowledges each message that `billing` delivers.
+/// Records and acknowledges each message that its consumer delivers.
 pub struct App {
     shared: Arc<Shared>,
     task: JoinHandle<()>,
@@ -34,10 +40,15 @@ struct Shared {
 }
 
 impl App {
-    /// Declares the consumer and starts to pull.
+    /// Declares `billing` and starts to pull.
     pub async fn start(site: &Cluster) -> Self {
+        Self::start_named(site, CONSUMER).await
+    }
+
+    /// The same with another consumer.
+    pub async fn start_named(site: &Cluster, name: &str) -> Self {
         let shared = Arc::<Shared>::default();
-        Self { task: tokio::spawn(consume(declare(site).await, shared.clone())), shared }
+        Self { task: tokio::spawn(consume(declare_named(site, name).await, shared.clone())), shared }
     }
 
     /// Waits until it has processed at least so many messages.

@@ -145,7 +145,7 @@ async fn payloads(site: &Cluster) -> Vec<Bytes> {
 
 /// Names the first difference instead of printing thousands of payloads.
 #[track_caller]
-fn assert_same(processed: &[Bytes], stored: &[Bytes]) {
+pub fn assert_same(processed: &[Bytes], stored: &[Bytes]) {
     for index in 0..processed.len().max(stored.len()) {
         assert_eq!(processed.get(index), stored.get(index), "processed and stored messages at index {index}");
     }
