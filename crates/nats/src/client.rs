@@ -163,7 +163,13 @@ impl Client {
 
     /// Whether the streams are in another JetStream domain than the server that this connection leads to.
     pub(crate) fn is_far(&self) -> bool {
-        self.pool.settings().domain.is_some() && self.pool.settings().domain != self.sdk.server_info().domain
+        self.pool.settings().domain.is_some() && self.is_other_domain(&self.sdk.server_info())
+    }
+
+    /// Whether a JetStream domain is configured that is not this server's.
+    fn is_other_domain(&self, server: &async_nats::ServerInfo) -> bool {
+        let domain = &self.pool.settings().domain;
+        domain.is_some() && *domain != server.domain
     }
 
     /// Asks who keeps the streams, if they are far.
@@ -198,10 +204,16 @@ impl Client {
         &self.pool.settings().inbox_prefix
     }
 
-    /// Whether the connected server is in a cluster that holds the streams. A lone leaf node reports its own name as the cluster's.
+    /// Whether the connected server is in a cluster that holds the streams.
     pub fn is_clustered(&self) -> bool {
-        let info = self.sdk.server_info();
-        !self.is_far() && info.cluster.is_some_and(|cluster| cluster != info.server_name)
+        let server = self.sdk.server_info();
+        !self.is_other_domain(&server) && is_in_cluster(&server)
+    }
+
+    /// Whether the connected server holds the streams alone.
+    fn is_standalone(&self) -> bool {
+        let server = self.sdk.server_info();
+        server.jetstream && !self.is_other_domain(&server) && !is_in_cluster(&server)
     }
 
     /// Waits until a connection reaches a sole leader of a stream: see [`Gate`].
@@ -210,8 +222,7 @@ impl Client {
         mut connection: impl Connection,
         stream: &str,
     ) -> Result<LeaderWait, AskError> {
-        let is_standalone = !self.is_clustered() && !self.is_far() && self.sdk.server_info().jetstream;
-        if is_standalone {
+        if self.is_standalone() {
             return Ok(LeaderWait::Unchanged);
         }
         let subject = Api::new(self.pool.settings()).subject(&format!("STREAM.INFO.{stream}"));
@@ -323,6 +334,11 @@ impl Client {
             }),
         }
     }
+}
+
+/// A lone leaf node reports its own name as the cluster's.
+fn is_in_cluster(server: &async_nats::ServerInfo) -> bool {
+    server.cluster.as_ref().is_some_and(|cluster| *cluster != server.server_name)
 }
 
 async fn poll_until(condition: impl Fn() -> bool) {

@@ -109,3 +109,8 @@ pub(crate) async fn details(stream: &Stream, detail: Detail<'_>) -> Result<InfoW
         }
     }
 }
+
+/// Whether a stream is in a cluster, where it can gain replicas at any time.
+pub(crate) fn is_clustered(info: &Info) -> bool {
+    info.cluster.as_ref().is_some_and(|cluster| cluster.name.is_some())
+}

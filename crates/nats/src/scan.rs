@@ -69,8 +69,7 @@ impl Scan {
     ) -> Result<Self, ReadError> {
         // In a cluster, the stream may have gained replicas since it was opened.
         let opened = stream.cached_info();
-        let is_clustered = opened.cluster.as_ref().is_some_and(|cluster| cluster.name.is_some());
-        let leader = if is_clustered || opened.config.num_replicas > 1 {
+        let leader = if leader::is_clustered(opened) || opened.config.num_replicas > 1 {
             let info =
                 Box::pin(leader::info(stream)).await.map_err(|error| ReadError::Nats(client.explained(error)))?;
             let (client, name, filter) = (client.clone(), info.config.name, filter.to_owned());

@@ -415,8 +415,7 @@ impl Follower {
     /// # Errors
     /// When it has missed one, or NATS does not respond.
     pub async fn check_progress(&mut self, source: &SourceStream, last: SourceSeq) -> Result<(), SourceError> {
-        let is_clustered = source.stream.cached_info().cluster.as_ref().is_some_and(|cluster| cluster.name.is_some());
-        if !is_clustered || source.queue || self.pending > 0 {
+        if !leader::is_clustered(source.stream.cached_info()) || source.queue || self.pending > 0 {
             return Ok(());
         }
         let Some(overdue) = self.progress.take_overdue(last.0, Instant::now()) else { return Ok(()) };

@@ -17,6 +17,7 @@ use super::SinkError;
 use super::acks::StreamId;
 use crate::client::Client;
 use crate::fault::last_given;
+use crate::leader::is_clustered;
 use crate::raw::connection::Incoming;
 use crate::raw::encode::Publish;
 use crate::raw::exchange::{AskError, Exchange};
@@ -109,8 +110,7 @@ impl<'a> Probe<'a> {
     /// The same without a message that subscribers receive; `None` where that is impossible.
     async fn flush_unseen(&mut self, target: &Target<'_>) -> Result<Option<Flushed>, SinkError> {
         let queued = self.pass_queue(target.id).await?;
-        let is_clustered = target.stream.cached_info().cluster.as_ref().is_some_and(|cluster| cluster.name.is_some());
-        if !is_clustered || !matches!(queued, Some(Flushed::At(_) | Flushed::About(_))) {
+        if !is_clustered(target.stream.cached_info()) || !matches!(queued, Some(Flushed::At(_) | Flushed::About(_))) {
             return Ok(queued);
         }
         // It may have got replicas since it was opened.
