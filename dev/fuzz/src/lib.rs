@@ -23,6 +23,7 @@ mod digests;
 mod filter;
 mod join;
 mod landing;
+mod mounts;
 pub mod mutate;
 mod nats;
 mod omissions;
@@ -49,7 +50,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 41] = [
+pub const TARGETS: [Target; 42] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
@@ -84,6 +85,7 @@ pub const TARGETS: [Target; 41] = [
     Target { name: "omissions", run: omissions::run, seeds: omissions::seeds },
     Target { name: "s3_response", run: s3::parse_response, seeds: s3::responses },
     Target { name: "s3_gateway", run: s3::parse_request, seeds: s3::requests },
+    Target { name: "mounts", run: mounts::run, seeds: mounts::seeds },
     Target { name: "signed", run: signed::run, seeds: signed::seeds },
     Target { name: "filter", run: filter::run, seeds: seeds::filters },
     Target { name: "nats", run: nats::run, seeds: nats::seeds },

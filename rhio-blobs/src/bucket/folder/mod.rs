@@ -13,6 +13,8 @@
 
 mod files;
 mod list;
+#[doc(hidden)]
+pub mod mounts;
 mod names;
 mod notes;
 mod state;

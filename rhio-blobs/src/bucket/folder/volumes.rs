@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use super::Place;
+use super::mounts::{self, Mount};
 
 /// Opaque identities by key prefix: `""` for the bucket's folder, and `"a/b/"` for a drive that is mounted there.
 pub type Volumes = BTreeMap<String, String>;
@@ -15,16 +16,11 @@ pub type Volumes = BTreeMap<String, String>;
 /// The identity of a drive that is mounted, but cannot be opened.
 const UNREADABLE: &str = "unreadable";
 
-struct Mount {
-    point: PathBuf,
-    file_system: String,
-}
-
 impl Place {
     /// The volumes that can hold keys with the bucket's prefix; with `key`, only those on the way to it.
     pub(super) fn volumes(&self, key: Option<&str>) -> io::Result<Volumes> {
         let folder = fs::canonicalize(self.folder())?;
-        let mounts = mounts()?;
+        let mounts = mounts::read()?;
         let mut volumes = Volumes::from([(String::new(), identity(&folder, &mounts)?)]);
         for Mount { point, .. } in &mounts {
             let below = point.strip_prefix(&folder).ok().and_then(Path::to_str);
@@ -61,18 +57,4 @@ fn identity(folder: &Path, mounts: &[Mount]) -> io::Result<String> {
     // FUSE may number inodes in the order of their first use.
     let inode = if file_system.starts_with("fuse") { 0 } else { found.ino() };
     Ok(format!("{file_system} {:x} {inode} {}", id.unwrap_or(0), point.display()))
-}
-
-/// The mount table, oldest first. It is empty on a system without `/proc`.
-fn mounts() -> io::Result<Vec<Mount>> {
-    let table = match fs::read("/proc/self/mounts") {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        table => table?,
-    };
-    let mount = |line: &str| {
-        let mut fields = line.split(' ').skip(1);
-        let point = fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n");
-        Some(Mount { point: point.replace("\\134", "\\").into(), file_system: fields.next()?.to_owned() })
-    };
-    Ok(String::from_utf8_lossy(&table).lines().filter_map(mount).collect())
 }
