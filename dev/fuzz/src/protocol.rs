@@ -33,7 +33,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     plain.push(frame(rhio_core::wire::VERSION, 17, b"\x04warp\x03\x1b[H\x0ateleport-2").to_vec());
     plain.push(extension::encode(content::REQUEST, &[2]).to_vec());
     plain.push(extension::encode(skipped::NOTICE, &[1; skipped::LEN]).to_vec());
-    plain.push(extension::encode(exists::REQUEST, b"\0\x03out\0\x03a/b").to_vec());
+    plain.push(extension::encode(exists::REQUEST, b"\0\x03out\0\x03a/b\0\0\0\0\0\0\0\x07").to_vec());
     let extended: Vec<_> = plain.iter().map(|bytes| with_fields(bytes).to_vec()).collect();
     [plain, extended].concat()
 }
@@ -60,8 +60,8 @@ fn extension_frame(bytes: Bytes) {
     if let Ok(through) = skipped::decode(payload.clone()) {
         assert!(payload.starts_with(&skipped::encode(through)));
     }
-    if let Ok((bucket, key)) = exists::decode(payload.clone()) {
-        assert!(payload.starts_with(&exists::encode(&bucket, &key)));
+    if let Ok((bucket, key, epoch)) = exists::decode(payload.clone()) {
+        assert!(payload.starts_with(&exists::encode(&bucket, &key, epoch)));
     }
     if let Ok(priority) = content::decode(&payload) {
         assert_eq!(content::decode(&content::encode(priority)), Ok(priority));

@@ -283,6 +283,60 @@ async fn a_replaced_source_folder_holds_its_deletes_after_a_loss_of_the_state_st
     finish(a, b).await;
 }
 
+/// A pair whose author has lost its drive, its state stream and `blobs_dir`, and holds the deletes.
+async fn unmounted_without_state() -> (Cluster, Cluster) {
+    let (mut a, mut b) = replicated_drive().await;
+    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    b.rhio.allow_text("has not confirmed the delete");
+    sync(&a, &b, "before").await;
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    fs::remove_dir_all(a.rhio.config.blobs_dir.as_ref().unwrap()).unwrap();
+    unmount(&a);
+    put(&a, "out", "job", "job").await;
+    a.start().await;
+    assert_subscriber_keeps_files(&a, &b).await;
+    (a, b)
+}
+
+async fn assert_subscriber_keeps_files(a: &Cluster, b: &Cluster) {
+    let assert_kept =
+        || FILES.iter().for_each(|key| assert!(b.folder().join("inbox").join(key).exists(), "{key} is deleted"));
+    eventually!(SOON, "the hold", {
+        assert_kept();
+        a.rhio.get("/api/v1/publications").await.json()[0]["code"] == REPLACED
+    });
+    assert_kept();
+}
+
+#[tokio::test]
+async fn an_author_without_any_state_holds_deletes_until_they_are_confirmed() {
+    let (mut a, b) = unmounted_without_state().await;
+    // The hold outlasts the epoch in which it began.
+    a.rhio.terminate().await;
+    a.nats.restart().await;
+    a.start().await;
+    sync(&a, &b, "rebooted").await;
+    assert_subscriber_keeps_files(&a, &b).await;
+
+    a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
+    let left = keys(&a, "out").await;
+    wait_for_keys(&b, "inbox", &left.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_author_without_any_state_needs_no_confirmation_once_its_files_return() {
+    let (a, b) = unmounted_without_state().await;
+    for entry in fs::read_dir(a.folder().join("drive")).unwrap().map(Result::unwrap) {
+        fs::rename(entry.path(), a.folder().join("out").join(entry.file_name())).unwrap();
+    }
+    eventually!(SOON, "the hold to end", a.rhio.get("/api/v1/publications").await.json()[0]["state"] == "active");
+    sync(&a, &b, "returned").await;
+    assert_eq!(keys(&b, "inbox").await, keys(&a, "out").await);
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn state_inside_a_bucket_is_not_published() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;

@@ -16,6 +16,7 @@ const LOCAL: &[&str] = &[
     super::content::ZSTD_CAPABILITY,
     super::delta::CAPABILITY,
     super::exists::CAPABILITY,
+    super::exists::EPOCH_CAPABILITY,
     join::CAPABILITY,
     super::notices::CAPABILITY,
     super::partial::CAPABILITY,

@@ -6,18 +6,22 @@ use rhio_core::object::{MAX_BUCKET_LEN, MAX_KEY_LEN, ObjectKey};
 
 /// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "object-exists";
-/// The kind of the request's frame. Its payload is the bucket and the key, each after its length u16.
+/// The node accepts an epoch in the request.
+pub const EPOCH_CAPABILITY: &str = "object-exists-epoch";
+/// The kind of the request's frame. Its payload is the bucket and the key, each after its length u16, and optionally the oldest
+/// catalog epoch that the sender's copy may stem from, as u64.
 pub const REQUEST: u8 = 39;
 /// The most bytes of that payload.
-pub const MAX_REQUEST_LEN: usize = 2 + MAX_BUCKET_LEN + 2 + MAX_KEY_LEN;
+pub const MAX_REQUEST_LEN: usize = 2 + MAX_BUCKET_LEN + 2 + MAX_KEY_LEN + 8;
 /// The kind of the response's frame. Its payload is one byte, which is 0 if there is no such object.
 pub const RESPONSE: u8 = 40;
 
 /// The request's payload.
-pub fn encode(bucket: &str, key: &ObjectKey) -> Vec<u8> {
+pub fn encode(bucket: &str, key: &ObjectKey, epoch: Option<u64>) -> Vec<u8> {
     let mut payload = Vec::new();
     put_string16(&mut payload, bucket);
     put_string16(&mut payload, key.as_str());
+    payload.extend(epoch.into_iter().flat_map(u64::to_be_bytes));
     payload
 }
 
@@ -25,9 +29,10 @@ pub fn encode(bucket: &str, key: &ObjectKey) -> Vec<u8> {
 ///
 /// # Errors
 /// When it is truncated, or a name is invalid.
-pub fn decode(payload: Bytes) -> Result<(String, ObjectKey), DecodeError> {
+pub fn decode(payload: Bytes) -> Result<(String, ObjectKey, Option<u64>), DecodeError> {
     let mut payload = Decoder::new(payload);
     let bucket = payload.string16(MAX_BUCKET_LEN, "bucket")?;
     let key = ObjectKey::new(payload.string16(MAX_KEY_LEN, "key")?).map_err(|_| DecodeError::Invalid("key"))?;
-    Ok((bucket, key))
+    let epoch = (payload.remaining() > 0).then(|| payload.u64("epoch")).transpose()?;
+    Ok((bucket, key, epoch))
 }

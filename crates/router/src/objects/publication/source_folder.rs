@@ -3,6 +3,8 @@
 //! The mount point of an unmounted drive lacks every file, and one new file in it makes those look deleted. So the identities of
 //! the [`Volumes`] are recorded in the state stream. Another volume takes the place of one only if it lacks no published file, or
 //! if the operator confirms it. A copy of the record in `blobs_dir` outlasts the state stream.
+//!
+//! After a loss of both, only subscribers know the earlier files. They ask before they delete one, which starts the hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -27,6 +29,12 @@ struct Record {
     volumes: Volumes,
     /// The catalog of these volumes was lost, so nothing shows which files another one lacks.
     is_catalog_lost: bool,
+    /// The volumes of the epochs before this one are unknown.
+    #[serde(default)]
+    first_epoch: u64,
+    /// A file that a subscriber has from such an epoch, and that the folder lacks. While it is set, no omission is confirmed.
+    #[serde(default)]
+    lacking: Option<String>,
 }
 
 impl Record {
@@ -41,6 +49,8 @@ impl Record {
 struct State {
     /// `None` before the first listing of the first run.
     accepted: Option<Record>,
+    /// The oldest epoch in the state stream when the record was loaded.
+    oldest_epoch: u64,
     /// `accepted` has yet to be recorded.
     is_dirty: bool,
     /// The prefixes whose deletes are held, each with the volume that is there now.
@@ -80,7 +90,13 @@ pub struct SourceFolder {
 
 impl SourceFolder {
     /// Reads the record. If the state stream has lost it, this process or the copy may still have it.
-    pub async fn load(&self, store: &StateStore, folder: FolderBucket, blobs_dir: &Path) -> Result<(), StateError> {
+    pub async fn load(
+        &self,
+        store: &StateStore,
+        folder: FolderBucket,
+        blobs_dir: &Path,
+        oldest_epoch: u64,
+    ) -> Result<(), StateError> {
         let name = blake3::hash(format!("publication {}", folder.name()).as_bytes()).to_hex().to_string();
         let copy = blobs_dir.join(format!("volumes-{name}.json"));
         let location = self.location.get_or_init(|| Location { folder, subject: StateSubject::Generation(name), copy });
@@ -94,6 +110,7 @@ impl SourceFolder {
         }
         state.is_dirty = accepted != recorded || accepted != copied;
         state.accepted = accepted;
+        state.oldest_epoch = oldest_epoch;
         Ok(())
     }
 
@@ -140,7 +157,8 @@ impl SourceFolder {
     pub fn on_listed(&self, listed: Volumes, lacks_files: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         let Some(accepted) = &state.accepted else {
-            state.accepted = Some(Record { volumes: listed, is_catalog_lost: false });
+            let first_epoch = state.oldest_epoch;
+            state.accepted = Some(Record { volumes: listed, is_catalog_lost: false, first_epoch, lacking: None });
             state.is_dirty = true;
             return;
         };
@@ -171,8 +189,31 @@ impl SourceFolder {
         is_accepted
     }
 
+    /// Whether a subscriber may delete an absent file that it has from `epoch` or later. If the volumes of that epoch are unknown,
+    /// deletes are held.
+    pub fn allows_omission(&self, key: &ObjectKey, epoch: u64) -> bool {
+        let state = &mut *self.state.lock();
+        let Some(accepted) = &mut state.accepted else { return self.location.get().is_none() };
+        if accepted.lacking.is_none() && epoch < accepted.first_epoch {
+            accepted.lacking = Some(key.to_string());
+            state.is_dirty = true;
+        }
+        accepted.lacking.is_none()
+    }
+
+    /// The file for which [omissions](Self::allows_omission) are held.
+    pub fn lacking(&self) -> Option<ObjectKey> {
+        ObjectKey::new(self.state.lock().accepted.as_ref()?.lacking.clone()?).ok()
+    }
+
+    /// That file is published again. A subscriber's request for another one starts a new hold.
+    pub fn on_returned(&self) {
+        let state = &mut *self.state.lock();
+        state.is_dirty |= state.accepted.as_mut().and_then(|accepted| accepted.lacking.take()).is_some();
+    }
+
     pub fn holds_deletes(&self) -> bool {
-        !self.state.lock().held.is_empty()
+        self.held_prefix().is_some() || self.lacking().is_some()
     }
 
     /// The first prefix whose deletes are held.
@@ -182,7 +223,12 @@ impl SourceFolder {
 
     /// Accepts the volumes whose deletes are held.
     pub fn confirm(&self) {
-        let mut state = self.state.lock();
+        let state = &mut *self.state.lock();
+        if let Some(accepted) = state.accepted.as_mut().filter(|accepted| accepted.lacking.is_some()) {
+            accepted.lacking = None;
+            accepted.first_epoch = 0;
+            state.is_dirty = true;
+        }
         for (prefix, identity) in std::mem::take(&mut state.held) {
             state.accept(prefix, identity);
         }

@@ -138,6 +138,11 @@ impl<'a> CatalogWriter<'a> {
         Ok((writer, ScanScheduler::new(remembered, end.complete, min_age)))
     }
 
+    /// The oldest epoch in the state stream.
+    pub fn oldest_epoch(&self) -> u64 {
+        self.old_epochs.first().unwrap_or(&self.view.descriptor).epoch
+    }
+
     /// Fails if the server has restarted, and may have lost acknowledged writes.
     pub fn check_server(&self) -> Result<(), PublishError> {
         if self.cx.keeper() == self.server { Ok(()) } else { Err(PublishError::Doubt("the NATS server restarted")) }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::ownership::{Owner, Ownership};
-use crate::objects::bucket_probe::Overlap;
+use crate::objects::bucket_probe::{Overlap, is_probe};
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
@@ -26,7 +26,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
     let Incoming { peer, mut writer, mut reader, .. } = incoming;
     let responding = async {
         let frame = reader.next_extension(exists::REQUEST, exists::MAX_REQUEST_LEN).await?;
-        let (bucket, key) = exists::decode(frame.ok_or(StreamError::Truncated)?)?;
+        let (bucket, key, epoch) = exists::decode(frame.ok_or(StreamError::Truncated)?)?;
         let Some(publication) = cx.registry.publication(&bucket).filter(|it| it.readership.admits(&peer)) else {
             writer.reset(CloseCode::Refused);
             return Ok(());
@@ -36,7 +36,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
         let result = if Overlap::Same.is_probed_by(&key, &peer) {
             publication.bucket.head(&key).await.map(|probe| Some(probe.is_some()))
         } else {
-            check(&publication, &key, &owner).await
+            check(&publication, &key, epoch, &owner).await
         };
         match result {
             Ok(None) => writer.reset(CloseCode::Unavailable),
@@ -56,7 +56,12 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
 
 /// `None` while the bucket looks empty, as an unmounted one does, or is a replaced folder. Like the scanner, this needs two HEADs without the object,
 /// and proof between them that the bucket is there.
-async fn check(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) -> Result<Option<bool>, BucketError> {
+async fn check(
+    publication: &BucketPublication,
+    key: &ObjectKey,
+    epoch: Option<u64>,
+    owner: &Owner,
+) -> Result<Option<bool>, BucketError> {
     if is_published(publication, key, owner).await? {
         return Ok(Some(true));
     }
@@ -66,7 +71,21 @@ async fn check(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) 
     if is_published(publication, key, owner).await? {
         return Ok(Some(true));
     }
-    Ok(publication.folder.allows_delete(key).await.then_some(false))
+    let is_deleted =
+        publication.folder.allows_delete(key).await && (is_probe(key) || allows_omission(publication, key, epoch));
+    Ok(is_deleted.then_some(false))
+}
+
+/// Whether this node knows the folder that a subscriber's copy of `epoch` came from.
+fn allows_omission(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
+    // The folder's record is loaded before the catalog is shown.
+    let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
+    // Released subscribers send no epoch, but only one before the current can have listed an omitted key.
+    let is_allowed = publication.folder.allows_omission(key, epoch.unwrap_or(current.saturating_sub(1)));
+    if !is_allowed && !publication.status.is_waiting() {
+        publication.look();
+    }
+    is_allowed
 }
 
 async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketError> {

@@ -123,6 +123,15 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    /// Ends the hold for a file that only subscribers had, once it is published again.
+    pub fn check_returned(&mut self) {
+        let folder = &self.publication.folder;
+        if folder.lacking().is_some_and(|key| self.publication.inventory().holds(&key)) {
+            folder.on_returned();
+            self.list_now();
+        }
+    }
+
     /// Starts the object requests that are due and have a slot.
     pub fn start_reads(&mut self) {
         let now = now_millis();
@@ -337,11 +346,19 @@ impl<'a> Scanner<'a> {
     }
 
     fn report_replaced(&self) {
-        let message = format!(
-            "folder '{}/{}' is not the one that was published; deletes of the files that it lacks are held",
-            self.publication.bucket.name(),
-            self.publication.folder.held_prefix().unwrap_or_default()
-        );
+        let BucketPublication { bucket, folder, .. } = self.publication;
+        let message = match folder.lacking() {
+            Some(key) => format!(
+                "folder '{}/' lacks '{key}', which it published before this node lost its state; deletes of such files are \
+                 held",
+                bucket.name()
+            ),
+            None => format!(
+                "folder '{}/{}' is not the one that was published; deletes of the files that it lacks are held",
+                bucket.name(),
+                folder.held_prefix().unwrap_or_default()
+            ),
+        };
         self.publication.status.waiting(Diagnostic::new(ErrorCode::SourceReplaced, message));
     }
 

@@ -46,7 +46,7 @@ impl Worker for BucketPublisher {
         let (mut catalog, census) = CatalogWriter::recover(cx, publication, self.recovery).await?;
         if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
             let folder = folder.with_prefix(&publication.filter.prefix);
-            publication.folder.load(&cx.state, folder, cx.store.outboards.dir()).await?;
+            publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), catalog.oldest_epoch()).await?;
         }
         cx.validation.catalog_loaded();
         let mut scanner = Scanner::new(cx, publication, census);
@@ -76,6 +76,7 @@ impl Worker for BucketPublisher {
                     catalog.check_server()?;
                     cx.store.fresh.sweep();
                     scanner.rescan_metadata();
+                    scanner.check_returned();
                 }
             }
         }

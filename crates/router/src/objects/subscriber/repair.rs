@@ -167,7 +167,7 @@ async fn run(
         deferral: None,
         copy_from: None,
         is_nested: false,
-        is_omitted: false,
+        omitted_since: None,
         is_marker: false,
         rejection: None,
         is_volatile: false,

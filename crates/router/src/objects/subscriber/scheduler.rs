@@ -131,6 +131,7 @@ impl<'a> Scheduler<'a> {
         if self.awaits_history(catalog) {
             return;
         }
+        let oldest_epoch = catalog.copies().next().map_or(0, |copy| copy.descriptor.epoch);
         let plan = &mut catalog.plan;
         self.release_markers(plan);
         self.expedited.retain(|key| self.in_flight.contains_key(key));
@@ -167,7 +168,7 @@ impl<'a> Scheduler<'a> {
                 deferral,
                 copy_from: put.and_then(|put| plan.copy_source(&put.hash).cloned()),
                 is_nested,
-                is_omitted: plan.is_omitted(key),
+                omitted_since: plan.is_omitted(key).then_some(oldest_epoch),
                 is_marker: plan.is_marker(key),
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(Attempt::needs_single_request),

@@ -33,8 +33,8 @@ pub struct Transfer {
     pub copy_from: Option<ObjectKey>,
     /// There may be an object above or below its key.
     pub is_nested: bool,
-    /// It is a delete that only follows from a new epoch's omission.
-    pub is_omitted: bool,
+    /// It is a delete that only follows from a new epoch's omission. The value is the oldest epoch that may have listed the key.
+    pub omitted_since: Option<u64>,
     /// It is a commit marker.
     pub is_marker: bool,
     /// Why the bucket is expected to reject it.
@@ -94,8 +94,8 @@ impl Transfer {
         let Task::Land { put, before, .. } = &self.task else {
             // Nothing can be stored under a key that is too long or reserved for backups.
             let Ok(key) = keys.local(self.task.key()) else { return Ok(Outcome::Done) };
-            if self.is_omitted {
-                let confirming = Box::pin(delete::confirm_omitted(destination, self.task.key()));
+            if let Some(epoch) = self.omitted_since {
+                let confirming = Box::pin(delete::confirm_omitted(destination, self.task.key(), epoch));
                 stop.run_until_cancelled(confirming).await.ok_or(WriteError::Superseded)??;
             }
             return delete::delete(destination, &key, delete::Cause::Author, stop).await.map(|()| Outcome::Done);

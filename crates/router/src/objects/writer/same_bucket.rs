@@ -159,7 +159,7 @@ impl Probe<'_> {
         let remote = key(self.remote)?;
         let bucket = &subscription.bucket;
         bucket.put(&local, Content::from_bytes(Bytes::new()), &Labels::default(), &Condition::None).await?;
-        let response = source_query::exists(&author, &subscription.remote, &remote).await;
+        let response = source_query::exists(&author, &subscription.remote, &remote, None).await;
         if let Err(error) = bucket.delete(&local).await {
             debug!(parent: subscription.status.span(), key = %local, %error, "failed to delete a probe object");
         }
