@@ -202,38 +202,37 @@ impl StreamReader {
         Self::begin(client, stream, filter, start, Purpose::Part { headers_only }).await
     }
 
-    /// Begins to read for long. The consumer has this name unless that is taken, so that the next process knows what a killed one
-    /// has left, and removes it where there is no room for another one.
+    /// Begins to read for long. The consumer has the first of these names that is free, so that the next process knows what a killed
+    /// one has left, and removes it where there is no room for another one. If none is free, the server names it.
     pub(crate) async fn follow(
         client: &Client,
         stream: &Stream,
         filter: &str,
         start: Start,
-        name: &str,
+        names: &[String],
     ) -> Result<Self, ReadError> {
-        let (is_free, is_left_over) = match tokio::time::timeout(LOOK, stream.consumer_info(name)).await {
-            // The server counts no request of a connection that is gone, but those of a frozen leader.
-            Ok(Ok(info)) => (false, info.num_waiting == 0 || client.is_replica()),
-            Ok(Err(error)) => (error.kind() == ConsumerInfoErrorKind::NotFound, false),
-            Err(_) => (false, false),
-        };
-        let purpose = Purpose::Following { name: is_free.then_some(name) };
-        let refusal = match Self::begin(client, stream, filter, start, purpose).await {
-            Err(error) if is_left_over && error.lacks_consumers() => error,
+        let mut free = None;
+        let mut left_over = None;
+        for name in names {
+            match tokio::time::timeout(LOOK, stream.consumer_info(name)).await {
+                // The server counts no request of a connection that is gone, but those of a frozen leader.
+                Ok(Ok(info)) if info.num_waiting == 0 || client.is_replica() => left_over = Some(name.as_str()),
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) if error.kind() == ConsumerInfoErrorKind::NotFound => {
+                    free = Some(name.as_str());
+                    break;
+                }
+                Ok(Err(_)) | Err(_) => break,
+            }
+        }
+        let begun = Self::begin(client, stream, filter, start, Purpose::Following { name: free }).await;
+        let Some(name) = left_over else { return begun };
+        let refusal = match begun {
+            Err(error) if error.lacks_consumers() => error,
             begun => return begun,
         };
         stream.delete_consumer(name).await.map_err(|_| refusal)?;
         Self::begin(client, stream, filter, start, Purpose::Following { name: Some(name) }).await
-    }
-
-    /// Follows the stream with a consumer that the server names.
-    pub(crate) async fn follow_unnamed(
-        client: &Client,
-        stream: &Stream,
-        filter: &str,
-        start: Start,
-    ) -> Result<Self, ReadError> {
-        Self::begin(client, stream, filter, start, Purpose::Following { name: None }).await
     }
 
     async fn begin(
@@ -252,6 +251,11 @@ impl StreamReader {
 
     pub(crate) fn filter(&self) -> &str {
         &self.filter
+    }
+
+    /// The name of its consumer.
+    pub(crate) fn consumer(&self) -> String {
+        self.puller.consumer()
     }
 
     /// Whether the server confirms that its consumer exists. A restore of the stream removes it.

@@ -295,11 +295,11 @@ impl SourceStream {
         if self.queue {
             return self.follow_queue(node, from, gaps, former).await;
         }
-        let name = format!("reader-{}", consumer::name(node, filter));
-        let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &name);
+        let names = consumer::reader_names(node, Some(filter));
+        let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &names);
         let reader = Box::pin(reader).await?;
         let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader)));
-        Ok(Follower { pending, kind, gaps, progress: Progress::new(from.0), consumer: None })
+        Ok(Follower { node, pending, kind, gaps, progress: Progress::new(from.0), consumer: None })
     }
 
     /// A queue keeps its consumer for ever under one name: a second one for the same subjects would be refused, and
@@ -331,6 +331,7 @@ impl SourceStream {
         });
         let reader = QueueReader::new(puller, fetch, from.0, &delivered, pending);
         Ok(Follower {
+            node,
             kind: Kind::Queue(Box::new(reader)),
             gaps,
             progress: Progress::new(from.0),
@@ -363,6 +364,7 @@ pub struct QueueConsumer {
 
 /// Follows a stream.
 pub struct Follower {
+    node: PublicKey,
     kind: Kind,
     gaps: GapCounter,
     progress: Progress,

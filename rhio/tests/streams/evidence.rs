@@ -95,6 +95,43 @@ async fn the_source_is_not_its_own_copy() {
     finish(a, b).await;
 }
 
+/// `b` uses the NATS server of `a`, which has a publication for each filter, and was killed once if `has_crashed`.
+async fn source_is_refused(filters: &[&str], has_crashed: bool) {
+    let (mut a, mut b) = pair().await;
+    filters.iter().for_each(|filter| a.publish(filter, "S"));
+    b.subscribe("s.>", "S", &a);
+    b.rhio.config.nats(&a.nats);
+    b.rhio.allow_event("stream-is-source");
+    expect_departures(&mut b);
+    fill(&a, "s.0", 0..3).await;
+    a.start().await;
+    let consumers = async || common::admin::info(&a, "S").await["state"]["consumer_count"].clone();
+    eventually!(SOON, "the messages to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= 3.0);
+    eventually!(SOON, "one consumer", consumers().await == 1);
+    if has_crashed {
+        a.rhio.kill();
+        a.start().await;
+    }
+    b.start().await;
+    eventually!(SOON, "the refusal", {
+        assert_eq!(a.stream_len("S").await, 3);
+        b.rhio.has_event("stream-is-source")
+    });
+    assert_unknown(&b, "S", "the source stream itself").await;
+    assert_eq!(a.stream_len("S").await, 3);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn the_source_is_recognised_by_a_shared_consumer() {
+    source_is_refused(&["s.0", "s.1", "s.2", "s.3", "s.4", "s.5", "s.6", "s.7"], false).await;
+}
+
+#[tokio::test]
+async fn the_source_is_recognised_right_after_a_crash_of_its_author() {
+    source_is_refused(&["s.>"], true).await;
+}
+
 #[tokio::test]
 async fn a_resync_of_a_queue_does_not_claim_that_nothing_is_missing() {
     let (mut a, mut b) = replicating_pair().await;

@@ -277,7 +277,8 @@ impl ManagedStream {
     /// # Errors
     /// When NATS fails or refuses a consumer.
     pub async fn follow(&self, from: u64, consumer: &str) -> Result<StreamReader, Error> {
-        let reader = StreamReader::follow(&self.client, &self.stream, ">", Start::At(from), consumer).await;
+        let reader =
+            StreamReader::follow(&self.client, &self.stream, ">", Start::At(from), &[consumer.to_owned()]).await;
         reader.map_err(|error| Error::from(error).on(self.name()))
     }
 

@@ -51,8 +51,18 @@ pub(super) enum Redelivery {
 
 /// The name of the consumer that a queue has for what a node publishes under a filter.
 pub(super) fn name(node: PublicKey, filter: &Filter) -> String {
-    let mark = blake3::hash(format!("{node} {filter}").as_bytes());
-    format!("rhio-{}", &mark.to_hex()[..16])
+    hashed_name(&format!("{node} {filter}"))
+}
+
+/// The names for the consumer with which a node follows any other stream; without a filter, for the one that its publications
+/// share. There are several, because a consumer overlaps with its successor and outlives a crash.
+pub(super) fn reader_names(node: PublicKey, filter: Option<&Filter>) -> Vec<String> {
+    let filter = filter.map_or("", Filter::as_str);
+    ["", " 1", " 2", " 3"].map(|slot| format!("reader-{}", hashed_name(&format!("{node} {filter}{slot}")))).into()
+}
+
+fn hashed_name(identity: &str) -> String {
+    format!("rhio-{}", &blake3::hash(identity.as_bytes()).to_hex()[..16])
 }
 
 impl SourceStream {

@@ -3,15 +3,28 @@
 
 use async_nats::jetstream::context::ConsumerInfoErrorKind;
 use async_nats::jetstream::stream::Stream;
+use futures_util::future::join_all;
 use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream, consumer, is_queue};
 
-/// Whether `node` is reading the stream for its publication of `filter`. An unnamed consumer is not found.
+/// Whether `node` is reading the stream for its publication of `filter`, alone or through a shared consumer.
 pub(crate) async fn is_read_by(stream: &Stream, node: PublicKey, filter: &Filter) -> Result<bool, async_nats::Error> {
-    let name = consumer::name(node, filter);
-    let name = if is_queue(&stream.cached_info().config) { name } else { format!("reader-{name}") };
+    let names = if is_queue(&stream.cached_info().config) {
+        vec![consumer::name(node, filter)]
+    } else {
+        [consumer::reader_names(node, Some(filter)), consumer::reader_names(node, None)].concat()
+    };
+    let results = join_all(names.into_iter().map(|name| is_pulled(stream, name))).await;
+    // An abandoned consumer does not respond while its server is down.
+    if results.iter().any(|result| matches!(result, Ok(true))) {
+        return Ok(true);
+    }
+    results.into_iter().find(Result::is_err).unwrap_or(Ok(false))
+}
+
+async fn is_pulled(stream: &Stream, name: String) -> Result<bool, async_nats::Error> {
     match stream.consumer_info(name).await {
         Ok(info) => Ok(info.num_waiting > 0),
         Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => Ok(false),

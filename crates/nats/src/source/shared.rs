@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::budget::Budget;
+use rhio_core::id::PublicKey;
 use rhio_core::messages::publisher::ingest::sharing::MIN_PUBLICATIONS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
@@ -55,11 +56,11 @@ impl Default for SharedReaders {
 }
 
 impl SharedReaders {
-    fn group(&self, stream: &str) -> GroupHandle {
+    fn group(&self, node: PublicKey, stream: &str) -> GroupHandle {
         let mut groups = self.groups.lock();
         let spawn = || {
             let ((requests, received), backpressure) = (mpsc::unbounded_channel(), Arc::default());
-            tokio::spawn(Group::new(Arc::clone(&self.memory), Arc::clone(&backpressure)).run(received));
+            tokio::spawn(Group::new(node, Arc::clone(&self.memory), Arc::clone(&backpressure)).run(received));
             GroupHandle { requests, backpressure }
         };
         groups.entry(stream.to_owned()).or_insert_with(spawn).clone()
@@ -74,9 +75,12 @@ impl Follower {
         let has_spare = source.stream.cached_info().config.max_consumers <= 0;
         let is_shared = publications >= MIN_PUBLICATIONS && has_spare && !self.counts_losses();
         let kind = match self.kind {
-            Kind::Ordered(own) if is_shared => {
-                Kind::Shared(Box::new(Member::new(readers, source.clone(), publications, own)))
-            }
+            Kind::Ordered(own) if is_shared => Kind::Shared(Box::new(Member::new(
+                readers.group(self.node, &source.name),
+                source.clone(),
+                publications,
+                own,
+            ))),
             kind => kind,
         };
         Self { kind, ..self }
@@ -117,8 +121,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    fn new(readers: &SharedReaders, source: SourceStream, publications: usize, own: Box<StreamReader>) -> Self {
-        let group = readers.group(&source.name);
+    fn new(group: GroupHandle, source: SourceStream, publications: usize, own: Box<StreamReader>) -> Self {
         let mailbox = Arc::new(Mailbox::new(Arc::clone(&group.backpressure)));
         let (pending, retry) = (own.left(), Box::pin(sleep(BACKOFF.min)));
         let mut member =

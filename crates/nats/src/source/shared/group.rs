@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::{OptionFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use rhio_core::budget::{Allotment, Budget};
+use rhio_core::id::PublicKey;
 use rhio_core::messages::publisher::ingest::sharing::{Waste, join_range, linger, pending_share};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -20,6 +21,7 @@ use super::routes::{Routes, covering};
 use crate::raw::js::GetRequest;
 use crate::reader::single::get_all;
 use crate::reader::{ReadError, Scanned, Start, StreamReader};
+use crate::source::consumer::reader_names;
 use crate::source::{Delivered, SourceError, SourceStream, delivered};
 
 /// While publications are missing, an offer waits this long for the next one, and at most `MAX_GATHER`.
@@ -87,6 +89,9 @@ struct Round {
 }
 
 pub(super) struct Group {
+    node: PublicKey,
+    /// The names for the consumer, in turns: a dropped reader deletes its consumer in the background.
+    names: Vec<String>,
     budget: Arc<Budget>,
     backpressure: Arc<Backpressure>,
     /// The consumer and its memory, while there are seats.
@@ -106,9 +111,11 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub fn new(budget: Arc<Budget>, backpressure: Arc<Backpressure>) -> Self {
+    pub fn new(node: PublicKey, budget: Arc<Budget>, backpressure: Arc<Backpressure>) -> Self {
         let now = Instant::now();
         Self {
+            node,
+            names: reader_names(node, None),
             budget,
             backpressure,
             shared: None,
@@ -296,7 +303,8 @@ impl Group {
         self.pause();
         let evicted = self.unseat(is_leaving);
         if let Some((shared, _)) = &self.shared {
-            stream::iter(evicted).for_each_concurrent(CONCURRENCY, |seat| reopen(seat, shared)).await;
+            let node = self.node;
+            stream::iter(evicted).for_each_concurrent(CONCURRENCY, |seat| reopen(node, seat, shared)).await;
         }
         self.unseat_closed();
         // The others get time to catch up.
@@ -352,7 +360,11 @@ impl Group {
         if is_unchanged && starts.iter().all(Option::is_none) {
             return Ok(());
         }
-        let opened = StreamReader::follow_unnamed(&source.client, &source.stream, &filter, Start::At(start)).await;
+        self.names.rotate_left(1);
+        // A successor of the same name would hide that the consumer was gone.
+        let current = self.shared.as_ref().map(|(reader, _)| reader.consumer());
+        let names: Vec<_> = self.names.iter().filter(|name| Some(*name) != current.as_ref()).cloned().collect();
+        let opened = StreamReader::follow(&source.client, &source.stream, &filter, Start::At(start), &names).await;
         let reader = opened.inspect_err(|_| self.refused_until = Instant::now() + REFUSAL_BACKOFF)?;
         if let Some((previous, _)) = &self.shared
             && !previous.has_consumer().await
@@ -378,10 +390,11 @@ impl Group {
 }
 
 /// Gives a member its own reader, from the first message that it has not taken.
-async fn reopen(seat: Seat, shared: &StreamReader) {
+async fn reopen(node: PublicKey, seat: Seat, shared: &StreamReader) {
     let (source, start) = (&seat.source, Start::At(seat.mailbox.clear().unwrap_or(seat.next)));
     debug!(stream = source.name, subject = %source.filter, "publication leaves the shared consumer");
-    match StreamReader::follow_unnamed(&source.client, &source.stream, source.filter.as_str(), start).await {
+    let names = reader_names(node, Some(&source.filter));
+    match StreamReader::follow(&source.client, &source.stream, source.filter.as_str(), start, &names).await {
         Ok(own) if shared.has_consumer().await => seat.mailbox.hand_over(Box::new(own)),
         Ok(_) => seat.mailbox.interrupt("the shared consumer is gone"),
         Err(error) => seat.mailbox.interrupt(&error.to_string()),
