@@ -82,11 +82,19 @@ mod batched {
         deduplicate_waits_for_a_full_queue: full_queue(DEDUPLICATE.batched());
     }
 
+    /// The text of the subscription's `stream-not-batched` notice.
+    async fn notice(cluster: &Cluster) -> Option<String> {
+        let subscriptions = cluster.rhio.get("/api/v1/subscriptions").await.json();
+        let mut notices = subscriptions[0]["notices"].as_array()?.iter().map(ToString::to_string);
+        notices.find(|notice| notice.contains("stream-not-batched"))
+    }
+
     #[tokio::test]
-    async fn falls_back_silently_when_the_flag_is_cleared_mid_batch() {
+    async fn falls_back_with_a_notice_when_the_flag_is_cleared_mid_batch() {
         let mut pair = Pair::new(DEFAULT.batched(), json!({"deny_delete": true})).await;
         pair.start().await;
         pair.replicate(None).await;
+        assert_eq!(notice(&pair.b).await, None);
         let logged = pair.b.rhio.logs().len();
         pair.publish(Some((MIDDLE, PublishFault::Hold))).await;
         pair.until_fault().await;
@@ -97,6 +105,11 @@ mod batched {
             assert!(!line.is_loud(), "{}", line.raw);
         }
         assert_ne!(common::admin::info(&pair.b, "S").await["config"]["allow_batched"], true);
+        eventually!(
+            SOON,
+            "the notice",
+            notice(&pair.b).await.is_some_and(|notice| notice.contains("allow_batched is off"))
+        );
         pair.finish().await;
     }
 
@@ -149,6 +162,7 @@ mod batched {
         pair.start().await;
         pair.replicate(None).await;
         pair.a.check("S", "s.>", &hub, "HUB").await.until_clean(SOON).await.assert_clean();
+        eventually!(SOON, "the notice", notice(&pair.b).await.is_some_and(|notice| notice.contains("a second stream")));
         pair.finish().await;
     }
 }

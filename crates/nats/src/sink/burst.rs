@@ -102,6 +102,22 @@ impl Sink {
         self.burst.allows_batches && !self.acks.has_neighbour()
     }
 
+    /// Whether the stream had `allow_batched` when the sink was opened.
+    pub fn is_batching_configured(&self) -> bool {
+        self.stream.cached_info().config.allow_batch_publish
+    }
+
+    /// Why bursts are not [sent as batches](Self::allows_batches), if they are not.
+    pub fn unbatched_reason(&self) -> Option<&'static str> {
+        if !self.capabilities.acks {
+            Some("it has no_ack")
+        } else if !self.burst.allows_batches {
+            Some("allow_batched is off")
+        } else {
+            self.acks.has_neighbour().then_some("a second stream captures its subjects")
+        }
+    }
+
     /// Whether the server has just declined a batch. Only single records keep their order then.
     pub fn is_batch_declined(&self) -> bool {
         self.burst.declined_at.is_some_and(|at| at.elapsed() < BATCH_BACKOFF)

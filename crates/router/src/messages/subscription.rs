@@ -14,6 +14,7 @@ use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::messages::subscriber::write_strategy::WriteOptions;
 use rhio_core::peers::access::Readers;
 use rhio_core::settings::router::{ConsumerPatterns, CreateStream, Missing, Start, SubscribeSubject};
+use rhio_core::settings::streams::StreamSetting;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 use tokio::sync::watch;
@@ -27,7 +28,7 @@ use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
 use crate::runtime::supervisor::Supervised;
-use crate::status::diagnostic::Diagnostic;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, EntryStatus, Lag, LogEnd};
 
 /// What a resync did with the missing messages.
@@ -89,6 +90,10 @@ struct Shared {
     lags: HashMap<LogId, Lag>,
     discards: Option<Discards>,
     unmatched: Option<(Diagnostic, SystemTime)>,
+    /// A session has found `allow_batched` on the destination.
+    was_batched: bool,
+    /// Why it is not in use, and since when.
+    unbatched: Option<(&'static str, SystemTime)>,
 }
 
 impl Subscription {
@@ -184,6 +189,25 @@ impl Subscription {
 
     pub fn set_unmatched(&self, notice: Option<(Diagnostic, SystemTime)>) {
         self.shared.lock().unmatched = notice;
+    }
+
+    /// Records whether the destination has `allow_batched`, and why a session does not use it.
+    pub fn set_batching(&self, is_configured: bool, unbatched_reason: Option<&'static str>) {
+        let shared = &mut *self.shared.lock();
+        shared.was_batched |= is_configured;
+        let since = shared.unbatched.map(|(_, since)| since);
+        shared.unbatched = unbatched_reason.map(|reason| (reason, since.unwrap_or_else(SystemTime::now)));
+    }
+
+    /// The notice that the order relies on `allow_batched`, which is not in use, and its time.
+    pub fn unbatched(&self) -> Option<(Diagnostic, SystemTime)> {
+        let shared = self.shared.lock();
+        let created = shared.create.as_ref().and_then(|create| create.overrides.get("allow_batched"));
+        let is_expected = shared.was_batched || created == Some(&StreamSetting::Flag(true));
+        let (reason, since) =
+            shared.unbatched.filter(|_| is_expected && !self.writes.strict_order && !self.writes.exclusive)?;
+        let message = format!("the server does not enforce the order of writes to stream '{}': {reason}", self.stream);
+        Some((Diagnostic::new(ErrorCode::StreamNotBatched, message), since))
     }
 
     /// Sets or removes the lag of one log. The subscription's lag is the sum, and unknown while any part is.

@@ -394,10 +394,13 @@ fn stream_subscription(
     detail: Detail,
 ) -> SubscriptionStatus {
     let id = subscription.status.id();
-    let unmatched = |(diagnostic, since)| ObjectFailure { name: "subject".to_owned(), diagnostic, since };
+    let notice = |name: &str, found: Option<(Diagnostic, SystemTime)>| {
+        found.map(|(diagnostic, since)| ObjectFailure { name: name.to_owned(), diagnostic, since })
+    };
     let notices = [
         subscription.discards().map(discards_notice),
-        subscription.unmatched().map(unmatched),
+        notice("subject", subscription.unmatched()),
+        notice("allow_batched", subscription.unbatched()),
         consumers.notice(id).map(|diagnostic| consumers_notice(subscription, diagnostic)),
     ];
     SubscriptionStatus {

@@ -130,6 +130,7 @@ impl<'a> StreamWriter<'a> {
         retry: &'a mut RetryState,
         local: LocalSeq,
     ) -> Self {
+        report_batching(subscription, &sink);
         Self {
             retry,
             has_written_keys: false,
@@ -261,6 +262,7 @@ impl<'a> StreamWriter<'a> {
     /// # Errors
     /// When the stream refuses one, or does not answer in time.
     pub async fn write(&mut self, write: &Write, keys: KeyPolicy) -> Result<(), ApplyError> {
+        report_batching(self.subscription, &self.sink);
         self.delete_out_of_order(write).await?;
         if self.removal.is_some() && Box::pin(self.write_removing(write, keys)).await? {
             return Ok(());
@@ -431,6 +433,7 @@ impl<'a> StreamWriter<'a> {
         (self.next_mark, self.written, self.has_stored) = (bursts.next_mark, bursts.written, bursts.has_stored);
         self.retry.has_other_writers = bursts.has_other_writers;
         self.last_local = bursts.last;
+        report_batching(subscription, &self.sink);
         let last = outcome?;
         self.last_local = self.last_local.max(last.unwrap_or_default());
         self.waiting = 0;
@@ -494,6 +497,10 @@ impl<'a> StreamWriter<'a> {
         self.written = flight.through.or(self.written);
         Some(flight.last)
     }
+}
+
+fn report_batching(subscription: &Subscription, sink: &Sink) {
+    subscription.set_batching(sink.is_batching_configured(), sink.unbatched_reason());
 }
 
 #[cfg(test)]
