@@ -22,6 +22,45 @@ fn is_up_to_date(status: &Value) -> bool {
     status["health"]["status"] == "Running" && (lag["messages"] == 0 || lag["objects"] == 0)
 }
 
+/// The client drops its connection to a frozen server after a few seconds.
+const FROZEN: &[&str] = &["nats-silent", "nats-lost"];
+
+/// Freezes one side's NATS while a bucket is idle. `codes` are the possible ones of the publication and of the subscription
+/// meanwhile; none means that it stays active.
+async fn idle_bucket_waits_for_nats(is_author: bool, codes: [&[&str]; 2]) {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    put(&a, "out", "first", "first").await;
+    common::start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "first", b"first").await;
+    status(&b, "a lag of zero", is_up_to_date).await;
+
+    let frozen = if is_author { &mut a } else { &mut b };
+    frozen.nats.pause();
+    for ((cluster, list), codes) in [(&a, "publications"), (&b, "subscriptions")].into_iter().zip(codes) {
+        let state = if codes.is_empty() { "active" } else { "waiting" };
+        let entry = status(cluster, state, |status| status[list][0]["state"] == state).await[list][0].clone();
+        assert!(codes.is_empty() || codes.iter().any(|code| entry["code"] == *code), "{entry}");
+    }
+    let frozen = if is_author { &mut a } else { &mut b };
+    frozen.nats.resume();
+    status(&a, "the recovery", |status| status["publications"][0]["state"] == "active").await;
+    status(&b, "the recovery", is_up_to_date).await;
+    put(&a, "out", "second", "second").await;
+    wait_for_object(&b, "inbox", "second", b"second").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_idle_bucket_waits_at_both_ends_while_the_authors_nats_is_frozen() {
+    idle_bucket_waits_for_nats(true, [FROZEN, &["peer-unavailable"]]).await;
+}
+
+#[tokio::test]
+async fn an_idle_bucket_waits_while_the_subscribers_nats_is_frozen() {
+    idle_bucket_waits_for_nats(false, [&[], FROZEN]).await;
+}
+
 #[tokio::test]
 async fn one_failing_publication_of_two_degrades_their_subscriber() {
     let (mut a, mut b) = pair().await;

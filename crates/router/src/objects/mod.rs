@@ -25,6 +25,7 @@ pub mod registry;
 pub mod shard_copies;
 pub mod shards;
 pub mod side_files;
+pub mod state_monitor;
 pub mod store;
 pub mod subscriber;
 pub mod subscription;

@@ -228,7 +228,8 @@ impl BucketPublication {
 
     /// Shows how far the catalog is. While the publication waits for a complete listing, its backlog is unknown.
     pub fn show(&self, now: &View) {
-        let unknown = self.status.is_waiting().then(|| View { pending: None, ..now.clone() });
+        let is_stalled = self.status.is_waiting() || self.status.has_outage();
+        let unknown = is_stalled.then(|| View { pending: None, ..now.clone() });
         let now = unknown.as_ref().unwrap_or(now);
         self.view.send_if_modified(|view| {
             let same = view.as_ref() == Some(now);

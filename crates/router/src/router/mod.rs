@@ -247,6 +247,7 @@ impl Router {
         tasks.spawn_cancellable(notices::run(self.layers.clone()));
         tasks.spawn_cancellable(receipts::keep(self.layers.clone()));
         tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.layers.messages))));
+        tasks.spawn_cancellable(crate::objects::state_monitor::run(Arc::clone(objects)));
         tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));
         if let Some(subject) = self.settings.s3.as_ref().and_then(|s3| s3.events.clone()) {
             tasks.spawn(|stop| notifications::run(Arc::clone(objects), subject, stop));

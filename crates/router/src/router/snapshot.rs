@@ -30,7 +30,7 @@ use crate::replication::context::Context;
 use crate::replication::duplicate_keys;
 use crate::replication::readership::Reader;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
-use crate::status::{Count, Lag, LogEnd, Report, summarize};
+use crate::status::{Count, Lag, LogEnd, Report, State, summarize};
 
 /// Failed objects that are listed with an entry.
 const MAX_FAILURES: usize = 100;
@@ -236,6 +236,11 @@ pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
         let skipped = Vec::from_iter(findings.of_bucket(&entry));
         degrade(entry.status.name(), skip_conditions(&skipped));
         subscription.notices.extend(skip_notices(skipped));
+        if let Some(waiting) = findings.waiting_bucket(&entry).filter(|_| subscription.report.state == State::Active) {
+            subscription.report.state = State::Waiting(waiting);
+            subscription.report.lag = Lag::default();
+            subscription.report.lag_age = None;
+        }
         status.subscriptions.push(subscription);
     }
     degrade("blobs referenced by messages", objects.blob_requests.conditions());

@@ -44,6 +44,8 @@ struct Inner {
     label: Option<String>,
     /// While it is paused, its failures are neither logged nor shown as its state.
     is_paused: bool,
+    /// Why it cannot work, although its worker has met no error.
+    outage: Option<Diagnostic>,
     /// When the lag was last known to be zero.
     whole: Option<SystemTime>,
     /// When the author announced the oldest missing item, if that is known.
@@ -84,7 +86,11 @@ impl Inner {
             Some(0) => Some(Duration::ZERO),
             Some(_) => age(),
         };
-        let state = if self.is_paused { State::Paused } else { self.report.state.clone() };
+        let state = match (&self.report.state, &self.outage) {
+            _ if self.is_paused => State::Paused,
+            (State::Active, Some(outage)) => State::Waiting(outage.clone()),
+            (state, _) => state.clone(),
+        };
         Report { lag_age, state, ..self.report.clone() }
     }
 
@@ -172,6 +178,7 @@ impl EntryStatus {
             report,
             label: None,
             is_paused: false,
+            outage: None,
             whole: None,
             missing: None,
             newest: None,
@@ -267,6 +274,20 @@ impl EntryStatus {
     /// Whether its state is [`State::Waiting`].
     pub(crate) fn is_waiting(&self) -> bool {
         self.with(|inner| matches!(inner.report.state, State::Waiting(_)))
+    }
+
+    /// Sets or clears an outage, during which an active entry is reported as waiting.
+    pub(crate) fn set_outage(&self, outage: Option<Diagnostic>) {
+        self.with(|inner| {
+            if let Some(diagnostic) = outage.as_ref().filter(|_| inner.outage.is_none()) {
+                inner.note_error(diagnostic);
+            }
+            inner.outage = outage;
+        });
+    }
+
+    pub(crate) fn has_outage(&self) -> bool {
+        self.with(|inner| inner.outage.is_some())
     }
 
     /// Whether the subscription was refused, and not admitted since. An outage of the author does not change it.

@@ -112,7 +112,7 @@ pub fn is_total(skipped: &[Skipped]) -> bool {
 #[serde(default)]
 pub struct Notices {
     pub skipped: Vec<Skipped>,
-    /// Publications of messages that are waiting and serve no open log.
+    /// Publications of messages that are waiting and serve no open log, and of buckets whose state stream does not respond.
     pub waiting: Vec<Scope>,
 }
 

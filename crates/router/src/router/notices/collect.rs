@@ -55,7 +55,10 @@ pub fn refresh(layers: &Layers) {
     for publication in layers.objects.registry.publications() {
         let writers = subscriptions.iter().filter(|of| of.bucket.name() == publication.bucket.name());
         let skipped = of_bucket(&publication, writers.map(|of| &**of));
-        add(&publication.status, &publication.readership, Notices { skipped, waiting: Vec::new() });
+        let scope =
+            || Scope::Bucket { name: publication.bucket.name().to_owned(), prefix: publication.filter.prefix.clone() };
+        let waiting = publication.status.has_outage().then(scope).into_iter().collect();
+        add(&publication.status, &publication.readership, Notices { skipped, waiting });
     }
     layers.replication.notices.published.send_if_modified(|current| {
         let has_changed = *current != published;

@@ -86,6 +86,15 @@ impl<'a> Findings<'a> {
         Some(Diagnostic::new(ErrorCode::PeerUnavailable, message))
     }
 
+    /// The same for a bucket. Its author keeps serving the catalog, but cannot extend it.
+    pub fn waiting_bucket(&self, subscription: &BucketSubscription) -> Option<Diagnostic> {
+        let received = self.notices.iter().find(|received| received.peer == subscription.author)?;
+        let subscribed = bucket_scope(subscription);
+        let scope = received.notices.waiting.iter().find(|scope| scope.overlaps(&subscribed))?;
+        let message = format!("the author's publication of {scope} is waiting for NATS, so its changes do not arrive");
+        Some(Diagnostic::new(ErrorCode::PeerUnavailable, message))
+    }
+
     /// One finding for each of the first subscribers that lack a publication's skipped items.
     pub fn of_publication(&self, id: &str, readership: &Readership) -> Vec<Finding> {
         if self.skipped(id).is_empty() {

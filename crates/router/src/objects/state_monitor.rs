@@ -1,0 +1,42 @@
+//! Marks bucket entries as waiting while the state stream does not respond.
+//!
+//! An idle bucket makes no request to NATS, so its worker does not notice. It is not restarted for this, because it would
+//! have to reload its catalog.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::context::Context;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs until it is dropped.
+pub async fn run(cx: Arc<Context>) {
+    let mut has_failed = false;
+    loop {
+        sleep(if has_failed { RETRY_INTERVAL } else { POLL_INTERVAL.max(cx.client.idle_interval()) }).await;
+        let publications = cx.registry.publications().into_iter().map(|entry| entry.status.clone());
+        let subscriptions = cx.registry.subscriptions().into_iter().map(|entry| entry.status.clone());
+        let entries: Vec<_> = publications.chain(subscriptions).collect();
+        let failure = if entries.is_empty() { None } else { check(&cx).await.err() };
+        // A single failure may be a leader election.
+        let outage = failure.as_ref().filter(|_| has_failed);
+        entries.iter().for_each(|entry| entry.set_outage(outage.cloned()));
+        has_failed = failure.is_some();
+    }
+}
+
+async fn check(cx: &Context) -> Result<(), Diagnostic> {
+    match timeout(REQUEST_TIMEOUT, Box::pin(cx.state.look())).await {
+        Ok(result) => result.map_err(|error| Diagnostic::from(&error)),
+        Err(_) => {
+            let code = if cx.client.is_connected() { ErrorCode::NatsSilent } else { ErrorCode::NatsLost };
+            Err(Diagnostic::new(code, format!("state stream {} does not respond", cx.state.name())))
+        }
+    }
+}
