@@ -24,6 +24,8 @@ struct StreamPolls {
     found_at: Option<Instant>,
     /// The stream's first sequence in the last response.
     first: Option<u64>,
+    /// How many messages this client has requested to delete.
+    deletes: u64,
 }
 
 impl Polls {
@@ -44,6 +46,16 @@ impl Polls {
     /// The stream's first sequence when it was last polled, unless that failed.
     pub fn first(&self, name: &str) -> Option<u64> {
         self.0.lock().get(name)?.first
+    }
+
+    /// Counts a request to delete one of a stream's messages.
+    pub fn count_delete(&self, name: &str) {
+        self.with(name, |polls| polls.deletes += 1);
+    }
+
+    /// That count.
+    pub fn deletes(&self, name: &str) -> u64 {
+        self.0.lock().get(name).map_or(0, |polls| polls.deletes)
     }
 
     /// Forgets the streams that have left the configuration.

@@ -590,6 +590,7 @@ impl Sink {
     /// # Errors
     /// When NATS does not answer, or the stream denies deletes.
     pub async fn delete(&self, local: LocalSeq) -> Result<(), SinkError> {
+        self.client.polls.count_delete(&self.name);
         match self.remover().delete(local).await {
             Ok(()) => Ok(()),
             // It is gone already.

@@ -25,6 +25,7 @@ use super::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_lo
 use super::survey::StreamFacts;
 
 mod consumer;
+pub mod deliveries;
 mod extent;
 mod lineage;
 mod lossy_subject;

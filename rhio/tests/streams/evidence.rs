@@ -6,6 +6,7 @@ use common::{
     SOON, delete_stream, expect_departures, finish, pair, replicating_pair, start, stream, update_stream,
     wait_for_commits, waits_with,
 };
+use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 
@@ -173,6 +174,30 @@ async fn a_receipt_does_not_cover_jobs_that_were_purged_from_a_queue_without_con
     assert_safe(&a, "S", &b).await;
     stream(&b, "S").await.purge().await.unwrap();
     assert_eq!(uncovered(&a, "S", &b).await, json!(["1-3"]));
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_receipt_covers_consumed_jobs_but_not_those_that_were_purged_beside_a_consumer() {
+    let (mut a, mut b) = replicating_pair().await;
+    delete_stream(&b, "S").await;
+    b.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
+    let client = b.client().await;
+    let worker = json!({"stream_name": "S", "config": {"durable_name": "worker", "ack_policy": "explicit"}});
+    api(&client, "CONSUMER.CREATE.S.worker", worker).await;
+    send(&a, 0..5).await;
+    start(&mut a, &mut b).await;
+    assert_safe(&a, "S", &b).await;
+    let mut jobs = client.subscribe("jobs").await.unwrap();
+    client.publish_with_reply("$JS.API.CONSUMER.MSG.NEXT.S.worker", "jobs", "2".into()).await.unwrap();
+    for _ in 0..2 {
+        let job = tokio::time::timeout(SOON, jobs.next()).await.unwrap().unwrap();
+        client.publish(job.reply.unwrap(), "+ACK".into()).await.unwrap();
+    }
+    eventually!(SOON, "two jobs to be consumed", b.stream_len("S").await == 3);
+    assert_safe(&a, "S", &b).await;
+    stream(&b, "S").await.purge().await.unwrap();
+    assert_eq!(uncovered(&a, "S", &b).await, json!(["1-5"]));
     finish(a, b).await;
 }
 

@@ -11,13 +11,15 @@ use rhio_core::receipts::coverage::{Coverage, Delta, Extent};
 use rhio_core::receipts::format::Scope;
 use rhio_core::receipts::replay::Replay;
 use rhio_core::subject::Filter;
+use rhio_nats::source::deliveries::Unlisted;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::debug;
+use tracing::{debug, info};
 
 use super::audit;
+use super::consumption::Consumption;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::messages::verify;
@@ -52,6 +54,8 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Out
             polled,
             requesters,
             has_new_request: false,
+            consumption: Some(Consumption::default()),
+            is_purged: false,
             next_post: now,
             next_audit: now,
             backoff: IdleBackoff::new(&cx.client),
@@ -106,6 +110,10 @@ struct Task<'a> {
     requesters: Requesters,
     /// One of them came after the last [confirmation](Self::confirm).
     has_new_request: bool,
+    /// `None` if this user may not list the consumers of a work queue.
+    consumption: Option<Consumption>,
+    /// The work queue has lost undelivered messages, which not every coverage reflects yet.
+    is_purged: bool,
     next_post: Instant,
     next_audit: Instant,
     backoff: IdleBackoff,
@@ -205,6 +213,7 @@ impl Task<'_> {
         let (cx, subscription) = (self.cx, self.subscription);
         let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::parse(">")?).await?;
         self.polled = Some(Instant::now());
+        Box::pin(self.detect_purge(&stream)).await;
         for (log, end) in self.logs.iter_mut().zip(ends) {
             let deltas = deltas.remove(log.replica.subject.as_str()).unwrap_or_default();
             log.head = deltas.last().map_or(end, |delta| delta.head);
@@ -213,10 +222,11 @@ impl Task<'_> {
                 log.coverage.apply(delta, &stream.extent());
             }
             log.move_to(log.head, &cx.state, stream.extent()).await?;
-            if log.coverage.observe(observed(&stream, log.coverage.extent())) {
+            if log.coverage.observe(observed(&stream, log.coverage.extent(), self.is_purged)) {
                 trim(log, &stream, subscription).await.inspect_err(|_| log.coverage.request_audit())?;
             }
         }
+        self.is_purged = false;
         if std::mem::take(&mut self.has_new_request) {
             Box::pin(self.confirm(&stream)).await?;
         }
@@ -237,6 +247,28 @@ impl Task<'_> {
         }
         self.post();
         Ok(())
+    }
+
+    /// Compares what has left a work queue with what its consumers were delivered.
+    async fn detect_purge(&mut self, stream: &SourceStream) {
+        let extent = stream.extent();
+        let Some(consumption) = self.consumption.as_mut().filter(|_| extent.is_work_queue) else { return };
+        if !consumption.needs_sample(removed(extent)) {
+            return;
+        }
+        match stream.deliveries().await {
+            Ok(deliveries) => self.is_purged |= consumption.is_purged(removed(extent), deliveries),
+            Err(Unlisted::Incomplete) => {}
+            Err(Unlisted::Denied) => {
+                self.consumption = None;
+                info!(
+                    parent: self.subscription.status.span(),
+                    code = "queue_purges_undetected",
+                    "cannot list the destination's consumers, so receipts count purged messages as consumed; permit \
+                     CONSUMER.LIST and restart rhio"
+                );
+            }
+        }
     }
 
     /// Checks for a wait what the destination's state does not show.
@@ -291,16 +323,20 @@ impl Task<'_> {
     }
 }
 
-/// The destination's extent. What has left a work queue since `before` counts as consumed, unless the queue has no consumer or
-/// is at a limit that evicts.
-fn observed(stream: &SourceStream, before: Option<Extent>) -> Extent {
+/// The destination's extent. What has left a work queue since `before` counts as consumed, unless the queue was purged, has no
+/// consumer or is at a limit that evicts.
+fn observed(stream: &SourceStream, before: Option<Extent>, is_purged: bool) -> Extent {
     let now = stream.extent();
-    let removed = |of: Extent| of.last.saturating_sub(of.messages);
     if !now.is_work_queue || removed(now) == before.map_or(0, removed) {
         return now;
     }
     let queue = stream.info();
-    Extent { is_work_queue: queue.consumers > 0 && !queue.is_evicting(), ..now }
+    Extent { is_work_queue: !is_purged && queue.consumers > 0 && !queue.is_evicting(), ..now }
+}
+
+/// How many messages have ever left a stream.
+fn removed(extent: Extent) -> u64 {
+    extent.last.saturating_sub(extent.messages)
 }
 
 /// The destination's subjects that a log writes to.
