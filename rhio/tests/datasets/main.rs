@@ -16,4 +16,5 @@ mod proofs;
 mod reads;
 mod receipts;
 mod shards;
+mod shared_destinations;
 mod uploads;

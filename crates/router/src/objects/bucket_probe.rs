@@ -1,4 +1,4 @@
-//! The names of the empty objects with which a subscriber detects that it writes to its author's bucket.
+//! The names of the empty objects with which a subscriber detects that it writes to its author's or another subscriber's bucket.
 
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
@@ -32,6 +32,11 @@ impl Overlap {
     pub fn is_probed_by(self, key: &ObjectKey, subscriber: &PublicKey) -> bool {
         file_name(key).starts_with(&self.prefix(subscriber))
     }
+}
+
+/// The fixed name of the object that another subscriber looks for in its own destination.
+pub fn marker_name(subscriber: &PublicKey, subscription: &str) -> String {
+    format!("{PREFIX}shared-{}-{subscription}", subscriber.short())
 }
 
 /// Whether a key is any subscriber's probe. It is never published.

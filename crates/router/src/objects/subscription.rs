@@ -86,6 +86,8 @@ pub struct BucketSubscription {
     pub notices: ObjectFailures,
     /// The probes for the author's bucket that have run, and whether each found it. Locked during a probe.
     pub overlaps: tokio::sync::Mutex<Vec<(Overlap, bool)>>,
+    /// Locked while its [marker](super::bucket_probe::marker_name) is in the bucket.
+    pub marker: tokio::sync::Mutex<()>,
     pub control: Control,
     pub status: EntryStatus,
     pub stop: CancellationToken,
@@ -148,6 +150,7 @@ impl BucketSubscription {
             failures: ObjectFailures::default(),
             notices: ObjectFailures::default(),
             overlaps: Default::default(),
+            marker: Default::default(),
             control: Control::new(status.clone()),
             status,
             stop,

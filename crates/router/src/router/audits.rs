@@ -9,6 +9,7 @@ use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, MAX_AUDIT_LEN}
 use rhio_net::stream::StreamError;
 use tokio::time::timeout;
 
+use super::destination_probes;
 use super::layers::Layers;
 use crate::replication::receipts::audit::{AUDIT_TIMEOUT, Findings, Request, Response};
 use crate::replication::session_error::SessionError;
@@ -25,6 +26,9 @@ pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), Session
         let reading = reader.next_extension(AUDIT_REQUEST, MAX_AUDIT_LEN);
         let payload = within::<_, SessionError>(RESPONSE_TIMEOUT, reading).await?.unwrap_or_default();
         let request: Request = serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)?;
+        if let Some(probe) = request.probe {
+            return Box::pin(destination_probes::serve(cx, peer, probe, reader, writer)).await;
+        }
         tokio::select! {
             outcome = timeout(AUDIT_TIMEOUT, audit(cx, peer, &request)) => {
                 outcome.unwrap_or_else(|_| Err("timed out".to_owned())).map_or_else(Response::Failed, Response::Audited)
@@ -45,10 +49,14 @@ const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
 async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Findings, String> {
     let filters: Vec<_> = request.subjects.iter().filter_map(|filter| Filter::parse(filter).ok()).collect();
     let (mut outcomes, mut follows_deletes) = (Vec::new(), false);
+    let mut destinations = Vec::new();
     for subscription in cx.messages.registry.subscriptions() {
         if subscription.author == author && filters.iter().any(|filter| filter.overlaps(&subscription.filter)) {
             outcomes.push((subscription.journal.audits.push(""), subscription.stop.clone()));
             subscription.journal.changed.notify_one();
+            if request.identify {
+                destinations.push(Box::pin(destination_probes::describe_stream(cx, &subscription)).await?);
+            }
         }
     }
     for subscription in cx.objects.registry.subscriptions() {
@@ -60,6 +68,9 @@ async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Find
             outcomes.push((subscription.losses.audits.push(own.max(asked)), subscription.stop.clone()));
             subscription.losses.changed.notify_one();
             follows_deletes |= subscription.deletes == Deletes::Follow;
+            if request.identify && subscription.has_bucket() {
+                destinations.push(destination_probes::describe_bucket(cx, &subscription).await);
+            }
         }
     }
     if outcomes.is_empty() {
@@ -70,5 +81,5 @@ async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Find
         lost +=
             stop.run_until_cancelled(outcome).await.and_then(Result::ok).ok_or("its subscription has stopped")??;
     }
-    Ok(Findings::sign(&cx.replication, author, lost, follows_deletes))
+    Ok(Findings::sign(&cx.replication, author, lost, follows_deletes, destinations))
 }

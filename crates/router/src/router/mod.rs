@@ -40,6 +40,7 @@ mod author_queries;
 mod blocked;
 mod catalog;
 mod commands;
+mod destination_probes;
 mod dispatch;
 mod gossip;
 mod job_commands;

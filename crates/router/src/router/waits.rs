@@ -352,7 +352,8 @@ fn stream_publications(cx: &Layers, target: &Target) -> Vec<Arc<Publication>> {
 fn start_audits(cx: &Layers, target: &Target) -> Auditor {
     let (bucket, prefix) = target.bucket.clone().unzip();
     let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
-    let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects };
+    let identify = target.nodes.len() > 1;
+    let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects, identify, probe: None };
     let grace = Duration::from_millis(
         (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS),
     );

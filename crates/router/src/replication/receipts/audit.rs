@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::destinations::{Destination, Distinct, Probe};
 use super::uplink;
 use crate::replication::context::Context;
 use crate::runtime::clock::now_micros;
@@ -32,6 +33,11 @@ pub struct Request {
     pub prefix: String,
     /// The subject filters of a stream's publications.
     pub subjects: Vec<String>,
+    /// Whether to describe the destinations, because the wait has other nodes.
+    pub identify: bool,
+    /// Takes the place of the audit. Only a node that has described a destination gets one.
+    #[serde(skip_serializing)]
+    pub probe: Option<Probe>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,6 +52,9 @@ pub struct Findings {
     /// How many replicated objects are missing or changed.
     pub lost: u64,
     pub follows_deletes: bool,
+    /// On request. Released nodes describe none.
+    #[serde(default)]
+    destinations: Vec<Destination>,
     /// The version of each receipt after the audit, by `LOG/SUBSCRIPTION`.
     versions: BTreeMap<String, u64>,
     /// The lowest version of any other receipt that is signed later.
@@ -58,13 +67,19 @@ fn name(receipt: &Receipt) -> String {
 
 impl Findings {
     /// Signs what the audited subscriptions have posted.
-    pub fn sign(cx: &Context, author: PublicKey, lost: u64, follows_deletes: bool) -> Self {
+    pub fn sign(
+        cx: &Context,
+        author: PublicKey,
+        lost: u64,
+        follows_deletes: bool,
+        destinations: Vec<Destination>,
+    ) -> Self {
         uplink::expedite(cx);
         uplink::sign(cx, author);
         let next_version = now_micros();
         let own = cx.receipts.select(|of| of.receipt.signer() == cx.me && of.receipt.claim().author == author);
         let versions = own.iter().map(|of| (name(&of.receipt), of.receipt.claim().version)).collect();
-        Self { lost, follows_deletes, versions, next_version }
+        Self { lost, follows_deletes, destinations, versions, next_version }
     }
 
     fn min_version(&self, receipt: &Receipt) -> u64 {
@@ -114,16 +129,25 @@ impl Auditor {
     pub fn start(cx: &Arc<Context>, nodes: &[PublicKey], request: &Request, grace: Instant) -> Self {
         let (sender, audits) = watch::channel(Audits(nodes.iter().map(|node| (*node, Progress::Pending)).collect()));
         let mut tasks = JoinSet::new();
+        let distinct = Arc::new(Distinct::default());
         for &node in nodes {
+            let distinct = Arc::clone(&distinct);
             let (cx, request, sender) = (Arc::clone(cx), request.clone(), sender.clone());
             let report = move |progress| sender.send_modify(|audits| drop(audits.0.insert(node, progress)));
-            tasks.spawn(async move { audit(&cx, node, &request, grace, report).await });
+            tasks.spawn(async move { audit(&cx, node, &request, &distinct, grace, report).await });
         }
         Self { audits, _sender: sender, _tasks: tasks }
     }
 }
 
-async fn audit(cx: &Context, node: PublicKey, request: &Request, grace: Instant, report: impl Fn(Progress)) {
+async fn audit(
+    cx: &Context,
+    node: PublicKey,
+    request: &Request,
+    distinct: &Distinct,
+    grace: Instant,
+    report: impl Fn(Progress),
+) {
     let mut backoff = BACKOFF.start();
     let mut has_failed = false;
     cx.receipts.loaded().await;
@@ -145,7 +169,12 @@ async fn audit(cx: &Context, node: PublicKey, request: &Request, grace: Instant,
             |findings: &Findings| held.iter().all(|of| of.receipt.claim().version <= findings.min_version(&of.receipt));
         match timeout(AUDIT_TIMEOUT, ask(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
             Ok(Response::Audited(findings)) if is_ordered(&findings) => {
-                return report(Progress::Audited(Arc::new(findings), Instant::now()));
+                let audited = Instant::now();
+                let Err(error) = Box::pin(distinct.admit(cx, node, &findings.destinations)).await else {
+                    return report(Progress::Audited(Arc::new(findings), audited));
+                };
+                has_failed = true;
+                report(Progress::Failed(error.to_string()));
             }
             Ok(Response::Audited(_)) => {}
             Ok(Response::Failed(reason)) => {

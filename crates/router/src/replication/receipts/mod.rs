@@ -6,6 +6,7 @@
 
 pub mod audit;
 pub mod chain;
+pub mod destinations;
 pub mod downlink;
 pub mod exchange;
 pub mod uplink;

@@ -1,0 +1,163 @@
+//! Finds out whether two nodes of a wait write to one destination, where they would sign for the same copy.
+//!
+//! Addresses have many spellings, and a restored backup has its original's name and creation time. So if the descriptions of two
+//! destinations match, one node writes a marker, and the other looks for it.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use futures_util::future::try_join_all;
+use rhio_core::id::PublicKey;
+use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, MAX_AUDIT_LEN};
+use rhio_net::stream::{self, FrameReader, FrameWriter};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::replication::context::Context;
+
+/// How long it may take to write a marker, look for it and remove it.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Destinations of one node that are compared, at most.
+const MAX_DESTINATIONS: usize = 64;
+
+/// Where an audited subscription writes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Destination {
+    /// The subscription's id.
+    pub subscription: String,
+    pub is_bucket: bool,
+    /// Empty for a folder, which has any number of names.
+    pub name: String,
+    pub created: Option<String>,
+    pub prefix: String,
+    pub local_prefix: String,
+}
+
+impl Destination {
+    fn may_equal(&self, other: &Self) -> bool {
+        (self.is_bucket, &self.name, &self.local_prefix) == (other.is_bucket, &other.name, &other.local_prefix)
+            && self.created.as_ref().zip(other.created.as_ref()).is_none_or(|times| times.0 == times.1)
+            && (self.prefix.starts_with(&other.prefix) || other.prefix.starts_with(&self.prefix))
+    }
+}
+
+/// Where to look for a marker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Marker {
+    /// An empty object. Its key lacks the `local_prefix`.
+    Object(String),
+    /// A record in this state stream. Nodes that share a destination stream share their JetStream account too.
+    Record { stream: String, token: u64 },
+}
+
+/// A request about the destination of one subscription.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Probe {
+    pub subscription: String,
+    /// The marker to look for. `None` writes one, which stays until the request's stream ends.
+    pub find: Option<Marker>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProbeResponse {
+    Marked(Marker),
+    /// Follows `Marked`, if the marker stayed until the end of the stream.
+    Released,
+    Found(bool),
+    Failed(String),
+}
+
+#[derive(Clone)]
+struct Writer {
+    node: PublicKey,
+    destination: Destination,
+}
+
+/// The destinations of a wait that are known to differ.
+#[derive(Default)]
+pub struct Distinct(Mutex<Vec<Writer>>);
+
+impl Distinct {
+    /// Adds a node's destinations.
+    ///
+    /// # Errors
+    /// When an earlier node writes to one of them, or that cannot be ruled out.
+    pub async fn admit(&self, cx: &Context, node: PublicKey, destinations: &[Destination]) -> Result<()> {
+        let writer = |destination: &Destination| Writer { node, destination: destination.clone() };
+        let added: Vec<_> = destinations.iter().take(MAX_DESTINATIONS).map(writer).collect();
+        let mut admitted = self.0.lock().await;
+        for own in &added {
+            let alike: Vec<_> = admitted.iter().filter(|other| other.destination.may_equal(&own.destination)).collect();
+            if let Some(other) = find_shared(cx, own, &alike).await? {
+                bail!("it writes to the same destination as {}, so it holds no separate copy", name(cx, other));
+            }
+        }
+        admitted.extend(added);
+        Ok(())
+    }
+}
+
+fn name(cx: &Context, node: PublicKey) -> String {
+    cx.links.name(&node).unwrap_or_else(|| node.short())
+}
+
+/// The node among `others` that has the destination of `own`.
+async fn find_shared(cx: &Context, own: &Writer, others: &[&Writer]) -> Result<Option<PublicKey>> {
+    if others.is_empty() {
+        return Ok(None);
+    }
+    if let Ok(found) = probe(cx, own, others).await {
+        return Ok(found);
+    }
+    // A paused or full destination takes no marker, but can be searched for one.
+    for other in others {
+        let unknown = |error| anyhow!("cannot tell its destination from that of {}: {error}", name(cx, other.node));
+        if probe(cx, other, &[own]).await.map_err(unknown)?.is_some() {
+            return Ok(Some(other.node));
+        }
+    }
+    Ok(None)
+}
+
+/// Has `marking` write a marker. Returns the first of `searching` that finds it.
+async fn probe(cx: &Context, marking: &Writer, searching: &[&Writer]) -> Result<Option<PublicKey>> {
+    let probing = async {
+        let (writer, mut reader) = send(cx, marking, None).await?;
+        let ProbeResponse::Marked(marker) = receive(&mut reader).await? else { bail!(UNEXPECTED) };
+        let found = try_join_all(searching.iter().map(|other| find(cx, other, marker.clone()))).await?;
+        let ((), response) = tokio::join!(writer.finish(), receive(&mut reader));
+        let ProbeResponse::Released = response? else { bail!(UNEXPECTED) };
+        Ok(found.into_iter().flatten().next())
+    };
+    timeout(PROBE_TIMEOUT, probing).await.context("timed out")?
+}
+
+const UNEXPECTED: &str = "unexpected response";
+
+/// The node, if it finds the marker.
+async fn find(cx: &Context, searching: &Writer, marker: Marker) -> Result<Option<PublicKey>> {
+    let (_writer, mut reader) = send(cx, searching, Some(marker)).await?;
+    let ProbeResponse::Found(is_found) = receive(&mut reader).await? else { bail!(UNEXPECTED) };
+    Ok(is_found.then_some(searching.node))
+}
+
+async fn send(cx: &Context, to: &Writer, find: Option<Marker>) -> Result<(FrameWriter, FrameReader)> {
+    let connection = cx.links.get(&to.node).context("not connected")?;
+    let request = json!({ "probe": Probe { subscription: to.destination.subscription.clone(), find } });
+    let (mut writer, reader) = stream::open(&connection).await?;
+    writer.send_extension(AUDIT_REQUEST, request.to_string().as_bytes()).await?;
+    Ok((writer, reader))
+}
+
+async fn receive(reader: &mut FrameReader) -> Result<ProbeResponse> {
+    let payload = reader.next_extension(AUDIT_RESPONSE, MAX_AUDIT_LEN).await?.context(UNEXPECTED)?;
+    match serde_json::from_slice(&payload).context(UNEXPECTED)? {
+        ProbeResponse::Failed(reason) => bail!("{reason:.500}"),
+        response => Ok(response),
+    }
+}
