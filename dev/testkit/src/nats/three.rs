@@ -17,6 +17,8 @@ use crate::process::Ended;
 pub(crate) const COUNT: usize = 3;
 /// How long three servers may take to agree on who leads them.
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
+/// How many sets of servers are started before a test gives up.
+const MAX_BOOTSTRAPS: usize = 4;
 /// How long a server may take that ends as a lame duck: it closes one connection after the other.
 const LAME_WITHIN: Duration = Duration::from_secs(60);
 
@@ -97,11 +99,25 @@ async fn elect_frontend(system: &async_nats::Client) -> bool {
 }
 
 /// Starts three servers that form the cluster `name`, and waits until they take requests.
+///
+/// About one new cluster of nats-server 2.10 in twenty elects no leader, or its leader misses a peer. Such servers are
+/// replaced. No rhio has connected yet.
 pub(crate) async fn start(
     name: &str,
     options: &NatsOptions,
     with_gates: bool,
 ) -> anyhow::Result<(Vec<NatsServer>, Option<Ways>)> {
+    for _ in 0..MAX_BOOTSTRAPS {
+        let (servers, ways) = spawn(name, options, with_gates).await?;
+        if has_formed(&servers[0]).await {
+            return Ok((servers, ways));
+        }
+        eprintln!("the servers of cluster {name} did not form a cluster within {AGREED_WITHIN:?}");
+    }
+    bail!("the servers of cluster {name} found no leader, or not each other");
+}
+
+async fn spawn(name: &str, options: &NatsOptions, with_gates: bool) -> anyhow::Result<(Vec<NatsServer>, Option<Ways>)> {
     let leases: Vec<PortLease> = (0..COUNT).map(|_| PortLease::take()).collect();
     let ports: Vec<u16> = leases.iter().map(PortLease::port).collect();
     let ways = if with_gates { Some(Ways::between(&ports).await) } else { None };
@@ -127,18 +143,22 @@ pub(crate) async fn start(
         server.together = together.clone();
         server.together.rotate_left(index);
     }
-    let client = servers[0].client().await;
+    Ok((servers, ways))
+}
+
+async fn has_formed(server: &NatsServer) -> bool {
+    let client = server.client().await;
     let mut poll = Poll::new(AGREED_WITHIN);
     // Who leads them may not know all of them yet, and then refuses streams with three replicas.
     let probe = format!("{{\"name\":\"PROBE\",\"subjects\":[\"testkit.probe\"],\"num_replicas\":{COUNT}}}");
     while ask(&client, "STREAM.CREATE.PROBE", probe.clone()).await.is_none() {
         if poll.is_over() {
-            bail!("the servers of cluster {name} found no leader, or not each other");
+            return false;
         }
         poll.pause().await;
     }
     api(&client, "STREAM.DELETE.PROBE").await;
-    Ok((servers, ways))
+    true
 }
 
 /// What JetStream's API answers; `None` when it does not, or with an error.
