@@ -2,6 +2,8 @@
 //!
 //! Configurations stay JSON, so that a copy has exactly the original's fields. Names must be valid subject tokens.
 
+mod standby;
+
 use async_nats::jetstream::response::Response;
 use async_nats::jetstream::stream::ClusterInfo;
 use rhio_core::subject::Filter;
@@ -10,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
 
+pub use self::standby::Mode;
 use crate::client::Client;
 use crate::leader::quorum::Leadership;
 use crate::version;
@@ -40,12 +43,12 @@ pub enum ConsumerError {
     TooMany(String),
 }
 
-/// A durable consumer's configuration and state.
+/// A consumer's configuration and state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConsumerSnapshot {
-    /// Its durable name.
+    /// Its name.
     pub name: String,
-    /// Its configuration, as the server reports it.
+    /// Its configuration, including the settings that rhio has suspended.
     pub config: Map<String, Value>,
     /// The stream sequence of its ack floor.
     pub ack_floor: u64,
@@ -59,6 +62,12 @@ pub struct ConsumerSnapshot {
     pub waiting: u64,
     /// Whether rhio has paused it.
     pub is_standby: bool,
+    /// Deliveries since it was created or reset. 0.4 peers do not send it.
+    #[serde(default)]
+    pub deliveries: u64,
+    /// The settings of `config` that are not in effect.
+    #[serde(skip)]
+    pub suspended: Vec<&'static str>,
 }
 
 impl ConsumerSnapshot {
@@ -81,6 +90,27 @@ impl ConsumerSnapshot {
     pub fn backlog(&self) -> u64 {
         self.pending.saturating_add(self.ack_pending)
     }
+
+    /// Whether it has neither delivered nor passed a message of a stream that starts at sequence `first`.
+    pub fn is_unused(&self, first: u64) -> bool {
+        self.deliveries == 0 && self.delivered < first.max(1)
+    }
+
+    /// Whether its settings are suspended as `mode` requires.
+    pub fn is_in(&self, mode: Mode) -> bool {
+        match mode {
+            Mode::Live => self.suspended.is_empty(),
+            _ => mode.suspends().iter().all(|key| self.suspended.contains(key) || !self.config.contains_key(*key)),
+        }
+    }
+
+    /// Whether an update can give it these heartbeat settings. Otherwise it has to be re-created.
+    pub fn can_update(&self, config: &Map<String, Value>, mode: Mode) -> bool {
+        standby::HEARTBEATS.iter().all(|key| {
+            let current = self.config.get(*key).filter(|_| !self.suspended.contains(key));
+            current == config.get(*key).filter(|_| !mode.suspends().contains(key))
+        })
+    }
 }
 
 /// A consumer's filters: empty for all subjects, and `None` if one is invalid.
@@ -94,6 +124,8 @@ pub fn filters(config: &Map<String, Value>) -> Option<Vec<Filter>> {
 pub struct Listing {
     /// The durable consumers, by name.
     pub durable: Vec<ConsumerSnapshot>,
+    /// The consumers that take acks but have no `durable_name`. Watchers and ordered consumers take none.
+    pub ephemeral: Vec<ConsumerSnapshot>,
     /// Consumers without a leader, which may be ephemeral.
     pub unavailable: Vec<String>,
 }
@@ -121,11 +153,13 @@ struct Info {
 #[derive(Deserialize)]
 struct Sequence {
     stream_seq: u64,
+    #[serde(default)]
+    consumer_seq: u64,
 }
 
 impl Info {
     /// Fails with the name unless it comes from a leader within its lease. Any other state can be stale.
-    fn into_snapshot(self) -> Result<ConsumerSnapshot, String> {
+    fn into_snapshot(mut self) -> Result<ConsumerSnapshot, String> {
         let is_current = |cluster: &ClusterInfo| {
             let leader = Leadership::of(cluster.replicas.len() + 1, Some(cluster));
             cluster.leader.is_some() && leader.and_then(Leadership::lease).is_some()
@@ -135,6 +169,8 @@ impl Info {
         }
         Ok(ConsumerSnapshot {
             is_standby: self.config.get("pause_until").and_then(Value::as_str) == Some(STANDBY_UNTIL),
+            suspended: standby::restore(&mut self.config),
+            deliveries: self.delivered.consumer_seq,
             name: self.name,
             config: self.config,
             ack_floor: self.ack_floor.stream_seq,
@@ -169,10 +205,14 @@ pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerE
             return Err(ConsumerError::TooMany(stream.to_owned()));
         }
         listing.unavailable.extend(page.missing.unwrap_or_default());
-        for info in page.consumers.into_iter().flatten().filter(|info| info.config.contains_key("durable_name")) {
+        for info in page.consumers.into_iter().flatten() {
+            let is_durable = info.config.contains_key("durable_name");
+            let takes_acks = info.config.get("ack_policy").is_some_and(|policy| policy != "none");
             match info.into_snapshot() {
-                Ok(consumer) => listing.durable.push(consumer),
-                Err(name) => listing.unavailable.push(name),
+                Ok(consumer) if is_durable => listing.durable.push(consumer),
+                Ok(consumer) if takes_acks && !is_reserved(&consumer.name) => listing.ephemeral.push(consumer),
+                Err(name) if is_durable => listing.unavailable.push(name),
+                Ok(_) | Err(_) => {}
             }
         }
         offset = offset.saturating_add(page.limit.max(1));
@@ -200,9 +240,13 @@ pub async fn info(client: &Client, stream: &str, name: &str) -> Result<ConsumerS
 #[derive(Clone, Copy, Debug)]
 pub enum Change<'a> {
     /// Creates it on standby. One that exists is not paused or changed, even if the request succeeds.
-    Create(&'a Map<String, Value>),
+    Create(&'a Map<String, Value>, Mode),
+    /// Creates it without a pause.
+    CreateActive(&'a Map<String, Value>),
     /// Replaces its configuration. The server keeps its pause.
-    Update(&'a Map<String, Value>),
+    Update(&'a Map<String, Value>, Mode),
+    /// Deletes it.
+    Delete,
     /// Continues at this stream sequence and forgets pending acks. A sequence beyond the end skips future messages.
     Reset(u64),
     /// Puts it on standby. It still accepts acks.
@@ -216,13 +260,18 @@ pub enum Change<'a> {
 /// # Errors
 /// When NATS refuses, or does not reply. Without a reply, the change may have been made.
 pub async fn apply(client: &Client, stream: &str, name: &str, change: Change<'_>) -> Result<(), ConsumerError> {
+    let create = |action: &str, config: Map<String, Value>| {
+        ("CREATE", json!({ "stream_name": stream, "action": action, "config": config }))
+    };
     let (verb, body) = match change {
-        Change::Create(config) => {
-            let mut config = config.clone();
+        Change::Create(config, mode) => {
+            let mut config = standby::suspend(config, mode);
             config.insert("pause_until".to_owned(), STANDBY_UNTIL.into());
-            ("CREATE", json!({ "stream_name": stream, "action": "create", "config": config }))
+            create("create", config)
         }
-        Change::Update(config) => ("CREATE", json!({ "stream_name": stream, "action": "update", "config": config })),
+        Change::CreateActive(config) => create("create", config.clone()),
+        Change::Update(config, mode) => create("update", standby::suspend(config, mode)),
+        Change::Delete => ("DELETE", json!({})),
         // Sequence 0 would mean the ack floor.
         Change::Reset(seq) => ("RESET", json!({ "seq": seq.max(1) })),
         Change::Pause => ("PAUSE", json!({ "pause_until": STANDBY_UNTIL })),

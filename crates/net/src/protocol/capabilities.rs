@@ -21,6 +21,7 @@ const LOCAL: &[&str] = &[
     super::notices::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,
+    super::service::BACKLOG,
     super::service::CAPABILITY,
     super::service::DESCRIBE,
     super::service::DIGESTS,

@@ -15,6 +15,8 @@ pub const MAX_LEN: usize = 5 * 1024 * 1024;
 pub const DESCRIBE: &str = "stream-describe";
 /// Service and capability: where a source stream holds given messages.
 pub const LOCATE: &str = "stream-locate";
+/// Service and capability: how many messages in a range of a source stream match a consumer.
+pub const BACKLOG: &str = "consumer-backlog";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
 /// Service and capability: a random id that tells processes with one key apart.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rhio_api::model::{ConsumerRole, FollowedConsumer};
+use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
 use rhio_core::id::LogId;
 use rhio_core::messages::consumers::cursor::Cursor;
 use rhio_core::messages::consumers::ownership::Ownership;
@@ -13,12 +13,12 @@ use rhio_nats::state::SharedRecord;
 use rhio_nats::state::subject::StateSubject;
 use serde::{Deserialize, Serialize};
 
-use super::description::Description;
+use super::description::{DescribedStream, Description};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// An older position raises a condition.
-const MAX_AGE_SECONDS: u64 = 30;
+pub const MAX_AGE_SECONDS: u64 = 30;
 
 /// Shared by rounds, commands, the locate service and status.
 #[derive(Default)]
@@ -47,6 +47,19 @@ pub struct Cache {
     pub is_stored: bool,
     pub cursors: HashMap<String, Cursor>,
     pub lookbacks: HashMap<String, Lookback>,
+    /// The time of the last snapshot whose messages have all been replicated.
+    pub replicated: Option<u64>,
+    /// A later snapshot, whose messages are still on their way.
+    pub awaited: Option<Snapshot>,
+    /// For each delivery subject of a push consumer: when it was checked, and the local stream that captures it.
+    pub targets: HashMap<String, (u64, Option<String>)>,
+}
+
+impl Cache {
+    /// The streams of the last snapshot.
+    pub fn streams(&self) -> &[DescribedStream] {
+        self.snapshot.as_ref().map_or(&[], |snapshot| &snapshot.description.streams)
+    }
 }
 
 /// A backward scan from a consumer's position, for messages that the source holds unacknowledged.
@@ -93,7 +106,10 @@ pub struct SourceIndex {
 #[derive(Default)]
 pub struct View {
     pub rows: Vec<Row>,
-    pub is_promoted: bool,
+    /// The subscription's patterns that match no consumer at either site.
+    pub unmatched: Vec<String>,
+    /// The time of the last snapshot whose messages have all been replicated.
+    pub replicated: Option<u64>,
     /// A missing feature or setting.
     pub problem: Option<Diagnostic>,
     /// Since when rounds have failed, and the last error.
@@ -107,6 +123,12 @@ pub struct Row {
     pub applied: Option<u64>,
     /// When it got its role.
     pub since: u64,
+    /// Since when it has been paused at both sites.
+    pub inactive_since: Option<u64>,
+    /// Neither site follows the other, although at most one is active.
+    pub is_diverged: bool,
+    /// What the last round found missing. Status shows it once a second round agrees, since the counts are not taken at once.
+    pub shortfall: Option<u64>,
 }
 
 /// Seconds since a time in milliseconds since the Unix epoch.
@@ -137,53 +159,96 @@ impl ConsumerState {
     pub fn status(&self, subscription_id: &str) -> Vec<FollowedConsumer> {
         let Some(follower) = self.followers.lock().get(subscription_id).cloned() else { return Vec::new() };
         let view = follower.view.lock();
-        view.rows
-            .iter()
-            .map(|row| FollowedConsumer { age_seconds: row.applied.map(age), ..row.consumer.clone() })
-            .collect()
+        view.rows.iter().map(|row| view.current(row)).collect()
     }
 
-    /// Whether the standby could take over every consumer; `None` if no consumer has a verdict.
+    /// Whether the standby could take over every consumer; `None` if only the other site can tell.
     pub fn is_ready(&self, subscription_id: &str) -> Option<bool> {
-        self.status(subscription_id).iter().filter_map(|consumer| consumer.ready).min()
+        let follower = self.followers.lock().get(subscription_id).cloned()?;
+        let view = follower.view.lock();
+        if view.rows.is_empty() || !view.unmatched.is_empty() || (view.problem.is_some() && !view.is_promoted()) {
+            return Some(false);
+        }
+        view.rows.iter().filter_map(|row| view.current(row).ready).min()
     }
 
     /// A finding that does not degrade health.
     pub fn notice(&self, subscription_id: &str) -> Option<Diagnostic> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
-        view.problem.clone().filter(|_| view.is_promoted)
+        let message = (!view.unmatched.is_empty() && view.problem.is_none()).then(|| unmatched(&view.unmatched))?;
+        Some(Diagnostic::new(ErrorCode::ConsumersUnmatched, message))
     }
 
+    /// The most urgent problem.
     pub fn condition(&self, subscription_id: &str) -> Option<Diagnostic> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
-        if view.is_promoted {
-            return None;
+        if view.is_promoted() {
+            return view.conflict();
         }
-        view.problem.clone().or_else(|| view.behind()).or_else(|| view.unsupported())
+        view.conflict().or_else(|| view.problem.clone()).or_else(|| view.behind()).or_else(|| view.unsupported())
     }
+}
+
+/// Says that these patterns select nothing.
+pub fn unmatched(patterns: &[String]) -> String {
+    format!("no consumer at either site matches '{}'", patterns.join("', '"))
+}
+
+fn is_old(time: u64) -> bool {
+    age(time) > MAX_AGE_SECONDS
 }
 
 impl View {
+    /// Whether every consumer is promoted, so that none needs the source.
+    fn is_promoted(&self) -> bool {
+        !self.rows.is_empty() && self.rows.iter().all(|row| row.consumer.role == ConsumerRole::Promoted)
+    }
+
+    /// A row as of now. Readiness expires, so that it cannot outlast rounds that have stopped.
+    fn current(&self, row: &Row) -> FollowedConsumer {
+        let mut consumer = FollowedConsumer { age_seconds: row.applied.map(age), ..row.consumer.clone() };
+        let outdated = [(row.applied, "its position"), (self.replicated, "replication")]
+            .into_iter()
+            .find_map(|(time, what)| time.is_none_or(is_old).then_some(what));
+        if let Some(what) = outdated.filter(|_| consumer.ready == Some(true)) {
+            consumer.ready = Some(false);
+            consumer.reason.get_or_insert_with(|| format!("{what} has not caught up with the source"));
+        }
+        consumer
+    }
+
+    fn find(&self, code: ErrorCode, problem: &str, has_it: impl Fn(&Row) -> bool) -> Option<Diagnostic> {
+        let FollowedConsumer { name, reason, .. } = &self.rows.iter().find(|row| has_it(row))?.consumer;
+        let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        Some(Diagnostic::new(code, format!("consumer '{name}' {problem}{reason}")))
+    }
+
+    fn conflict(&self) -> Option<Diagnostic> {
+        let is_doubled = |row: &Row| row.consumer.active == ActiveSite::Both;
+        let is_supported = |row: &Row| row.consumer.role != ConsumerRole::Unsupported;
+        self.find(ErrorCode::ConsumersBothActive, "cannot move", |row| is_doubled(row) && is_supported(row))
+            .or_else(|| self.find(ErrorCode::ConsumersDiverged, "cannot move", |row| row.is_diverged))
+            .or_else(|| self.find(ErrorCode::ConsumerBacklogMissing, "cannot move", |it| it.consumer.missing > Some(0)))
+            .or_else(|| {
+                let is_stalled = |row: &Row| row.inactive_since.is_some_and(is_old);
+                self.find(ErrorCode::ConsumersNotActive, "is paused at both sites", is_stalled)
+            })
+    }
+
     fn behind(&self) -> Option<Diagnostic> {
-        if let Some((_, error)) = self.failure.as_ref().filter(|(since, _)| age(*since) > MAX_AGE_SECONDS) {
+        if let Some((_, error)) = self.failure.as_ref().filter(|(since, _)| is_old(*since)) {
             return Some(Diagnostic::new(ErrorCode::ConsumersBehind, format!("failed to update consumers: {error}")));
         }
-        let mut following = self.rows.iter().filter(|row| row.consumer.role == ConsumerRole::Following);
-        let row = following.find(|row| age(row.applied.unwrap_or(row.since)) > MAX_AGE_SECONDS)?;
-        Some(row.diagnostic(ErrorCode::ConsumersBehind, &format!("is more than {MAX_AGE_SECONDS} s behind")))
+        self.find(ErrorCode::ConsumersBehind, &format!("is more than {MAX_AGE_SECONDS} s behind"), |row| {
+            row.consumer.role == ConsumerRole::Following && is_old(row.applied.unwrap_or(row.since))
+        })
     }
 
     fn unsupported(&self) -> Option<Diagnostic> {
-        let row = self.rows.iter().find(|row| row.consumer.role == ConsumerRole::Unsupported)?;
-        Some(row.diagnostic(ErrorCode::ConsumerUnsupported, "cannot follow its source"))
-    }
-}
-
-impl Row {
-    fn diagnostic(&self, code: ErrorCode, problem: &str) -> Diagnostic {
-        let reason = self.consumer.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        Diagnostic::new(code, format!("consumer '{}' {problem}{reason}", self.consumer.name))
+        self.find(ErrorCode::ConsumerUnsupported, "cannot follow its source", |row| {
+            row.consumer.role == ConsumerRole::Unsupported
+        })
     }
 }

@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::consumers::ownership::Ownership;
+use rhio_core::messages::consumers::roles::{Role, Term};
 use rhio_core::settings::router::ConsumerPatterns;
 use rhio_core::subject::Filter;
 use rhio_core::wire::MAX_LOGS;
@@ -38,6 +39,9 @@ struct Request {
     filter: String,
     #[serde(default)]
     consumers: Vec<String>,
+    /// Also list consumers that are not durable. A 0.4 subscriber would copy them.
+    #[serde(default)]
+    with_ephemeral: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -56,8 +60,12 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
         Diagnostic::new(code, format!("author {} did not describe '{filter}': {why}", author.short()))
     };
     let patterns = if with_consumers { subscription.consumers() } else { ConsumerPatterns::default() };
-    let request = serde_json::to_vec(&Request { filter: filter.to_string(), consumers: patterns.0.clone() })
-        .map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
+    let request = serde_json::to_vec(&Request {
+        filter: filter.to_string(),
+        consumers: patterns.0.clone(),
+        with_ephemeral: true,
+    })
+    .map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
     let body = services::request(&cx.replication, author, DESCRIBE, &request)
         .await
         .map_err(|error| services::diagnose(&cx.replication, author, DESCRIBE, &error))?;
@@ -89,6 +97,18 @@ pub fn is_applied(subscription: &Subscription, stream: &DescribedStream) -> bool
     stream.unsigned == Some(0) && stream.logs.iter().all(|log| committed.get(&log.id).copied() >= log.head)
 }
 
+/// Waits until [`is_applied`] holds for every stream. Returns whether it does.
+pub async fn wait_until_applied(subscription: &Subscription, description: &Description, deadline: Instant) -> bool {
+    while !description.streams.iter().all(|stream| is_applied(subscription, stream)) {
+        let is_unsigned = description.streams.iter().any(|stream| stream.unsigned != Some(0));
+        if is_unsigned || subscription.control.is_paused() || Instant::now() >= deadline {
+            return false;
+        }
+        sleep(CATCH_UP_INTERVAL).await;
+    }
+    true
+}
+
 /// Answers one request.
 pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let response = match timeout(SERVE_TIMEOUT, Box::pin(respond(cx, peer, &body))).await {
@@ -106,13 +126,15 @@ struct Query {
     peer: PublicKey,
     filter: Filter,
     consumers: ConsumerPatterns,
+    with_ephemeral: bool,
     catch_up_by: Instant,
 }
 
 impl Query {
     fn parse(peer: PublicKey, body: &[u8]) -> anyhow::Result<Self> {
         ensure!(body.len() <= MAX_REQUEST_BYTES, "the request is too large");
-        let Request { filter, consumers } = serde_json::from_slice(body).context("the request is malformed")?;
+        let Request { filter, consumers, with_ephemeral } =
+            serde_json::from_slice(body).context("the request is malformed")?;
         let is_valid =
             consumers.len() <= ConsumerPatterns::MAX && consumers.iter().all(|it| ConsumerPatterns::is_valid(it));
         ensure!(is_valid, "the consumer patterns are invalid");
@@ -121,6 +143,7 @@ impl Query {
             peer,
             filter,
             consumers: ConsumerPatterns(consumers),
+            with_ephemeral,
             catch_up_by: Instant::now() + CATCH_UP_TIMEOUT,
         })
     }
@@ -163,21 +186,33 @@ async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream
     let is_selected = |name: &str| shared.matches(name) && query.consumers.matches(name);
     stream.leaderless = listing.unavailable.into_iter().find(|name| is_selected(name));
     stream.consumers = listing.durable;
+    stream.consumers.extend(listing.ephemeral.into_iter().filter(|_| query.with_ephemeral));
     stream
         .consumers
         .retain(|consumer| is_selected(&consumer.name) && readable.iter().any(|it| consumer.overlaps(&it.filter)));
     stream.consumers.sort_by(|a, b| a.name.cmp(&b.name));
     stream.is_truncated = stream.consumers.len() > MAX_CONSUMERS;
     stream.consumers.truncate(MAX_CONSUMERS);
-    stream.demoted = stream.consumers.iter().filter(|it| it.is_standby).map(|it| it.name.clone()).collect();
-    if !stream.demoted.is_empty() {
-        let record = cx.consumers.record(&stream.name);
-        let known = record.known.lock().clone();
-        let ownership: Ownership = match known {
-            Some(known) => known,
-            None => cx.state.inherited_record(record.stored.subject()).await?.unwrap_or_default(),
-        };
-        stream.demoted.retain(|name| ownership.entries.get(name).is_some_and(|entry| entry.is_demoted));
+    add_roles(cx, stream).await
+}
+
+/// The record is read after the consumers, and stored before they change, so an active one never has an outdated term.
+async fn add_roles(cx: &Context, stream: &mut DescribedStream) -> anyhow::Result<()> {
+    let record = cx.consumers.record(&stream.name);
+    let known = record.known.lock().clone();
+    let ownership: Ownership = match known {
+        Some(known) => known,
+        None => cx.state.inherited_record(record.stored.subject()).await?.unwrap_or_default(),
+    };
+    let terms = stream.terms.insert(BTreeMap::new());
+    for consumer in &mut stream.consumers {
+        match ownership.role(&consumer.name, consumer.is_standby) {
+            Role::Active => consumer.is_standby = false,
+            Role::Demoted => stream.demoted.push(consumer.name.clone()),
+            Role::Copy => {}
+        }
+        let term = ownership.term(&consumer.name);
+        terms.extend((term != Term::default()).then(|| (consumer.name.clone(), term)));
     }
     Ok(())
 }

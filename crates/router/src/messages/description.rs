@@ -1,5 +1,8 @@
 //! What an author reports about its source streams. It is JSON on the wire, and unknown fields are ignored.
 
+use std::collections::BTreeMap;
+
+use rhio_core::messages::consumers::roles::{Role, Site, Term};
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_core::wire::MAX_LOGS;
@@ -46,6 +49,9 @@ pub struct DescribedStream {
     /// The consumers on standby that still have their application's position. The others on standby are copies.
     #[serde(default)]
     pub demoted: Vec<String>,
+    /// The terms of the consumers that have one; `None` from a 0.4 peer.
+    #[serde(default)]
+    pub terms: Option<BTreeMap<String, Term>>,
     /// A selected consumer that is not listed because it has no leader.
     pub leaderless: Option<String>,
     /// More than [`MAX_CONSUMERS`] match.
@@ -69,6 +75,21 @@ impl Description {
 }
 
 impl DescribedStream {
+    pub fn consumer(&self, name: &str) -> Option<&ConsumerSnapshot> {
+        self.consumers.iter().find(|consumer| consumer.name == name)
+    }
+
+    /// The role and term of one of its consumers.
+    pub fn site(&self, consumer: &ConsumerSnapshot) -> Site {
+        let role = match consumer.is_standby {
+            false => Role::Active,
+            true if self.demoted.contains(&consumer.name) => Role::Demoted,
+            true => Role::Copy,
+        };
+        let term = self.terms.as_ref().map(|terms| terms.get(&consumer.name).copied().unwrap_or_default());
+        Site { role, term, is_unused: consumer.is_unused(self.first_seq) }
+    }
+
     fn is_valid(&self) -> bool {
         let are_filters =
             |list: &[String]| list.len() <= MAX_SUBJECTS && list.iter().all(|it| Filter::parse(it).is_ok());
@@ -78,6 +99,7 @@ impl DescribedStream {
             && are_filters(&self.subjects)
             && self.logs.len() <= MAX_LOGS
             && self.demoted.len() <= MAX_CONSUMERS
+            && self.terms.as_ref().is_none_or(|terms| terms.len() <= MAX_CONSUMERS)
             && self.leaderless.as_deref().is_none_or(is_jetstream_name)
             && self.consumers.len() <= MAX_CONSUMERS
             && self.consumers.iter().all(|consumer| is_jetstream_name(&consumer.name))

@@ -136,6 +136,7 @@ impl Runner {
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _permit = self.scan_permit(progress).await;
                 let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
+                let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
                 Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, target, verification)).await))
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {

@@ -11,7 +11,7 @@ use super::jobs::JobKind;
 pub fn conclude(kind: &JobKind, job: Job) -> Job {
     let has_succeeded = job.errors.is_empty()
         && job.verifications.iter().all(|one| one.result == Comparison::Equal)
-        && !job.moves.iter().any(|one| fails_readiness_check(kind, one));
+        && !job.moves.iter().any(|one| fails_readiness_check(kind, one) || promotes_nothing(kind, one));
     let mut lines: Vec<String> = job.moves.iter().flat_map(|one| move_lines(kind, one)).collect();
     lines.extend(job.verifications.iter().flat_map(verification_lines));
     lines.extend(job.pruned.iter().flat_map(prune_lines));
@@ -27,6 +27,13 @@ pub fn counted(count: u64, noun: &str) -> String {
 
 fn fails_readiness_check(kind: &JobKind, moved: &Move) -> bool {
     matches!(kind, JobKind::Promote { dry_run: true, force: false, .. }) && !moved.ready
+}
+
+fn promotes_nothing(kind: &JobKind, moved: &Move) -> bool {
+    let is_unsupported = |consumer: &MovedConsumer| consumer.role == ConsumerRole::Unsupported;
+    matches!(kind, JobKind::Promote { force: true, .. })
+        && !moved.consumers.is_empty()
+        && moved.consumers.iter().all(is_unsupported)
 }
 
 fn notes(notes: &[String]) -> impl Iterator<Item = String> {

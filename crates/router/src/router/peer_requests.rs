@@ -54,12 +54,13 @@ impl PeerRequests {
 
     /// Registers the router's own services.
     pub(super) fn register_builtin(&self) {
-        let services: [(&'static str, Builtin); 5] = [
+        let services: [(&'static str, Builtin); 6] = [
             (service::DESCRIBE, |layers, peer, body| Box::pin(describe::serve(&layers.messages, peer, body))),
             (service::INSTANCE, |layers, _, _| {
                 Box::pin(async move { Some(Bytes::copy_from_slice(&layers.replication.instances.own)) })
             }),
             (service::LOCATE, |layers, peer, body| Box::pin(consumers::locate::serve(&layers.messages, peer, body))),
+            (service::BACKLOG, |layers, peer, body| Box::pin(consumers::backlog::serve(&layers.messages, peer, body))),
             (service::DIGESTS, |layers, peer, body| Box::pin(verify::server::serve(&layers.messages, peer, body))),
             (service::OMISSIONS, |layers, peer, body| Box::pin(author_queries::serve(layers, peer, body))),
         ];

@@ -45,7 +45,7 @@ pub struct Cursor {
     pub next: u64,
     /// `None` while `next` may still advance.
     pub stop: Option<Stop>,
-    /// Matching messages from `next` on, if it counts.
+    /// Matching messages that it has seen from `next` on.
     pub pending: u64,
     /// How many of those are acknowledged at the source.
     pub replayed: u64,
@@ -53,13 +53,14 @@ pub struct Cursor {
     pub unacknowledged: u64,
     /// The local sequence up to which this site has acknowledged. An absent message up to there does not pin it.
     pub base: u64,
-    counts: bool,
+    /// The last source sequence that it counts; `None` if it looks for a position.
+    through: Option<u64>,
     is_done: bool,
 }
 
 impl Cursor {
-    /// Starts at `next`. With `counts`, the scan continues past the stop to count what will be delivered.
-    pub fn new(filters: Vec<Filter>, floor: u64, next: u64, counts: bool) -> Self {
+    /// Looks for the first unacknowledged message from `next` on.
+    pub fn new(filters: Vec<Filter>, floor: u64, next: u64) -> Self {
         Self {
             filters,
             floor,
@@ -69,9 +70,14 @@ impl Cursor {
             replayed: 0,
             unacknowledged: 0,
             base: 0,
-            counts,
+            through: None,
             is_done: false,
         }
+    }
+
+    /// Stays at `next`, and counts what a consumer there would deliver. Source sequences above `through` are only pending.
+    pub fn counting(filters: Vec<Filter>, floor: u64, next: u64, through: u64) -> Self {
+        Self { through: Some(through), stop: Some(Stop::Unacknowledged), ..Self::new(filters, floor, next) }
     }
 
     /// Whether it needs no more messages.
@@ -102,7 +108,7 @@ impl Cursor {
             match location {
                 Location::At(source) if source > self.floor => {
                     self.stop_at(seq, Stop::Unacknowledged);
-                    self.unacknowledged += 1;
+                    self.unacknowledged += u64::from(self.through.is_none_or(|through| source <= through));
                 }
                 Location::Absent if seq > self.base => self.stop_at(seq, Stop::Absent),
                 Location::At(_) | Location::Dropped | Location::Absent => {
@@ -114,7 +120,7 @@ impl Cursor {
                 }
             }
             self.pending += u64::from(self.stop.is_some());
-            self.is_done |= !self.counts && (self.unacknowledged > 0 || self.is_held_back());
+            self.is_done |= self.through.is_none() && (self.unacknowledged > 0 || self.is_held_back());
         }
         if self.stop.is_none() {
             self.next = self.next.max(seq + 1);
@@ -130,14 +136,16 @@ impl Cursor {
     /// Takes over an earlier scan's result if the same unacknowledged message still stops it.
     pub fn reuse(&mut self, earlier: &Self) {
         let is_same = (&self.filters, self.floor, self.next) == (&earlier.filters, earlier.floor, earlier.next);
-        if is_same && !self.counts && earlier.stop == Some(Stop::Unacknowledged) {
+        if is_same && earlier.stop == Some(Stop::Unacknowledged) {
             self.stop_at(self.next, Stop::Unacknowledged);
         }
     }
 
     fn stop_at(&mut self, seq: u64, stop: Stop) {
         if self.stop.is_none() {
-            (self.next, self.stop, self.is_done) = (seq, Some(stop), !self.counts && stop != Stop::Absent);
+            self.next = seq;
+            self.stop = Some(stop);
+            self.is_done = stop != Stop::Absent;
         }
     }
 }
@@ -149,7 +157,7 @@ mod tests {
 
     /// Scans for a consumer of subject `a` whose floor is 10.
     fn scan(messages: &[(&str, Location)]) -> Cursor {
-        let mut cursor = Cursor::new(vec![Filter::parse("a").unwrap()], 10, 1, true);
+        let mut cursor = Cursor::new(vec![Filter::parse("a").unwrap()], 10, 1);
         for (seq, (subject, location)) in (1..).zip(messages) {
             cursor.visit(seq, subject.as_bytes(), *location);
         }
@@ -160,7 +168,7 @@ mod tests {
     #[test]
     fn a_pin_holds_back_only_above_the_base_and_before_an_acknowledged_message() {
         for (base, after, expected) in [(0, At(10), (1, true)), (0, At(11), (1, false)), (1, At(10), (3, false))] {
-            let mut cursor = Cursor { base, ..Cursor::new(Vec::new(), 10, 1, false) };
+            let mut cursor = Cursor { base, ..Cursor::new(Vec::new(), 10, 1) };
             cursor.visit(1, b"a", Absent);
             cursor.visit(2, b"a", after);
             assert_eq!((cursor.next, cursor.is_held_back()), expected);
@@ -174,17 +182,17 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_messages_behind_the_stop_are_replayed() {
+    fn it_stops_at_the_first_message_that_is_not_acknowledged() {
         for (location, stop) in [(At(11), Stop::Unacknowledged), (Absent, Stop::Absent)] {
             let cursor = scan(&[("a", At(10)), ("a", location), ("a", At(9)), ("b", At(8)), ("a", At(12))]);
-            assert_eq!((cursor.next, cursor.stop, cursor.pending, cursor.replayed), (2, Some(stop), 3, 1));
+            assert_eq!((cursor.next, cursor.stop), (2, Some(stop)));
             assert!(cursor.is_complete());
         }
     }
 
     #[test]
     fn an_unlocated_message_leaves_the_scan_incomplete() {
-        for first in [Unknown, At(11)] {
+        for first in [Unknown, Absent] {
             let cursor = scan(&[("a", first), ("a", Unknown), ("a", At(1))]);
             assert_eq!((cursor.next, cursor.is_complete()), (1, false));
         }

@@ -2,3 +2,5 @@
 
 pub mod cursor;
 pub mod ownership;
+pub mod promotion;
+pub mod roles;

@@ -1,8 +1,10 @@
 //! Which consumers of a destination stream rhio may change, and for which subscription.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+use super::roles::{PromotionKind, Role, Site, Term};
 
 /// Most consumers that rhio manages in one stream.
 pub const MAX_ENTRIES: usize = 1024;
@@ -11,15 +13,13 @@ pub const MAX_ENTRIES: usize = 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ownership {
-    /// The stream's creation time, for which each `base` is valid.
+    /// The stream's creation time, for which the local sequences are valid.
     pub created: u64,
-    /// The promoted subscriptions.
-    pub promoted: BTreeSet<String>,
     /// The consumers, by name.
     pub entries: BTreeMap<String, Entry>,
 }
 
-/// A consumer that rhio has created or demoted.
+/// A consumer that rhio has created, demoted, or seen at both sites.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
@@ -29,21 +29,28 @@ pub struct Entry {
     pub is_promoted: bool,
     /// It still has the position at which this site's application left it.
     pub is_demoted: bool,
+    /// This site did not publish it when it was demoted, so no other site can take its position.
+    pub is_one_way: bool,
     /// The local sequence up to which it was acknowledged at this site.
     pub base: u64,
     /// The source stream's incarnation and the source consumer's floor, while that consumer is active.
     pub source: Option<(String, u64)>,
+    /// Its term.
+    pub term: Term,
+    /// The local sequence at which its last promotion started it.
+    pub promoted_at: u64,
+    /// A later term of the other site, which it has seen while it was active.
+    pub challenge: Option<Challenge>,
 }
 
-/// The state of a consumer at one site.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Presence {
-    /// It does not exist.
-    Absent,
-    /// rhio has paused it.
-    Standby,
-    /// An application may be using it.
-    Active,
+/// The moment at which an active consumer first saw that the other site had been promoted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Challenge {
+    /// The number of the other site's term.
+    pub term: u64,
+    /// The highest local sequence that had been delivered.
+    pub delivered: u64,
 }
 
 /// What a subscription does with a consumer that it selects.
@@ -57,6 +64,8 @@ pub enum Claim {
     Local,
     /// Leave it to the subscription that owns it.
     Taken,
+    /// It was promoted and then deleted here. Its application may be re-creating it, so a paused copy would block that.
+    Deleted,
     /// Do not create it.
     Ignore,
 }
@@ -65,30 +74,96 @@ impl Ownership {
     /// Forgets the local sequences of an earlier stream of this name.
     pub fn set_created(&mut self, created: u64) {
         if std::mem::replace(&mut self.created, created) != created {
-            self.entries.values_mut().for_each(|entry| entry.base = 0);
+            for entry in self.entries.values_mut() {
+                entry.base = 0;
+                entry.promoted_at = 0;
+            }
         }
     }
 
-    /// Decides for subscription `key`. `has_rival` says that another subscription owns the consumer and still selects it.
-    pub fn claim(&self, key: &str, name: &str, (local, source): (Presence, Presence), has_rival: bool) -> Claim {
+    /// The role of a local consumer. `is_paused` says that rhio has paused it.
+    pub fn role(&self, name: &str, is_paused: bool) -> Role {
+        match self.entries.get(name) {
+            _ if !is_paused => Role::Active,
+            // An interrupted promotion, which the next round finishes.
+            Some(entry) if entry.is_promoted => Role::Active,
+            Some(entry) if entry.is_demoted => Role::Demoted,
+            _ => Role::Copy,
+        }
+    }
+
+    /// The term of a local consumer.
+    pub fn term(&self, name: &str) -> Term {
+        self.entries.get(name).map(|entry| entry.term).unwrap_or_default()
+    }
+
+    /// Decides for a subscription. A role is `None` where the consumer does not exist. `has_rival` says that another
+    /// subscription owns the consumer and still selects it.
+    pub fn claim(&self, name: &str, local: Option<Role>, source: Option<Role>, has_rival: bool) -> Claim {
         let entry = self.entries.get(name);
         let is_promoted = entry.is_some_and(|entry| entry.is_promoted);
-        let follows = !self.promoted.contains(key);
-        let takes_over = follows && source == Presence::Active && entry.is_some_and(|entry| entry.source.is_none());
+        let takes_over = source == Some(Role::Active) && entry.is_some_and(|entry| entry.source.is_none());
         match (local, source) {
-            (Presence::Absent, Presence::Absent) => Claim::Ignore,
-            (Presence::Absent, _) if is_promoted || !follows => Claim::Ignore,
-            // With two-way replication, this would bring back a consumer that was deleted here.
-            (Presence::Absent, Presence::Standby) if entry.is_none() => Claim::Ignore,
-            _ if is_promoted && !has_rival => Claim::Promoted,
+            // With two-way replication, a copy would bring back a consumer that was deleted here.
+            (None, None | Some(Role::Copy)) => Claim::Ignore,
             _ if has_rival && (is_promoted || !takes_over) => Claim::Taken,
-            (Presence::Active, _) => Claim::Local,
+            (None, _) if is_promoted => Claim::Deleted,
+            _ if is_promoted => Claim::Promoted,
+            (Some(Role::Active), _) => Claim::Local,
             _ => Claim::Follow,
         }
     }
 }
 
 impl Entry {
+    /// Records how far the active consumer had `delivered` when it first saw a later term at the source.
+    pub fn observe(&mut self, source: Site, delivered: u64) {
+        let known = self.challenge.map_or(self.term.number, |challenge| challenge.term);
+        if source.role != Role::Copy && !source.is_drill() && source.number() > known {
+            self.challenge = Some(Challenge { term: source.number(), delivered });
+        }
+    }
+
+    /// Records that the active consumer is paused, with this ack `floor` and last delivery.
+    pub fn demote(&mut self, floor: u64, delivered: u64, is_shared: bool) {
+        // It was still in use after the other site's promotion, so that site is not its successor.
+        if let Some(challenge) = self.challenge.take().filter(|challenge| challenge.delivered != delivered) {
+            self.term.number = challenge.term;
+        }
+        // The source will receive what was written during a drill, and its application has yet to process that.
+        if !(is_shared && self.term.promotion == Some(PromotionKind::Drill)) {
+            self.base = floor;
+        }
+        self.is_promoted = false;
+        self.is_demoted = true;
+        self.is_one_way = !is_shared;
+        self.source = None;
+    }
+
+    /// Where the consumer must go back to before it becomes a copy: the start of its drill.
+    pub fn drill_start(&self) -> Option<u64> {
+        (self.term.promotion == Some(PromotionKind::Drill)).then_some(self.promoted_at.max(1))
+    }
+
+    /// Makes the paused consumer a copy of the source's.
+    pub fn follow(&mut self, source: Site) {
+        self.is_demoted = false;
+        self.term = Term { number: source.number(), promotion: None };
+        self.challenge = None;
+    }
+
+    /// Activates the consumer at local sequence `position`. With a `kind`, it starts a term after every known one.
+    pub fn promote(&mut self, kind: Option<PromotionKind>, source: Option<Site>, position: u64) {
+        if kind.is_some() {
+            let seen = self.challenge.take().map_or(0, |challenge| challenge.term);
+            let highest = self.term.number.max(seen).max(source.map_or(0, Site::number));
+            self.term = Term { number: highest.saturating_add(1), promotion: kind };
+            self.promoted_at = position;
+        }
+        self.is_promoted = true;
+        self.is_demoted = false;
+    }
+
     /// Whether the active source consumer has been reset or re-created below the floor that was seen last.
     /// Its floor alone does not show that: it falls back when a filtered consumer has pending acks again.
     pub fn is_rewound(&self, incarnation: &str, delivered: u64) -> bool {
@@ -98,7 +173,8 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use super::Presence::{Absent, Active, Standby};
+    use super::super::roles::tests::site;
+    use super::Role::{Active, Copy, Demoted};
     use super::*;
 
     fn with(entry: Entry) -> Ownership {
@@ -108,27 +184,38 @@ mod tests {
     #[test]
     fn an_active_or_promoted_consumer_never_follows() {
         let promoted = with(Entry { is_promoted: true, ..Entry::default() });
-        for (source, has_rival) in [(Active, false), (Active, true), (Standby, false), (Absent, false)] {
+        for (source, has_rival) in [(Some(Active), false), (Some(Active), true), (Some(Demoted), false), (None, false)]
+        {
             for record in [Ownership::default(), with(Entry::default())] {
-                assert_ne!(record.claim("k", "c", (Active, source), has_rival), Claim::Follow);
+                assert_ne!(record.claim("c", Some(Active), source, has_rival), Claim::Follow);
             }
-            for local in [Absent, Standby, Active] {
-                assert_ne!(promoted.claim("k", "c", (local, source), has_rival), Claim::Follow);
+            for local in [None, Some(Active)] {
+                assert_ne!(promoted.claim("c", local, source, has_rival), Claim::Follow);
             }
         }
     }
 
     #[test]
-    fn a_standby_copy_does_not_bring_back_its_original() {
-        assert_eq!(Ownership::default().claim("k", "c", (Absent, Standby), false), Claim::Ignore);
-        assert_eq!(Ownership::default().claim("k", "c", (Absent, Active), false), Claim::Follow);
+    fn a_copy_does_not_bring_back_its_original() {
+        let claims = [Copy, Demoted, Active].map(|source| Ownership::default().claim("c", None, Some(source), false));
+        assert_eq!(claims, [Claim::Ignore, Claim::Follow, Claim::Follow]);
     }
 
     #[test]
     fn a_consumer_changes_owner_only_towards_the_active_site() {
         let bound = with(Entry { source: Some((String::new(), 1)), ..Entry::default() });
-        assert_eq!(bound.claim("k", "c", (Standby, Active), true), Claim::Taken);
-        assert_eq!(with(Entry::default()).claim("k", "c", (Standby, Standby), true), Claim::Taken);
-        assert_eq!(with(Entry::default()).claim("k", "c", (Standby, Active), true), Claim::Follow);
+        assert_eq!(bound.claim("c", Some(Copy), Some(Active), true), Claim::Taken);
+        assert_eq!(with(Entry::default()).claim("c", Some(Copy), Some(Copy), true), Claim::Taken);
+        assert_eq!(with(Entry::default()).claim("c", Some(Copy), Some(Active), true), Claim::Follow);
+    }
+
+    #[test]
+    fn a_consumer_that_is_used_after_the_other_sites_promotion_reaches_its_term() {
+        for (delivered, term) in [(5, 0), (6, 1)] {
+            let mut entry = Entry::default();
+            entry.observe(site(Active, 1, Some(PromotionKind::Forced)), 5);
+            entry.demote(delivered, delivered, true);
+            assert_eq!(entry.term.number, term);
+        }
     }
 }

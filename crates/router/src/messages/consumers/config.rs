@@ -66,27 +66,41 @@ pub fn filters(config: &Config) -> Result<Vec<Filter>> {
 
 /// A warning if an operator has paused the consumer, because a move does not keep that pause.
 pub fn pause_warning(consumer: &ConsumerSnapshot) -> Option<String> {
-    let (name, until) = (&consumer.name, consumer.config.get("pause_until")?.as_str()?);
-    let is_paused = !consumer.is_standby && OffsetDateTime::parse(until, &Rfc3339).ok()? > OffsetDateTime::now_utc();
-    is_paused.then(|| {
-        format!(
-            "consumer '{name}' was paused until {until}; a move drops that pause, so pause it again after the promotion"
-        )
-    })
+    let until = paused_until(consumer)?;
+    Some(format!(
+        "consumer '{}' was paused until {until}; a move drops that pause, so pause it again after the promotion",
+        consumer.name
+    ))
 }
 
-/// Fails if NATS would refuse to reset the consumer.
+/// The end of an operator's pause.
+pub fn paused_until(consumer: &ConsumerSnapshot) -> Option<&str> {
+    let until = consumer.config.get("pause_until")?.as_str()?;
+    (!consumer.is_standby && OffsetDateTime::parse(until, &Rfc3339).ok()? > OffsetDateTime::now_utc()).then_some(until)
+}
+
+/// The subject to which a push consumer delivers.
+pub fn target(config: &Config) -> Option<&str> {
+    config.get("deliver_subject")?.as_str()
+}
+
+/// Whether it is durable and starts at the end of the stream. It cannot follow, but can be created during a move.
+pub fn starts_at_end(config: &Config) -> bool {
+    config.contains_key("durable_name") && config.get("deliver_policy").is_some_and(|policy| policy == "new")
+}
+
+/// Fails if NATS would refuse to reset the consumer, or would not keep it.
 pub fn check_movable(config: &Config) -> Result<()> {
+    ensure!(config.contains_key("durable_name"), "it has no 'durable_name'");
     ensure!(config.get("deliver_policy").and_then(Value::as_str) == Some("all"), "its deliver policy is not 'all'");
     Ok(())
 }
 
-/// The configuration for a stream with so many `replicas`. The error says why the consumer cannot follow.
+/// The configuration for a stream with so many `replicas`. The error says why the consumer cannot be copied.
 pub fn derive(source: &ConsumerSnapshot, subscribed: &Filter, map: &SubjectMap, replicas: u64) -> Result<Config> {
     ensure!(!consumers::is_reserved(&source.name), "its name is reserved for rhio");
-    check_movable(&source.config)?;
     let mut config = portable(&source.config);
-    let target = config.get("deliver_subject").and_then(Value::as_str).unwrap_or_default();
+    let target = target(&config).unwrap_or_default();
     ensure!(!RESERVED_TARGETS.iter().any(|prefix| target.starts_with(prefix)), "it delivers to a reserved subject");
     map_filters(&mut config, subscribed, map)?;
     let wanted = source.config.get("num_replicas").and_then(Value::as_u64).filter(|wanted| *wanted <= replicas);
@@ -146,7 +160,6 @@ mod tests {
     #[test]
     fn unsupported_consumers_are_refused() {
         for settings in [
-            json!({ "deliver_policy": "new" }),
             json!({ "deliver_subject": "$KV.a.b" }),
             json!({ "deliver_subject": "rhio.status" }),
             json!({ "deliver_subject": "rhio-deltas.users" }),

@@ -1,73 +1,108 @@
-//! `rhio demote`: pauses this site's consumers and lets them follow the source. It needs no peer.
+//! `rhio demote`: pauses this site's consumers, so that another site can take over. It needs no peer.
+
+use std::time::Duration;
 
 use anyhow::Result;
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
+use rhio_core::messages::consumers::roles::{Relation, Role};
 use rhio_nats::consumers::{Change, ConsumerSnapshot};
+use tokio::time::timeout;
 use tracing::info;
 
-use super::config;
 use super::destination::{Destination, begin_move};
-use super::round::{self, Outcome};
+use super::{config, view};
 use crate::messages::context::Context;
+use crate::messages::describe::{self, Description};
 use crate::messages::subscription::Subscription;
 
+/// How long a demotion waits for the other site's roles, which only its notes need.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Safe to cancel and to repeat.
-pub async fn demote(cx: &Context, subscription: &Subscription, consumer: Option<&str>) -> Result<Move, CommandError> {
-    if consumer.is_some() {
-        return Err(CommandError::invalid("this node cannot move a single consumer"));
-    }
+pub async fn demote(cx: &Context, subscription: &Subscription, only: Option<&str>) -> Result<Move, CommandError> {
     let mut report = begin_move(cx, subscription)?;
-    let paused = Box::pin(pause_all(cx, subscription, &mut report)).await;
+    let paused = Box::pin(pause_all(cx, subscription, only, &mut report)).await;
     paused.map_err(|error| CommandError::unavailable(format!("failed to demote: {error}; repeat the command")))?;
-    info!(parent: subscription.status.span(), code = "consumers_demoted", "paused the consumers; they now follow the source");
+    if report.consumers.is_empty() && report.notes.is_empty() {
+        let selected = only.map_or_else(|| subscription.consumers().0.join("', '"), str::to_owned);
+        return Err(CommandError::conflict(format!(
+            "nothing to demote: no durable consumer here matches '{selected}'"
+        )));
+    }
+    info!(parent: subscription.status.span(), code = "consumers_demoted", "paused the consumers");
     Ok(report)
 }
 
-async fn pause_all(cx: &Context, subscription: &Subscription, report: &mut Move) -> Result<()> {
+async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>, report: &mut Move) -> Result<()> {
+    let is_selected = |name: &str| only.is_none_or(|only| only == name);
     let record = cx.consumers.record(&subscription.stream);
     let mut destination = Box::pin(Destination::lock(cx, subscription, &record)).await?;
-    let consumers: Vec<ConsumerSnapshot> = destination.consumers.values().cloned().collect();
-    let mut outcomes = Vec::new();
+    let consumers: Vec<ConsumerSnapshot> =
+        destination.consumers.values().filter(|consumer| is_selected(&consumer.name)).cloned().collect();
     for consumer in &consumers {
-        let reason = take_over(&mut destination, consumer).err().map(|error| error.to_string());
+        let reason = record_demotion(&mut destination, consumer).err().map(|error| error.to_string());
         let role = if reason.is_none() { ConsumerRole::Following } else { ConsumerRole::Unsupported };
         report.notes.extend(config::pause_warning(consumer).filter(|_| reason.is_none()));
-        outcomes.push(Outcome { reason, ..Outcome::new(consumer.name.clone(), role) });
+        report.consumers.push(MovedConsumer { name: consumer.name.clone(), role, reason, ..MovedConsumer::default() });
     }
-    destination.ownership.promoted.remove(&destination.key);
-    destination.ownership.entries.retain(|_, entry| !entry.is_promoted || entry.owner != destination.key);
+    destination.ownership.entries.retain(|name, entry| {
+        let is_deleted = entry.is_promoted && entry.owner == destination.key && is_selected(name);
+        report.notes.extend(is_deleted.then(|| format!("consumer '{name}' is no longer promoted here")));
+        !is_deleted
+    });
     // Stored first, or a round would resume a paused consumer that is still recorded as promoted.
     destination.save().await?;
-    for Outcome { name, role, reason, .. } in &outcomes {
-        if *role == ConsumerRole::Following {
-            destination.apply(name, Change::Pause).await?;
+    for moved in &mut report.consumers {
+        if moved.role == ConsumerRole::Following {
+            destination.apply(&moved.name, Change::Pause).await?;
+            Box::pin(destination.suspend(&moved.name)).await?;
+            view::show_moved(&destination, &moved.name, moved.role);
         }
-        let local = destination.consumers.get(name);
-        report.consumers.push(MovedConsumer {
-            name: name.clone(),
-            role: *role,
-            next_sequence: local.map(ConsumerSnapshot::position),
-            pending: local.map(ConsumerSnapshot::backlog),
-            reason: reason.clone(),
-            ..MovedConsumer::default()
-        });
+        let local = destination.consumers.get(&moved.name);
+        moved.next_sequence = local.map(ConsumerSnapshot::position);
+        moved.pending = local.map(ConsumerSnapshot::backlog);
     }
-    report.notes.extend(destination.unavailable.iter().map(|name| {
+    report.notes.extend(destination.unavailable.iter().filter(|name| is_selected(name)).map(|name| {
         format!("consumer '{name}' has no leader and was not paused; if it is durable, repeat the command")
     }));
-    round::show(&destination, &outcomes, None);
+    // Still under the lock, so that no round replaces a position before it is reported.
+    let source = timeout(COMPARE_TIMEOUT, Box::pin(describe::fetch(cx, subscription, true))).await;
+    let source = source.ok().and_then(Result::ok);
+    report.notes.extend(consumers.iter().filter_map(|consumer| note(&destination, source.as_ref(), &consumer.name)));
     Ok(())
 }
 
-fn take_over(destination: &mut Destination<'_>, consumer: &ConsumerSnapshot) -> Result<()> {
+fn record_demotion(destination: &mut Destination<'_>, consumer: &ConsumerSnapshot) -> Result<()> {
     destination.check_retention()?;
     config::check_movable(&consumer.config)?;
-    let is_promoted = destination.ownership.entries.get(&consumer.name).is_some_and(|entry| entry.is_promoted);
-    if is_promoted || !consumer.is_standby {
-        let entry = destination.own(&consumer.name)?;
-        (entry.is_promoted, entry.base, entry.source) = (false, consumer.floor(), None);
-        entry.is_demoted = true;
+    let is_shared = destination.shares(&consumer.name);
+    match destination.ownership.role(&consumer.name, consumer.is_standby) {
+        Role::Active => destination.own(&consumer.name)?.demote(consumer.floor(), consumer.delivered, is_shared),
+        Role::Demoted => destination.own(&consumer.name)?.is_one_way = !is_shared,
+        Role::Copy => {}
     }
     Ok(())
+}
+
+/// What becomes of a demoted consumer's position, unless the other site is about to take it.
+fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str) -> Option<String> {
+    destination.ownership.entries.get(name).filter(|entry| entry.is_demoted)?;
+    let position = destination.consumers.get(name)?.position();
+    let mut streams = source.into_iter().flat_map(|description| &description.streams);
+    let site = streams.find_map(|stream| stream.consumer(name).map(|consumer| stream.site(consumer)));
+    let candidate = site.and_then(|site| destination.candidate(name, site, true));
+    let gives_up = format!("consumer '{name}' gives up its position at sequence {position}");
+    Some(match candidate.map(|candidate| (candidate.relation(), candidate.yields(false))) {
+        Some((Relation::Follows, _)) => format!("{gives_up}, and follows the other site's"),
+        Some((_, true)) => format!("{gives_up} once either site is promoted; 'rhio promote --force' here keeps it"),
+        Some((Relation::Diverged, _)) => format!(
+            "consumer '{name}' keeps its position, because the other site's is not its successor; run 'rhio demote' at \
+             the site whose position is wrong, then 'rhio promote --force' at the other"
+        ),
+        None if source.is_none() => {
+            format!("the other site did not reply; {gives_up} if that site has taken over, or if this was a drill")
+        }
+        _ => return None,
+    })
 }

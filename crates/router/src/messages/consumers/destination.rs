@@ -7,11 +7,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rhio_api::CommandError;
 use rhio_api::model::Move;
 use rhio_core::messages::consumers::ownership::{Entry, MAX_ENTRIES, Ownership};
-use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION};
+use rhio_core::messages::consumers::promotion::Candidate;
+use rhio_core::messages::consumers::roles::{Role, Site};
+use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION, Mode};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::RecordGuard;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::config::{self, Config};
 use crate::messages::consumer_state::StreamRecord;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
@@ -62,8 +65,40 @@ impl<'a> Destination<'a> {
         Ok(Self { cx, subscription, key, stream, consumers, unavailable, ownership, stored, guard, record })
     }
 
-    pub fn is_promoted(&self) -> bool {
-        self.ownership.promoted.contains(&self.key)
+    /// The role and term of a local consumer.
+    pub fn site(&self, name: &str) -> Option<Site> {
+        let consumer = self.consumers.get(name)?;
+        Some(Site {
+            role: self.ownership.role(name, consumer.is_standby),
+            term: Some(self.ownership.term(name)),
+            is_unused: consumer.is_unused(self.stream.extent().first),
+        })
+    }
+
+    /// A local consumer beside the source's.
+    pub fn candidate(&self, name: &str, source: Site, is_fresh: bool) -> Option<Candidate> {
+        let is_one_way = self.ownership.entries.get(name).is_some_and(|entry| entry.is_one_way);
+        Some(Candidate { local: self.site(name)?, source, is_shared: !is_one_way, is_fresh })
+    }
+
+    /// Whether this site publishes the consumer, so that another site can follow it.
+    pub fn shares(&self, name: &str) -> bool {
+        let publications = self.cx.registry.publications();
+        publications.iter().any(|it| it.stream == self.subscription.stream && it.consumers().matches(name))
+    }
+
+    /// The configuration of a copy of the source's consumer.
+    pub fn wanted_config(&self, source: &ConsumerSnapshot) -> Result<Config> {
+        let subscription = self.subscription;
+        config::derive(source, &subscription.filter, &subscription.subjects, self.stream.info().replicas)
+    }
+
+    /// The name of another subscription that owns the consumer and still selects it.
+    pub fn rival(&self, name: &str) -> Option<String> {
+        let entry = self.ownership.entries.get(name).filter(|entry| entry.owner != self.key)?;
+        let subscriptions = self.cx.registry.subscriptions();
+        let owner = subscriptions.iter().find(|other| other.status.state_key() == entry.owner)?;
+        owner.consumers().matches(name).then(|| display_name(owner))
     }
 
     /// Fails if a reset would strand or delete the stream's messages.
@@ -95,19 +130,55 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
-    /// Changes a consumer and waits until the change shows. Only a consumer on standby is moved or updated.
+    /// Suspends the settings that would act on a paused consumer, as its role requires.
+    pub async fn suspend(&mut self, name: &str) -> Result<()> {
+        match self.site(name).map(|site| site.role) {
+            Some(Role::Demoted) => self.set_mode(name, Mode::Demoted).await,
+            Some(Role::Copy) => self.set_mode(name, Mode::Copy).await,
+            Some(Role::Active) | None => Ok(()),
+        }
+    }
+
+    /// Suspends or restores a paused consumer's settings.
+    pub async fn set_mode(&mut self, name: &str, mode: Mode) -> Result<()> {
+        let Some(local) = self.consumers.get(name).filter(|local| local.is_standby && !local.is_in(mode)) else {
+            return Ok(());
+        };
+        let config = local.config.clone();
+        self.configure(name, &config, mode).await
+    }
+
+    /// Creates or updates a paused consumer. After a crash while one is re-created, the next round finds its position again.
+    pub async fn configure(&mut self, name: &str, config: &Config, mode: Mode) -> Result<()> {
+        let Some(local) = self.consumers.get(name) else { return self.apply(name, Change::Create(config, mode)).await };
+        if local.can_update(config, mode) {
+            return self.apply(name, Change::Update(config, mode)).await;
+        }
+        let position = local.position();
+        for change in [Change::Delete, Change::Create(config, mode), Change::Reset(position)] {
+            self.apply(name, change).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes a consumer and waits until the change shows. Only a consumer on standby is moved, updated or deleted.
     pub async fn apply(&mut self, name: &str, change: Change<'_>) -> Result<()> {
         let (client, stream) = (&self.cx.client, self.subscription.stream.as_str());
-        if matches!(change, Change::Reset(_) | Change::Update(_)) {
+        if matches!(change, Change::Reset(_) | Change::Update(..) | Change::Delete) {
             ensure!(consumers::info(client, stream, name).await?.is_standby, "it is no longer paused");
         }
         self.check_lease()?;
         consumers::apply(client, stream, name, change).await?;
+        if matches!(change, Change::Delete) {
+            self.consumers.remove(name);
+            return Ok(());
+        }
         let deadline = Instant::now() + APPLY_TIMEOUT;
         loop {
             let consumer = consumers::info(client, stream, name).await?;
             let is_applied = match change {
-                Change::Create(_) | Change::Update(_) | Change::Reset(_) => true,
+                Change::Create(..) | Change::CreateActive(_) | Change::Reset(_) | Change::Delete => true,
+                Change::Update(_, mode) => consumer.is_in(mode),
                 Change::Pause => consumer.is_standby,
                 Change::Resume => !consumer.is_standby,
             };

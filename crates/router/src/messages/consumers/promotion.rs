@@ -1,37 +1,48 @@
-//! `rhio promote`: waits until the source is drained, then hands the consumers to this site's applications.
+//! `rhio promote`: compares each consumer with its source, then hands it to this site's applications.
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::Result;
 use rhio_api::CommandError;
-use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
-use rhio_nats::consumers::ConsumerSnapshot;
+use rhio_api::model::{ConsumerRole, Move, Verification};
+use rhio_core::messages::consumers::promotion::Plan;
+use rhio_core::messages::consumers::roles::Relation;
+use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::config;
-use super::destination::{Destination, begin_move, display_name};
-use super::round::{self, Options, Outcome, SCAN_BUDGET};
+use super::destination::{Destination, begin_move};
+use super::drain::{self, QuietPeriod};
+use super::outcome::Outcome;
+use super::proof::{self, Backlog};
+use super::report::Reporter;
+use super::round::{self, Options, Promoting, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
-use crate::messages::consumer_state::{Cache, age};
+use super::verdict::{Action, Blocker, Case};
+use super::view;
+use crate::messages::consumer_state::{self, Cache};
 use crate::messages::context::Context;
-use crate::messages::describe;
 use crate::messages::subscription::Subscription;
 use crate::runtime::progress::Progress;
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use crate::status::diagnostic::ErrorCode;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the source must be unchanged to count as drained.
-const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How long a planned promotion waits for an author that does not reply.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 const FORCED_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long one attempt waits for the messages that its snapshot describes.
+const REPLICATION_WAIT: Duration = Duration::from_secs(10);
+/// Attempts that must agree before a refusal, and the most that a dry run makes. Both streams may be changing.
+const CONFIRMATIONS: usize = 3;
+/// Blockers in one error message.
+const MAX_LISTED: usize = 3;
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub struct PromoteOptions {
     /// Move only this consumer.
     pub consumer: Option<String>,
-    /// Evaluate once and change nothing.
+    /// Check readiness, and change no role.
     pub dry_run: bool,
     /// Do not wait for the source.
     pub force: bool,
@@ -39,25 +50,20 @@ pub struct PromoteOptions {
     pub timeout: Duration,
 }
 
-/// What must stand still at the source.
-#[derive(Default, PartialEq)]
-struct Activity {
-    published: Vec<u64>,
-    /// The name, floor and last delivery of each consumer that could move.
-    consumers: Vec<(String, u64, u64)>,
-}
-
 struct Promotion<'a> {
     cx: &'a Context,
     subscription: &'a Subscription,
-    options: PromoteOptions,
-    started: Instant,
+    options: &'a PromoteOptions,
+    deadline: Instant,
     /// When the author last replied.
     reached: Instant,
-    /// The last activity, when it was first seen, and the blocker that names what changed.
-    activity: Option<(Activity, Instant, &'static str)>,
-    /// An error that waiting does not cure.
+    quiet: QuietPeriod,
+    /// An error that ends the command at once.
     refusal: Option<CommandError>,
+    /// An attempt has stored the promotion. Its report stands, even if it then failed to resume a consumer.
+    is_committed: bool,
+    /// Each copy that lacks part of its source's backlog, and how much.
+    shortfalls: Vec<(String, u64)>,
     report: Move,
 }
 
@@ -68,289 +74,308 @@ pub async fn promote(
     options: PromoteOptions,
     progress: &Progress,
 ) -> Result<Move, CommandError> {
-    if options.consumer.is_some() {
-        return Err(CommandError::invalid("this node cannot move a single consumer"));
-    }
-    let (report, started) = (Move { dry_run: options.dry_run, ..begin_move(cx, subscription)? }, Instant::now());
-    let mut promotion = Promotion {
-        cx,
-        subscription,
-        options: options.clone(),
-        started,
-        reached: started,
-        activity: None,
-        refusal: None,
-        report,
-    };
-    progress.phase("reading the source's consumers", None);
-    loop {
-        let (obstacle, error) = match Box::pin(promotion.attempt()).await {
-            Ok(blockers) if blockers.is_empty() || options.dry_run => {
-                promotion.report.notes.extend(blockers);
-                return Ok(promotion.report);
-            }
-            Ok(blockers) => {
-                let obstacle = blockers.into_iter().take(3).collect::<Vec<_>>().join("; ");
-                let message = format!("not promoted within {} s: {obstacle}", options.timeout.as_secs());
-                (obstacle, CommandError::conflict(message))
-            }
-            Err(error) => (
-                error.to_string(),
-                CommandError::unavailable(format!("failed to promote: {error}; repeat the command")),
-            ),
-        };
-        if promotion.refusal.is_some() || options.dry_run || started.elapsed() >= options.timeout {
-            return Err(promotion.refusal.unwrap_or(error));
-        }
-        progress.phase(&obstacle, None);
-        sleep(POLL_INTERVAL).await;
-    }
+    let mut promotion = Promotion::new(cx, subscription, &options)?;
+    Box::pin(promotion.run(progress)).await?;
+    Ok(promotion.report)
 }
 
-impl Promotion<'_> {
-    /// Promotes, or returns what prevents it.
-    async fn attempt(&mut self) -> Result<Vec<String>> {
-        let (cx, subscription) = (self.cx, self.subscription);
-        let PromoteOptions { dry_run, force, timeout, .. } = self.options;
-        let (follower, record) =
-            (cx.consumers.follower(subscription.status.id()), cx.consumers.record(&subscription.stream));
-        let mut cache = follower.cache.lock().await;
-        // Before the destination's end is read, so that the scan includes everything that has been found replicated.
-        let (is_fresh, mut blockers) = Box::pin(self.check_source(&mut cache)).await?;
-        let mut destination = Box::pin(Destination::lock(cx, subscription, &record)).await?;
-        let was_promoted = destination.is_promoted();
-        let counts = dry_run || (!force && blockers.is_empty());
-        let budget = if counts || force { timeout.saturating_sub(self.started.elapsed()) } else { Duration::ZERO };
-        let options = Options { is_fresh, is_promoting: true, counts, dry_run, budget: budget.max(SCAN_BUDGET) };
-        let mut outcomes = Box::pin(round::run(&mut destination, &mut cache, options)).await?;
-        let warnings: Vec<String> = outcomes.iter().filter_map(|outcome| warning(&destination, outcome)).collect();
-        let moves_nothing =
-            outcomes.iter().all(|outcome| matches!(outcome.role, ConsumerRole::Local | ConsumerRole::Unsupported));
-        if moves_nothing && !warnings.is_empty() && is_fresh && !force && !was_promoted {
-            let message =
-                format!("nothing to promote: {}", warnings.into_iter().take(3).collect::<Vec<_>>().join("; "));
-            self.refusal.get_or_insert(CommandError::conflict(message.clone()));
-            bail!(message);
+/// Counts as missing what a consumer still needs, even if the destination's retention explains its absence.
+pub async fn verify_backlog(
+    cx: &Context,
+    subscription: &Subscription,
+    mut verification: Verification,
+    progress: &Progress,
+) -> Verification {
+    let options = PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT };
+    let Ok(mut check) = Promotion::new(cx, subscription, &options) else { return verification };
+    if cx.replication.links.get(&subscription.author).is_some() {
+        // The other obstacles to a move are no difference between the streams.
+        let _ = Box::pin(check.run(progress)).await;
+    }
+    for (name, count) in &check.shortfalls {
+        verification.missing = verification.missing.max(*count);
+        verification.notes.push(format!("{count} messages that consumer '{name}' has yet to process are missing here"));
+    }
+    let reason = verification.reason.take();
+    verification.finish(reason)
+}
+
+fn list(blockers: &[Blocker]) -> String {
+    blockers.iter().take(MAX_LISTED).map(|blocker| blocker.text.as_str()).collect::<Vec<_>>().join("; ")
+}
+
+impl<'a> Promotion<'a> {
+    fn new(cx: &'a Context, subscription: &'a Subscription, options: &'a PromoteOptions) -> Result<Self, CommandError> {
+        Ok(Self {
+            cx,
+            subscription,
+            options,
+            deadline: Instant::now() + options.timeout,
+            reached: Instant::now(),
+            quiet: QuietPeriod::default(),
+            refusal: None,
+            is_committed: false,
+            shortfalls: Vec::new(),
+            report: Move { dry_run: options.dry_run, ..begin_move(cx, subscription)? },
+        })
+    }
+
+    async fn run(&mut self, progress: &Progress) -> Result<(), CommandError> {
+        progress.phase("reading the source's consumers", None);
+        let mut attempts = 0;
+        let mut refusals = 0;
+        loop {
+            let result = Box::pin(self.attempt()).await;
+            if let Some(refusal) = self.refusal.take() {
+                return Err(refusal);
+            }
+            attempts += 1;
+            let is_last = Instant::now() >= self.deadline || (self.options.dry_run && attempts >= CONFIRMATIONS);
+            let obstacle = match result {
+                Ok(blockers) if blockers.is_empty() || (is_last && self.options.dry_run) => {
+                    self.report.notes.extend(blockers.into_iter().map(|blocker| blocker.text));
+                    return Ok(());
+                }
+                Ok(mut blockers) => {
+                    blockers.sort_by_key(|blocker| !blocker.is_final);
+                    refusals = if blockers.iter().any(|blocker| blocker.is_final) { refusals + 1 } else { 0 };
+                    if refusals >= CONFIRMATIONS {
+                        blockers.retain(|blocker| blocker.is_final);
+                        return Err(CommandError::conflict(format!("not promoted: {}", list(&blockers))));
+                    }
+                    if is_last {
+                        let seconds = self.options.timeout.as_secs();
+                        let message = format!("not promoted within {seconds} s: {}", list(&blockers));
+                        return Err(CommandError::conflict(message));
+                    }
+                    list(&blockers)
+                }
+                Err(error) if is_last => {
+                    return Err(CommandError::unavailable(format!("failed to promote: {error}; repeat the command")));
+                }
+                Err(error) => error.to_string(),
+            };
+            progress.phase(&obstacle, None);
+            sleep(POLL_INTERVAL).await;
         }
-        self.report.notes = if was_promoted { Vec::new() } else { warnings };
-        self.report.notes.extend(source_notes(&outcomes, is_fresh));
-        if was_promoted {
-            blockers.clear();
-            self.report.notes.push("already promoted".to_owned());
-        } else if force {
-            self.report.notes.append(&mut blockers);
-            self.report.notes.extend(lag_note(subscription, &cache));
-        } else if is_fresh {
-            blockers.extend(outcomes.iter().filter_map(blocker));
-            if blockers.is_empty() && !dry_run {
-                // The source may have moved during the scan.
-                blockers = Box::pin(self.check_source(&mut cache)).await?.1;
+    }
+
+    /// Promotes, or returns what prevents it.
+    async fn attempt(&mut self) -> Result<Vec<Blocker>> {
+        let PromoteOptions { dry_run, force, .. } = *self.options;
+        let only = self.options.consumer.as_deref();
+        let follower = self.cx.consumers.follower(self.subscription.status.id());
+        let record = self.cx.consumers.record(&self.subscription.stream);
+        let mut cache = follower.cache.lock().await;
+        self.shortfalls.clear();
+        let unreachable = self.refresh(&mut cache).await?;
+        let is_fresh = unreachable.is_none();
+        if let Some(text) = unreachable.clone().filter(|_| !force) {
+            return Ok(vec![Blocker { text, is_final: false }]);
+        }
+        // Before the destination's end is read, so that the scan includes everything that has been found replicated.
+        let undrained = Box::pin(self.undrained(&cache)).await?;
+        let is_drained = !force && undrained.is_empty();
+        let mut destination = Box::pin(Destination::lock(self.cx, self.subscription, &record)).await?;
+        let budget = if is_drained || force { self.remaining() } else { SCAN_BUDGET };
+        let promotion = (!dry_run).then_some(Promoting { consumer: only, force });
+        cache.targets.clear();
+        let options = Options { is_fresh, is_replicated: is_drained, promotion, budget };
+        let mut outcomes = Box::pin(round::run(&mut destination, &mut cache, options)).await?;
+        let unmatched = view::unmatched(&destination, &outcomes);
+        outcomes.retain(|outcome| only.is_none_or(|only| only == outcome.name));
+
+        let mut cases: Vec<Case<'_>> = outcomes.iter().map(|outcome| case(&destination, &cache, outcome)).collect();
+        if is_drained || force {
+            Box::pin(self.prove(&destination, &mut cache, &mut cases, is_fresh)).await?;
+        }
+        self.refusal = self.refusal.take().or_else(|| self.nothing_to_do(&cases, &unmatched));
+        let mut blockers = self.blockers(&cases, &undrained);
+        if !self.is_committed {
+            let reporter = Reporter { destination: &destination, cache: &cache, is_fresh, dry_run, force };
+            Box::pin(reporter.fill(&mut self.report, &cases)).await;
+            if force {
+                self.report.notes.extend(unreachable.into_iter().chain(undrained));
             }
         }
-        self.report.drained = !force && blockers.is_empty();
-        self.report.ready = self.report.drained;
-        let time = cache.snapshot.as_ref().map(|snapshot| snapshot.time);
-        // An earlier attempt may have stored the promotion and failed to resume a consumer. Its report stands.
-        if !was_promoted || self.report.consumers.is_empty() {
-            self.report.consumers = outcomes.iter().map(|outcome| self.moved(&destination, outcome, time)).collect();
+        if only.is_none() && !unmatched.is_empty() {
+            let text = consumer_state::unmatched(&unmatched);
+            if dry_run && !force {
+                blockers.push(Blocker { text, is_final: true });
+            } else {
+                self.report.notes.push(text);
+            }
         }
-        if blockers.is_empty() && !dry_run {
-            cache.lookbacks.clear();
-            Box::pin(commit(&mut destination, &mut outcomes)).await?;
-            info!(parent: subscription.status.span(), code = "consumers_promoted", force, "resumed the consumers; they no longer follow the source");
+        let needs_recheck = !force && !dry_run && blockers.is_empty() && cases.iter().any(needs_drain);
+        let actions: Vec<Action> = cases.iter().map(|case| case.action(force)).collect();
+        if needs_recheck {
+            // The source may have moved during the scan.
+            let unreachable = self.refresh(&mut cache).await?;
+            let moved = unreachable.or_else(|| self.quiet.observe(&cache, only));
+            blockers.extend(moved.map(|text| Blocker { text, is_final: false }));
+        }
+        self.report.ready = blockers.is_empty();
+        self.report.drained = !force && blockers.is_empty();
+        if blockers.is_empty() && !dry_run && self.refusal.is_none() {
+            Box::pin(self.commit(&mut destination, outcomes, actions)).await?;
         }
         Ok(blockers)
     }
 
-    /// Refreshes the snapshot. Returns whether that succeeded, and why the source is not drained.
-    async fn check_source(&mut self, cache: &mut Cache) -> Result<(bool, Vec<String>)> {
-        let timeout = if self.options.force { FORCED_FETCH_TIMEOUT } else { FETCH_TIMEOUT };
-        if let Err(error) = snapshot::refresh(self.cx, self.subscription, cache, timeout).await {
-            snapshot::load(self.cx, self.subscription, cache).await?;
-            return Ok((false, vec![self.unreachable(&error)]));
-        }
-        self.reached = Instant::now();
-        let mut blockers =
-            Vec::from_iter(cache.snapshot.as_ref().and_then(snapshot::problem).map(|problem| problem.to_string()));
-        if !self.options.force {
-            self.refusal = blockers.first().cloned().map(CommandError::conflict);
-            blockers.extend(self.observe(Activity::of(cache)));
-            blockers.extend(self.unreplicated(cache).await?);
-        }
-        let streams = cache.snapshot.iter().flat_map(|snapshot| &snapshot.description.streams);
-        for name in streams.filter_map(|stream| stream.leaderless.as_ref()) {
-            blockers.push(format!("consumer '{name}' has no leader at the source, so its position is unknown"));
-        }
-        Ok((true, blockers))
+    fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(SCAN_BUDGET)
     }
 
-    fn unreachable(&mut self, error: &Diagnostic) -> String {
+    /// Replaces the snapshot, or returns why that failed.
+    async fn refresh(&mut self, cache: &mut Cache) -> Result<Option<String>> {
+        let timeout = if self.options.force { FORCED_FETCH_TIMEOUT } else { FETCH_TIMEOUT };
+        let Err(error) = snapshot::refresh(self.cx, self.subscription, cache, timeout).await else {
+            self.reached = Instant::now();
+            return Ok(None);
+        };
+        snapshot::load(self.cx, self.subscription, cache).await?;
         if self.options.force {
-            return format!("using the last known positions: {error}");
+            return Ok(Some(format!(
+                "using the last known positions, so what the source has stored or processed since is unknown: {error}"
+            )));
         }
         let message = format!("{error}; to promote without the source, use --force");
         if error.cause() == ErrorCode::PeerLacksFeature || self.reached.elapsed() >= UNREACHABLE_TIMEOUT {
             self.refusal = Some(CommandError::unavailable(message.clone()));
         }
-        message
+        Ok(Some(message))
     }
 
-    /// Returns a blocker until the source has been unchanged for the quiet period.
-    fn observe(&mut self, activity: Activity) -> Option<String> {
-        let blocker = match &self.activity {
-            _ if self.options.dry_run => return None,
-            None => "checking that the source is idle",
-            Some((last, since, blocker)) if *last == activity => {
-                return (since.elapsed() < QUIET_PERIOD).then(|| (*blocker).to_owned());
+    /// Why the backlogs cannot be compared yet.
+    async fn undrained(&mut self, cache: &Cache) -> Result<Vec<String>> {
+        let mut reasons = Vec::from_iter(cache.snapshot.as_ref().and_then(snapshot::problem).map(|it| it.to_string()));
+        if !self.options.force {
+            self.refusal = reasons.first().cloned().map(CommandError::conflict);
+            if !self.options.dry_run {
+                reasons.extend(self.quiet.observe(cache, self.options.consumer.as_deref()));
             }
-            Some((last, ..)) if last.published != activity.published => {
-                "the source stream is still growing; stop its producers"
-            }
-            Some(_) => "consumers are still active at the source; stop their applications",
+            let wait = if reasons.is_empty() { REPLICATION_WAIT } else { Duration::ZERO };
+            let deadline = self.deadline.min(Instant::now() + wait);
+            reasons.extend(drain::unreplicated(self.cx, self.subscription, cache, deadline).await?);
+        }
+        for name in cache.streams().iter().filter_map(|stream| stream.leaderless.as_ref()) {
+            reasons.push(format!("consumer '{name}' has no leader at the source, so its position is unknown"));
+        }
+        Ok(reasons)
+    }
+
+    /// Compares the backlogs of the consumers that take or replace the source's position.
+    async fn prove(
+        &mut self,
+        destination: &Destination<'_>,
+        cache: &mut Cache,
+        cases: &mut [Case<'_>],
+        is_fresh: bool,
+    ) -> Result<()> {
+        let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
+        let backlog = match consumer {
+            _ if !is_fresh => Backlog::Reported,
+            _ if dry_run || force => Backlog::PreferCounted,
+            Some(_) => Backlog::Counted,
+            None => Backlog::Reported,
         };
-        self.activity = Some((activity, Instant::now(), blocker));
-        Some(blocker.to_owned())
-    }
-
-    /// Names a subscription from this author into the stream that lacks messages.
-    async fn unreplicated(&self, cache: &Cache) -> Result<Option<String>> {
-        for other in self.cx.registry.subscriptions() {
-            if other.author != self.subscription.author || other.stream != self.subscription.stream {
-                continue;
-            }
-            let description = match &cache.snapshot {
-                Some(snapshot) if other.status.id() == self.subscription.status.id() => snapshot.description.clone(),
-                _ => Box::pin(describe::fetch(self.cx, &other, false)).await.map_err(|error| anyhow!("{error}"))?,
-            };
-            if !description.streams.iter().all(|stream| describe::is_applied(&other, stream)) {
-                let state =
-                    if other.control.is_paused() { "is paused and lacks messages" } else { "is still replicating" };
-                return Ok(Some(format!("subscription '{}' {state}", display_name(&other))));
-            }
-        }
-        Ok(None)
-    }
-
-    fn moved(&self, destination: &Destination<'_>, outcome: &Outcome, time: Option<u64>) -> MovedConsumer {
-        let local = destination.consumers.get(&outcome.name);
-        let mut moved = MovedConsumer {
-            name: outcome.name.clone(),
-            role: outcome.role,
-            next_sequence: outcome.cursor.as_ref().map(|cursor| cursor.next).or(local.map(ConsumerSnapshot::position)),
-            pending: local.map(ConsumerSnapshot::backlog),
-            reason: outcome.reason.clone(),
-            ..MovedConsumer::default()
+        let is_compared = |case: &&Case<'_>| case.plan().is_some() && case.outcome.relation() != Some(Relation::Leads);
+        let compared: Vec<&Outcome> = cases.iter().filter(is_compared).map(|case| case.outcome).collect();
+        // A forced move does not wait long for its report.
+        let deadline = Instant::now() + if force { SCAN_BUDGET } else { self.remaining() };
+        let proofs = match Box::pin(proof::measure(destination, cache, &compared, backlog, deadline)).await {
+            Err(_) if force => return Ok(()),
+            proofs => proofs?,
         };
-        if outcome.role == ConsumerRole::Following {
-            // One that could not be created has no position.
-            moved.role = if moved.next_sequence.is_some() { ConsumerRole::Promoted } else { ConsumerRole::Unsupported };
-            if let Some(cursor) = outcome.completed().filter(|_| self.options.dry_run) {
-                moved.pending = Some(cursor.pending);
-            }
-            moved.replayed = if self.report.drained && outcome.source.is_some() { Some(0) } else { moved.pending };
-            moved.age_seconds = outcome.cursor.as_ref().and(time).map(age);
-        }
-        moved
-    }
-}
-
-impl Activity {
-    fn of(cache: &Cache) -> Self {
-        let mut activity = Self::default();
-        for stream in cache.snapshot.iter().flat_map(|snapshot| &snapshot.description.streams) {
-            activity.published.push(stream.last_published);
-            for consumer in stream.consumers.iter().filter(|consumer| cache.cursors.contains_key(&consumer.name)) {
-                activity.consumers.push((consumer.name.clone(), consumer.floor(), consumer.delivered));
+        for case in cases {
+            case.proof = proofs.get(&case.outcome.name).copied();
+            let skipped = case.proof.map_or(0, |proof| proof.skipped);
+            if skipped > 0 && !force && case.outcome.completed().is_some() {
+                case.is_searching = proof::search_whole_stream(cache, case.outcome);
+                self.shortfalls.extend((!case.is_searching).then(|| (case.outcome.name.clone(), skipped)));
             }
         }
-        activity
+        Ok(())
     }
-}
 
-/// Why promoting this consumer now could repeat messages.
-fn blocker(outcome: &Outcome) -> Option<String> {
-    let Outcome { name, role: ConsumerRole::Following, reason, .. } = outcome else { return None };
-    let problem = match (&outcome.source, outcome.completed()) {
-        (None, _) => return None,
-        (Some(source), _) if source.ack_pending > 0 => {
-            format!(
-                "has unacknowledged messages at the source ({}); let the application acknowledge them",
-                source.ack_pending
-            )
-        }
-        (_, None) => format!("is not ready ({}); try again", reason.as_deref().unwrap_or_default()),
-        (_, Some(cursor)) if cursor.replayed == 0 => return None,
-        (_, Some(cursor)) => match reason {
-            Some(reason) => {
-                format!("would replay {} messages, because {reason}; replicate or delete it", cursor.replayed)
+    /// The error of a command that would report success without having moved or checked anything.
+    fn nothing_to_do(&self, cases: &[Case<'_>], unmatched: &[String]) -> Option<CommandError> {
+        let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
+        let is_left = |case: &Case<'_>| case.action(force) == Action::Leave && !case.outcome.is_taken;
+        let is_done = |case: &Case<'_>| case.outcome.role == ConsumerRole::Promoted || case.outcome.starts_at_end;
+        let reason = match consumer {
+            Some(name) if cases.is_empty() => format!("neither site has a consumer '{name}'"),
+            None if cases.is_empty() && !unmatched.is_empty() => consumer_state::unmatched(unmatched),
+            None if cases.is_empty() => "no selected consumer exists here".to_owned(),
+            _ if force || self.is_committed || !cases.iter().all(is_left) => return None,
+            _ if cases.iter().any(|case| case.blocker(dry_run).is_some()) => return None,
+            _ if dry_run => "every selected consumer is active here; run the check at the standby".to_owned(),
+            _ if cases.iter().any(is_done) && cases.iter().all(|it| it.plan() != Some(Plan::RefuseForced)) => {
+                return None;
             }
-            None => format!(
-                "would replay {} messages; let the application finish its backlog at the source",
-                cursor.replayed
-            ),
-        },
-    };
-    Some(format!("consumer '{name}' {problem}, or use --force"))
-}
-
-/// The consequence and the remedy for a consumer that does not get its source's position.
-fn warning(destination: &Destination<'_>, outcome: &Outcome) -> Option<String> {
-    let problem = match outcome.role {
-        ConsumerRole::Local if round::rival(destination, &outcome.name).is_none() => {
-            "is already active here and keeps its own position, so it may repeat or skip messages; if this site is \
-             the standby, run 'rhio demote' here and promote again, otherwise promote at the other site"
-        }
-        ConsumerRole::Unsupported => {
-            "cannot follow, so it may repeat or skip messages; create it here at the right position before its \
-             application starts"
-        }
-        ConsumerRole::Following if outcome.source.is_none() => {
-            "is not reported by the source and keeps its last position; delete it here if it is no longer used"
-        }
-        _ => return None,
-    };
-    Some(format!("consumer '{}' {problem}", outcome.name))
-}
-
-/// Notes about the moved consumers that are not demoted at the source.
-fn source_notes(outcomes: &[Outcome], is_fresh: bool) -> Vec<String> {
-    let following = outcomes.iter().filter(|outcome| outcome.role == ConsumerRole::Following);
-    let active: Vec<_> =
-        following.filter_map(|outcome| outcome.source.as_ref()).filter(|source| !source.is_standby).collect();
-    let mut notes = Vec::new();
-    if is_fresh && !active.is_empty() {
-        notes.push(
-            "the source's consumers are still active; run 'rhio demote' there, or keep their applications stopped"
-                .to_owned(),
-        );
+            _ => cases.iter().filter_map(|case| case.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
+        };
+        Some(CommandError::conflict(format!("nothing to promote: {reason}")))
     }
-    for source in active {
-        notes.extend(config::pause_warning(source));
-        if source.waiting > 0 {
-            notes.push(format!("an application was still pulling from consumer '{}' at the source", source.name));
+
+    fn blockers(&self, cases: &[Case<'_>], undrained: &[String]) -> Vec<Blocker> {
+        if self.options.force {
+            return Vec::new();
         }
+        let mut blockers = Vec::new();
+        if cases.iter().any(needs_drain) {
+            blockers.extend(undrained.iter().map(|text| Blocker { text: text.clone(), is_final: false }));
+        }
+        let is_judged = |case: &&Case<'_>| undrained.is_empty() || case.plan() != Some(Plan::Prove);
+        blockers.extend(cases.iter().filter(is_judged).filter_map(|case| case.blocker(self.options.dry_run)));
+        blockers
     }
-    notes
+
+    /// Stores the promotion, then resumes the consumers. After a crash in between, the next round resumes them.
+    async fn commit(
+        &mut self,
+        destination: &mut Destination<'_>,
+        mut outcomes: Vec<Outcome>,
+        actions: Vec<Action>,
+    ) -> Result<()> {
+        for (outcome, action) in outcomes.iter_mut().zip(&actions) {
+            let name = outcome.name.as_str();
+            match (*action, &outcome.source) {
+                (Action::Activate(kind), source) => {
+                    // This also restarts the timer of `inactive_threshold`.
+                    Box::pin(destination.set_mode(name, Mode::Live)).await?;
+                    let position = destination.consumers.get(name).map_or(0, ConsumerSnapshot::position);
+                    destination.own(name)?.promote(kind, source.as_ref().map(|source| source.site), position);
+                    outcome.role = ConsumerRole::Promoted;
+                }
+                (Action::Create, Some(source)) => {
+                    let config = destination.wanted_config(&source.consumer)?;
+                    destination.apply(name, Change::CreateActive(&config)).await?;
+                }
+                _ => {}
+            }
+        }
+        destination.save().await?;
+        self.is_committed = true;
+        round::resume_promoted(destination, &outcomes).await?;
+        for (outcome, _) in outcomes.iter().zip(&actions).filter(|(_, action)| matches!(action, Action::Activate(_))) {
+            view::show_moved(destination, &outcome.name, ConsumerRole::Promoted);
+        }
+        let force = self.options.force;
+        info!(parent: self.subscription.status.span(), code = "consumers_promoted", force, "resumed the consumers; they no longer follow the source");
+        Ok(())
+    }
 }
 
-fn lag_note(subscription: &Subscription, cache: &Cache) -> Option<String> {
-    let streams = &cache.snapshot.as_ref()?.description.streams;
-    let note = "the source has messages that are not replicated yet; they are not counted here, and are delivered \
-                when they arrive, even if they were acknowledged there";
-    streams.iter().any(|stream| !describe::is_applied(subscription, stream)).then(|| note.to_owned())
+/// Whether its move depends on the source standing still.
+fn needs_drain(case: &Case<'_>) -> bool {
+    case.plan() == Some(Plan::Prove) || case.outcome.starts_at_end
 }
 
-/// Stores the promotion, then resumes the consumers. After a crash in between, the next round resumes them.
-async fn commit(destination: &mut Destination<'_>, outcomes: &mut [Outcome]) -> Result<()> {
-    for outcome in outcomes.iter_mut() {
-        if outcome.role == ConsumerRole::Following && destination.consumers.contains_key(&outcome.name) {
-            destination.own(&outcome.name)?.is_promoted = true;
-            *outcome = Outcome::new(outcome.name.clone(), ConsumerRole::Promoted);
-        }
-    }
-    destination.ownership.promoted.insert(destination.key.clone());
-    destination.save().await?;
-    round::resume_promoted(destination, outcomes).await?;
-    round::show(destination, outcomes, None);
-    Ok(())
+fn case<'a>(destination: &'a Destination<'_>, cache: &Cache, outcome: &'a Outcome) -> Case<'a> {
+    let followed = destination.ownership.entries.get(&outcome.name).and_then(|entry| entry.source.as_ref());
+    let is_source_idle = followed.zip(outcome.source.as_ref()).is_some_and(|((incarnation, floor), source)| {
+        source.stream(cache).is_ok_and(|it| it.incarnation == *incarnation) && *floor == source.consumer.delivered
+    });
+    Case { outcome, local: destination.consumers.get(&outcome.name), is_source_idle, proof: None, is_searching: false }
 }

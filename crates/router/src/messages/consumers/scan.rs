@@ -112,8 +112,8 @@ impl<'a> Scanner<'a> {
     async fn check_window(&self, first: u64, lookback: &mut Lookback, cursor: &mut Cursor) -> Result<bool> {
         let mut walk = self.destination.stream.walk(&Filter::parse(">")?, (first, lookback.checked - 1), true);
         // Messages outside the filters also show where the floor is.
-        let mut all = Cursor::new(Vec::new(), cursor.floor, first, false);
-        let selected = Cursor::new(cursor.filters.clone(), cursor.floor, first, false);
+        let mut all = Cursor::new(Vec::new(), cursor.floor, first);
+        let selected = Cursor::new(cursor.filters.clone(), cursor.floor, first);
         let mut is_acknowledged = true;
         loop {
             let mut batch = self.read(&mut walk, MAX_MESSAGES).await?;

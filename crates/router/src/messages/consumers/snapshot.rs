@@ -5,8 +5,9 @@ use std::time::Duration;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
 use serde::de::IgnoredAny;
+use tokio::time::Instant;
 
-use crate::messages::consumer_state::{Cache, Snapshot};
+use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Snapshot, age};
 use crate::messages::context::Context;
 use crate::messages::describe;
 use crate::messages::subscription::Subscription;
@@ -36,6 +37,26 @@ pub async fn refresh(
     cache.is_stored &= cache.snapshot.as_ref().is_some_and(|known| known.description == description);
     cache.snapshot = Some(Snapshot { description, time });
     Ok(())
+}
+
+/// Waits for the messages that the cached snapshot describes, and returns whether all are here. Under a steady lag they never
+/// are, so one earlier snapshot is kept until it is replicated.
+pub async fn track_replication(subscription: &Subscription, cache: &mut Cache, wait: Duration) -> bool {
+    let Some(snapshot) = &cache.snapshot else { return false };
+    if describe::wait_until_applied(subscription, &snapshot.description, Instant::now() + wait).await {
+        cache.replicated = Some(snapshot.time);
+        cache.awaited = None;
+        return true;
+    }
+    let is_applied = |it: &mut Snapshot| it.description.streams.iter().all(|it| describe::is_applied(subscription, it));
+    if let Some(earlier) = cache.awaited.take_if(is_applied) {
+        cache.replicated = Some(earlier.time);
+    }
+    let is_signed = snapshot.description.streams.iter().all(|stream| stream.unsigned == Some(0));
+    if is_signed && cache.awaited.as_ref().is_none_or(|earlier| age(earlier.time) > MAX_AGE_SECONDS) {
+        cache.awaited = Some(snapshot.clone());
+    }
+    false
 }
 
 /// Loads the stored snapshot if none is cached.

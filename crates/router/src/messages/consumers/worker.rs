@@ -23,6 +23,8 @@ use crate::status::diagnostic::ErrorCode;
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the registry is checked for new subscriptions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a round waits for the messages that its snapshot counts, to compare the backlogs.
+const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 /// Rounds that scan at once.
 const MAX_ROUNDS: usize = 8;
 
@@ -70,13 +72,11 @@ async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, pe
         return;
     }
     let mut cache = follower.cache.lock().await;
-    let is_promoted = follower.view.lock().is_promoted;
-    let fetch_error = match is_promoted {
-        true => None,
-        false => snapshot::refresh(cx, subscription, &mut cache, FETCH_TIMEOUT).await.err(),
-    };
-    let is_fresh = !is_promoted && fetch_error.is_none();
-    let applied = Box::pin(apply(cx, subscription, &mut cache, is_fresh, permits)).await;
+    let fetch_error = snapshot::refresh(cx, subscription, &mut cache, FETCH_TIMEOUT).await.err();
+    let is_fresh = fetch_error.is_none();
+    let is_replicated = is_fresh && snapshot::track_replication(subscription, &mut cache, REPLICATION_WAIT).await;
+    let options = Options { is_fresh, is_replicated, budget: SCAN_BUDGET, ..Options::default() };
+    let applied = Box::pin(apply(cx, subscription, &mut cache, options, permits)).await;
 
     let error = applied.err().map(|error| error.to_string()).or_else(|| fetch_error.as_ref().map(ToString::to_string));
     let mut view = follower.view.lock();
@@ -90,7 +90,7 @@ async fn apply(
     cx: &Context,
     subscription: &Subscription,
     cache: &mut Cache,
-    is_fresh: bool,
+    options: Options<'_>,
     permits: &Semaphore,
 ) -> Result<()> {
     snapshot::load(cx, subscription, cache).await?;
@@ -98,7 +98,6 @@ async fn apply(
     let record = cx.consumers.record(&subscription.stream);
     let mut destination = Box::pin(Destination::lock(cx, subscription, &record)).await?;
     let _permit = permits.acquire().await?;
-    let options = Options { is_fresh, budget: SCAN_BUDGET, ..Options::default() };
     Box::pin(round::run(&mut destination, cache, options)).await?;
     Ok(())
 }

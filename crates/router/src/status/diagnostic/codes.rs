@@ -192,6 +192,23 @@ causes! {
         "A following consumer's position is more than 30 seconds old, so a forced promotion would replay more.",
         "check the connection to the author, and the consumer's reason in 'rhio status'; if the source site is lost, \
          see docs/operations/site-failover.md";
+    ConsumersBothActive: "consumers-both-active" =>
+        "A consumer is active at both sites, so messages can be processed twice.",
+        "run 'rhio demote' at the site that should be the standby; with one-way replication, pause or delete the \
+         consumer at the source instead";
+    ConsumersDiverged: "consumers-diverged" =>
+        "Neither site's consumer follows the other's, because rhio cannot tell whose position is right.",
+        "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
+    ConsumersNotActive: "consumers-not-active" =>
+        "A consumer has been paused at both sites for more than 30 seconds.",
+        "run 'rhio promote' at the site where its application should run";
+    ConsumerBacklogMissing: "consumer-backlog-missing" =>
+        "This site lacks messages that are pending for a consumer at the source, so a move would skip them.",
+        "raise this stream's limits and replicate every subject of the consumer; let the application process the \
+         missing messages at the source, or restore them with 'rhio resync'";
+    ConsumersUnmatched: "consumers-unmatched" =>
+        "A pattern in the subscription's `consumers` matches no consumer at either site.",
+        "check its spelling, and that the publication's 'consumers' selects the consumer too";
     ConsumerUnsupported: "consumer-unsupported" =>
         "A selected consumer cannot follow its source.",
         "fix the cause named in the error, or narrow the subscription's 'consumers' to leave that consumer out";

@@ -1,0 +1,101 @@
+//! The `consumer-backlog` service: how many messages in a range of a published stream match a shared consumer.
+//!
+//! A consumer's own `num_pending` belongs to no known last sequence while producers run, so it cannot prove a move.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use rhio_core::id::PublicKey;
+use rhio_core::settings::streams::is_jetstream_name;
+use rhio_core::subject::Filter;
+use rhio_nats::consumers::{self, ConsumerSnapshot};
+use rhio_nats::source::SourceStream;
+use rhio_net::protocol::service::BACKLOG;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+use tracing::debug;
+
+use super::config;
+use crate::messages::context::Context;
+use crate::messages::description::DescribedStream;
+use crate::replication::services;
+
+/// After this long, the source responds with what it has counted.
+const WORK_BUDGET: Duration = Duration::from_secs(3);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    stream: String,
+    consumer: String,
+    after: u64,
+    through: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Response {
+    count: u64,
+    /// The last sequence that it covers.
+    through: u64,
+}
+
+/// Counts the messages between a source consumer's floor and the end of its described stream.
+pub async fn count(
+    cx: &Context,
+    peer: &PublicKey,
+    stream: &DescribedStream,
+    source: &ConsumerSnapshot,
+    deadline: Instant,
+) -> Result<u64> {
+    let mut request = Request {
+        stream: stream.name.clone(),
+        consumer: source.name.clone(),
+        after: source.floor(),
+        through: stream.last_seq,
+    };
+    let mut count = 0_u64;
+    while request.after < request.through {
+        let body = serde_json::to_vec(&request)?;
+        let reply = timeout_at(deadline, Box::pin(services::request(&cx.replication, peer, BACKLOG, &body))).await;
+        let response: Response = serde_json::from_slice(&reply.context("the source is still counting")??)?;
+        ensure!(response.through > request.after, "the source's count made no progress");
+        count = count.saturating_add(response.count);
+        request.after = response.through;
+    }
+    Ok(count)
+}
+
+/// Responds to a reader of a publication that shares the consumer.
+pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
+    let request: Request = serde_json::from_slice(&body).ok()?;
+    let response = Box::pin(respond(cx, &peer, &request)).await;
+    let response = response.inspect_err(|error| debug!(%error, "failed to count a consumer's backlog")).ok()?;
+    serde_json::to_vec(&response).ok().map(Bytes::from)
+}
+
+async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Response> {
+    let started = Instant::now();
+    let mut readable = cx.registry.publications();
+    readable.retain(|it| it.stream == request.stream && it.readership.admits(peer));
+    let is_shared =
+        is_jetstream_name(&request.consumer) && readable.iter().any(|it| it.consumers().matches(&request.consumer));
+    ensure!(is_shared, "the consumer is not shared");
+    let consumer = consumers::info(&cx.client, &request.stream, &request.consumer).await?;
+    let publication = readable.iter().find(|it| consumer.overlaps(&it.filter)).context("the consumer is not shared")?;
+    let stream = SourceStream::open(&cx.client, &request.stream, &publication.filter).await?;
+    ensure!(!stream.is_queue(), "the stream's retention is not 'limits'");
+    let filters = config::filters(&consumer.config)?;
+    let walked = match &filters[..] {
+        [only] => only.clone(),
+        _ => Filter::parse(">")?,
+    };
+    let mut walk = stream.walk(&walked, (request.after.saturating_add(1), request.through), true);
+    let mut count = 0;
+    while let Some(message) = walk.next().await? {
+        count += u64::from(filters.is_empty() || filters.iter().any(|filter| filter.matches(&message.subject)));
+        if started.elapsed() >= WORK_BUDGET {
+            return Ok(Response { count, through: message.seq });
+        }
+    }
+    Ok(Response { count, through: request.through })
+}

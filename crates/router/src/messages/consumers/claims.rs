@@ -1,0 +1,126 @@
+//! Gives a role to each consumer that a subscription selects.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use futures_util::future::join_all;
+use rhio_api::model::ConsumerRole;
+use rhio_core::messages::consumers::ownership::Claim;
+use rhio_core::messages::consumers::roles::Role;
+use rhio_nats::survey::Survey;
+use serde_json::Value;
+
+use super::config;
+use super::destination::Destination;
+use super::outcome::{Outcome, Source};
+use crate::messages::consumer_state::{Cache, age};
+use crate::messages::description::DescribedStream;
+use crate::runtime::clock::now_millis;
+
+/// How long the check of a delivery subject is reused.
+const TARGET_TTL_SECONDS: u64 = 10;
+const TARGET_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Claims each selected consumer of either site, and drops the entries of those that are gone at both.
+pub async fn claim_all(destination: &mut Destination<'_>, cache: &mut Cache) -> Vec<Outcome> {
+    check_targets(destination, cache).await;
+    let patterns = destination.subscription.consumers();
+    let all = cache.streams().iter().flat_map(|stream| &stream.consumers).chain(destination.consumers.values());
+    let names: BTreeSet<String> =
+        all.map(|consumer| consumer.name.clone()).filter(|name| patterns.matches(name)).collect();
+    destination.ownership.entries.retain(|name, entry| entry.owner != destination.key || names.contains(name));
+    names.into_iter().filter_map(|name| claim(destination, cache, name)).collect()
+}
+
+/// Finds the local streams that capture the delivery subjects of the source's push consumers.
+async fn check_targets(destination: &Destination<'_>, cache: &mut Cache) {
+    cache.targets.retain(|_, (checked, _)| age(*checked) < TARGET_TTL_SECONDS);
+    let consumers = cache.streams().iter().flat_map(|stream| &stream.consumers);
+    let targets = consumers.filter_map(|consumer| config::target(&consumer.config));
+    let due: BTreeSet<String> = targets.filter(|it| !cache.targets.contains_key(*it)).map(str::to_owned).collect();
+    let survey = Survey::new(&destination.cx.client, TARGET_TIMEOUT);
+    let checks: Vec<_> = due.iter().map(|target| survey.captured_by(target.clone(), TARGET_TIMEOUT)).collect();
+    let streams = join_all(checks).await;
+    cache.targets.extend(due.into_iter().zip(streams).map(|(target, stream)| (target, (now_millis(), stream))));
+}
+
+fn find(streams: &[DescribedStream], name: &str) -> Option<Source> {
+    streams.iter().enumerate().find_map(|(index, stream)| {
+        let consumer = stream.consumer(name)?;
+        Some(Source { stream: index, consumer: consumer.clone(), site: stream.site(consumer) })
+    })
+}
+
+fn claim(destination: &mut Destination<'_>, cache: &Cache, name: String) -> Option<Outcome> {
+    let source = find(cache.streams(), &name);
+    let local = destination.site(&name).map(|site| site.role);
+    let rival = destination.rival(&name);
+    let claim = destination.ownership.claim(&name, local, source.as_ref().map(|it| it.site.role), rival.is_some());
+    let is_unmovable = source.as_ref().is_some_and(|it| config::check_movable(&it.consumer.config).is_err());
+    let (role, reason) = match claim {
+        Claim::Ignore => return None,
+        Claim::Taken if source.is_none() => return None,
+        Claim::Taken => (ConsumerRole::Local, rival.map(|rival| format!("it belongs to subscription '{rival}'"))),
+        Claim::Deleted => {
+            let reason = "it was promoted and then deleted here; run 'rhio demote' here to follow it again";
+            (ConsumerRole::Unsupported, Some(reason.to_owned()))
+        }
+        Claim::Promoted => (ConsumerRole::Promoted, None),
+        Claim::Local if !is_unmovable => (ConsumerRole::Local, None),
+        Claim::Local | Claim::Follow => match adopt(destination, cache, &name, source.as_ref()) {
+            Ok(()) => (ConsumerRole::Following, None),
+            // A paused consumer keeps its role, so that a promotion resumes it.
+            Err(error) if is_resumable(cache, local, source.as_ref()) => {
+                (ConsumerRole::Following, Some(error.to_string()))
+            }
+            Err(error) => (ConsumerRole::Unsupported, Some(error.to_string())),
+        },
+    };
+    let starts_at_end = role == ConsumerRole::Unsupported
+        && source.as_ref().is_some_and(|source| {
+            config::starts_at_end(&source.consumer.config) && check_copyable(destination, cache, source).is_ok()
+        });
+    let is_copy = local == Some(Role::Copy);
+    Some(Outcome {
+        reason,
+        source,
+        is_taken: claim == Claim::Taken,
+        is_copy,
+        starts_at_end,
+        ..Outcome::new(name, role)
+    })
+}
+
+fn is_resumable(cache: &Cache, local: Option<Role>, source: Option<&Source>) -> bool {
+    match local {
+        Some(Role::Demoted) => true,
+        Some(Role::Copy) => source.is_none_or(|source| capturing_stream(cache, source).is_none()),
+        Some(Role::Active) | None => false,
+    }
+}
+
+fn capturing_stream<'a>(cache: &'a Cache, source: &Source) -> Option<&'a str> {
+    cache.targets.get(config::target(&source.consumer.config)?)?.1.as_deref()
+}
+
+/// Takes ownership of a consumer that can follow. The error says why it cannot.
+fn adopt(destination: &mut Destination<'_>, cache: &Cache, name: &str, source: Option<&Source>) -> Result<()> {
+    let source = source.context("the source does not report it")?;
+    config::check_movable(&source.consumer.config)?;
+    check_copyable(destination, cache, source)?;
+    destination.own(name)?;
+    Ok(())
+}
+
+fn check_copyable(destination: &Destination<'_>, cache: &Cache, source: &Source) -> Result<()> {
+    let namesakes = cache.streams().iter().filter(|stream| stream.consumer(&source.consumer.name).is_some()).count();
+    ensure!(namesakes == 1, "several source streams have a consumer of this name");
+    let retention = source.stream(cache)?.config.get("retention").and_then(Value::as_str);
+    ensure!(retention.is_none_or(|retention| retention == "limits"), "the source stream's retention is not 'limits'");
+    destination.check_retention()?;
+    destination.wanted_config(&source.consumer)?;
+    let capturing = capturing_stream(cache, source);
+    ensure!(capturing.is_none(), "local stream '{}' captures its delivery subject", capturing.unwrap_or_default());
+    Ok(())
+}

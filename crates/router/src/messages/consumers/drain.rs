@@ -1,0 +1,90 @@
+//! Decides whether the source stands still, and whether all its messages are here.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use rhio_core::messages::consumers::roles::{Role, Site};
+use tokio::time::Instant;
+
+use super::config;
+use super::destination::display_name;
+use crate::messages::consumer_state::Cache;
+use crate::messages::context::Context;
+use crate::messages::describe;
+use crate::messages::subscription::Subscription;
+
+/// How long the source must be unchanged to count as drained.
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
+
+/// What must stand still at the source.
+#[derive(Default, PartialEq)]
+struct Activity {
+    published: Vec<u64>,
+    /// The name, role, floor and last delivery of each consumer that could move.
+    consumers: Vec<(String, Site, u64, u64)>,
+}
+
+impl Activity {
+    fn of(cache: &Cache, only: Option<&str>) -> Self {
+        let mut activity = Self::default();
+        for stream in cache.streams() {
+            // Other applications still need the producers. A 0.4 source cannot count a growing backlog.
+            if only.is_none() || stream.terms.is_none() {
+                activity.published.push(stream.last_published);
+            }
+            for consumer in stream.consumers.iter().filter(|it| only.is_none_or(|only| only == it.name)) {
+                let site = stream.site(consumer);
+                if site.role != Role::Copy && config::check_movable(&consumer.config).is_ok() {
+                    activity.consumers.push((consumer.name.clone(), site, consumer.floor(), consumer.delivered));
+                }
+            }
+        }
+        activity
+    }
+}
+
+/// The last activity, when it was first seen, and the blocker that names what changed.
+#[derive(Default)]
+pub struct QuietPeriod(Option<(Activity, Instant, &'static str)>);
+
+impl QuietPeriod {
+    /// Takes a fresh snapshot. Returns a blocker until the source has been unchanged for long enough.
+    pub fn observe(&mut self, cache: &Cache, only: Option<&str>) -> Option<String> {
+        let activity = Activity::of(cache, only);
+        let blocker = match &self.0 {
+            None => "checking that the source is idle",
+            Some((last, since, blocker)) if *last == activity => {
+                return (since.elapsed() < QUIET_PERIOD).then(|| (*blocker).to_owned());
+            }
+            Some((last, ..)) if last.published != activity.published => {
+                "the source stream is still growing; stop its producers"
+            }
+            Some(_) => "consumers are still active at the source; stop their applications",
+        };
+        self.0 = Some((activity, Instant::now(), blocker));
+        Some(blocker.to_owned())
+    }
+}
+
+/// Names a subscription from this author into the stream that still lacks messages at the `deadline`.
+pub async fn unreplicated(
+    cx: &Context,
+    subscription: &Subscription,
+    cache: &Cache,
+    deadline: Instant,
+) -> Result<Option<String>> {
+    for other in cx.registry.subscriptions() {
+        if other.author != subscription.author || other.stream != subscription.stream {
+            continue;
+        }
+        let description = match &cache.snapshot {
+            Some(snapshot) if other.status.id() == subscription.status.id() => snapshot.description.clone(),
+            _ => Box::pin(describe::fetch(cx, &other, false)).await.map_err(|error| anyhow!("{error}"))?,
+        };
+        if !describe::wait_until_applied(&other, &description, deadline).await {
+            let state = if other.control.is_paused() { "is paused and lacks messages" } else { "is still replicating" };
+            return Ok(Some(format!("subscription '{}' {state}", display_name(&other))));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,104 @@
+//! Compares the messages that are pending at the source with those that are pending here.
+
+use std::collections::HashMap;
+
+use anyhow::{Result, anyhow};
+use rhio_core::messages::consumers::cursor::Cursor;
+use rhio_core::messages::consumers::promotion::Proof;
+use tokio::time::Instant;
+
+use super::destination::Destination;
+use super::outcome::{Outcome, Source};
+use super::scan::Scanner;
+use super::{backlog, config};
+use crate::messages::consumer_state::{Cache, Lookback};
+use crate::messages::description::DescribedStream;
+
+/// Where the size of the source's backlog comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Backlog {
+    /// The snapshot. It is exact if the source is drained.
+    Reported,
+    /// The source counts it, or else the snapshot.
+    PreferCounted,
+    /// The source must count it, because producers may be running.
+    Counted,
+}
+
+/// A proof for each of these consumers whose scan is complete by the `deadline`.
+pub async fn measure(
+    destination: &Destination<'_>,
+    cache: &Cache,
+    outcomes: &[&Outcome],
+    backlog: Backlog,
+    deadline: Instant,
+) -> Result<HashMap<String, Proof>> {
+    let mut proofs = HashMap::new();
+    let count_by = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+    for (index, stream) in cache.streams().iter().enumerate() {
+        let mut scans = Vec::new();
+        let mut is_fresh = false;
+        for outcome in outcomes {
+            let Some(source) = outcome.source.as_ref().filter(|source| source.stream == index) else { continue };
+            let Some(local) = destination.consumers.get(&outcome.name) else { continue };
+            is_fresh = outcome.candidate.is_some_and(|candidate| candidate.is_fresh);
+            let expected = Box::pin(expected(destination, stream, source, backlog, count_by)).await?;
+            let filters = config::filters(&local.config)?;
+            let mut cursor = Cursor::counting(filters, source.consumer.floor(), local.position(), stream.last_seq);
+            cursor.base = destination.ownership.entries.get(&outcome.name).map_or(0, |entry| entry.base);
+            scans.push((outcome.name.clone(), expected, cursor));
+        }
+        let cursors = scans.iter_mut().map(|(.., cursor)| cursor).collect();
+        let scanner = Scanner::new(destination, stream, is_fresh);
+        Box::pin(scanner.advance(cursors, deadline.saturating_duration_since(Instant::now()))).await?;
+        proofs.extend(scans.into_iter().filter_map(|(name, expected, scan)| Some((name, Proof::of(&scan, expected)?))));
+    }
+    Ok(proofs)
+}
+
+async fn expected(
+    destination: &Destination<'_>,
+    stream: &DescribedStream,
+    Source { consumer, site, .. }: &Source,
+    backlog: Backlog,
+    deadline: Instant,
+) -> Result<u64> {
+    // A 0.4 source cannot count.
+    if backlog == Backlog::Reported || site.term.is_none() {
+        return Ok(consumer.backlog());
+    }
+    match backlog::count(destination.cx, &destination.subscription.author, stream, consumer, deadline).await {
+        Err(_) if backlog == Backlog::PreferCounted => Ok(consumer.backlog()),
+        counted => counted.map_err(|error| anyhow!("failed to count the source's backlog: {error}")),
+    }
+}
+
+/// Makes the next round search the whole stream for a copy's missing backlog. Returns whether that search is still to come.
+pub fn search_whole_stream(cache: &mut Cache, outcome: &Outcome) -> bool {
+    let Some((lookback, cursor)) = cache.lookbacks.get_mut(&outcome.name).zip(outcome.cursor.as_ref()) else {
+        return false;
+    };
+    if !lookback.is_exhaustive {
+        *lookback = Lookback { checked: cursor.next, is_exhaustive: true, is_done: false, ..lookback.clone() };
+    }
+    !lookback.is_done
+}
+
+/// The local sequence at which the backlog of a consumer without a copy starts, and its size here; `None` if unknown.
+pub async fn find_backlog(
+    destination: &Destination<'_>,
+    cache: &Cache,
+    source: &Source,
+    is_fresh: bool,
+    deadline: Instant,
+) -> Result<Option<(u64, u64)>> {
+    let scanner = Scanner::new(destination, source.stream(cache)?, is_fresh);
+    let filters = config::filters(&destination.wanted_config(&source.consumer)?)?;
+    let end = destination.stream.extent().last + 1;
+    let mut start = Cursor::new(filters, source.consumer.floor(), end);
+    let mut lookback = Lookback { checked: end, ..Lookback::default() };
+    Box::pin(scanner.look_back(&mut lookback, &mut start, deadline)).await?;
+    let mut scan = Cursor::counting(start.filters, start.floor, start.next, u64::MAX);
+    Box::pin(scanner.advance(vec![&mut scan], deadline.saturating_duration_since(Instant::now()))).await?;
+    Ok((lookback.is_done && scan.is_complete()).then_some((scan.next, scan.unacknowledged)))
+}

@@ -1,0 +1,85 @@
+//! The positions, counts and notes that `rhio promote` prints.
+
+use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
+use rhio_core::messages::consumers::roles::Relation;
+use rhio_nats::consumers::ConsumerSnapshot;
+use tokio::time::Instant;
+
+use super::destination::Destination;
+use super::proof;
+use super::round::SCAN_BUDGET;
+use super::verdict::{self, Action, Case};
+use crate::messages::consumer_state::{Cache, age};
+use crate::messages::describe;
+
+const UNREPLICATED: &str = "the source has messages that are not replicated yet; they count as skipped, but are \
+                            delivered if they arrive, even if they were acknowledged there";
+
+pub struct Reporter<'a> {
+    pub destination: &'a Destination<'a>,
+    pub cache: &'a Cache,
+    pub is_fresh: bool,
+    pub dry_run: bool,
+    pub force: bool,
+}
+
+impl Reporter<'_> {
+    /// Replaces the report's consumers and notes.
+    pub async fn fill(&self, report: &mut Move, cases: &[Case<'_>]) {
+        report.notes = cases.iter().filter_map(|case| case.note(self.force)).collect();
+        if self.force || !self.dry_run {
+            report.notes.extend(verdict::source_notes(cases, self.force));
+        }
+        report.consumers = cases.iter().map(|case| self.consumer(case)).collect();
+        if !self.force {
+            return;
+        }
+        if !self.cache.streams().iter().all(|stream| describe::is_applied(self.destination.subscription, stream)) {
+            report.notes.push(UNREPLICATED.to_owned());
+        }
+        let deadline = Instant::now() + SCAN_BUDGET;
+        for (case, moved) in cases.iter().zip(&mut report.consumers) {
+            report.notes.extend(self.lost_backlog(case, moved, deadline).await);
+        }
+    }
+
+    fn consumer(&self, case: &Case<'_>) -> MovedConsumer {
+        let Case { outcome, local, proof, .. } = case;
+        let action = case.action(self.force);
+        let role = match outcome.role {
+            _ if action != Action::Leave => ConsumerRole::Promoted,
+            // It could not be created.
+            ConsumerRole::Following => ConsumerRole::Unsupported,
+            role => role,
+        };
+        let mut moved = MovedConsumer { name: outcome.name.clone(), role, ..MovedConsumer::default() };
+        if action == Action::Create {
+            let next_sequence = Some(self.destination.stream.extent().last + 1);
+            return MovedConsumer { next_sequence, pending: Some(0), replayed: Some(0), skipped: Some(0), ..moved };
+        }
+        moved.next_sequence = local.map(ConsumerSnapshot::position);
+        moved.pending = local.map(ConsumerSnapshot::backlog);
+        moved.reason.clone_from(&outcome.reason);
+        moved.age_seconds = outcome.cursor.as_ref().and(self.cache.snapshot.as_ref()).map(|it| age(it.time));
+        if action != Action::Leave || (self.force && case.plan().is_some()) {
+            let leads = outcome.relation() == Some(Relation::Leads);
+            let is_exact = (leads && self.is_fresh) || (!self.force && !self.dry_run && proof.is_some());
+            moved.replayed = if is_exact { Some(0) } else { moved.pending };
+            moved.skipped = if leads { Some(0) } else { proof.map(|proof| proof.skipped) };
+        }
+        moved
+    }
+
+    /// Says where the backlog of a consumer that cannot follow starts, so that it can be read by hand.
+    async fn lost_backlog(&self, case: &Case<'_>, moved: &mut MovedConsumer, deadline: Instant) -> Option<String> {
+        let source = case.outcome.source.as_ref().filter(|_| case.outcome.role == ConsumerRole::Unsupported)?;
+        let found = Box::pin(proof::find_backlog(self.destination, self.cache, source, self.is_fresh, deadline)).await;
+        let found = found.ok().flatten();
+        let count = source.consumer.backlog().max(found.map_or(0, |(_, count)| count));
+        let start = found.map_or_else(|| "an unknown sequence".to_owned(), |(first, _)| format!("sequence {first}"));
+        moved.skipped = (case.action(true) == Action::Create).then_some(count);
+        (count > 0).then(|| {
+            format!("the backlog of consumer '{}' has {count} messages, and starts here at {start}", moved.name)
+        })
+    }
+}

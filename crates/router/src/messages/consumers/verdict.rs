@@ -1,0 +1,243 @@
+//! What `rhio promote` does with each consumer, and what it says about it. No IO.
+
+use rhio_api::model::ConsumerRole;
+use rhio_core::messages::consumers::promotion::{Candidate, Plan, Proof};
+use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
+use rhio_nats::consumers::ConsumerSnapshot;
+
+use super::config;
+use super::outcome::Outcome;
+
+/// What a promotion does with a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Nothing.
+    Leave,
+    /// Makes it active. With a kind, it starts a new term.
+    Activate(Option<PromotionKind>),
+    /// Creates it at the end of the stream.
+    Create,
+}
+
+/// Why a consumer cannot move.
+pub struct Blocker {
+    pub text: String,
+    /// Waiting does not cure it.
+    pub is_final: bool,
+}
+
+/// A selected consumer, and the evidence about it.
+pub struct Case<'a> {
+    pub outcome: &'a Outcome,
+    pub local: Option<&'a ConsumerSnapshot>,
+    /// The source's consumer is where it was when the local one last followed it.
+    pub is_source_idle: bool,
+    pub proof: Option<Proof>,
+    /// The missing part of its backlog may still be found before its position.
+    pub is_searching: bool,
+}
+
+impl Case<'_> {
+    /// What a planned promotion needs for a consumer that it manages and that exists at both sites.
+    pub fn plan(&self) -> Option<Plan> {
+        let is_managed = !self.outcome.is_taken && self.outcome.role != ConsumerRole::Unsupported;
+        self.outcome.candidate.filter(|_| is_managed).map(|candidate| candidate.plan(self.is_source_idle))
+    }
+
+    fn is_paused(&self) -> bool {
+        self.outcome.role == ConsumerRole::Following && self.local.is_some()
+    }
+
+    pub fn action(&self, force: bool) -> Action {
+        let Outcome { candidate, starts_at_end, .. } = self.outcome;
+        match (self.plan(), candidate) {
+            _ if *starts_at_end && self.local.is_none() => Action::Create,
+            (Some(_), Some(candidate)) if force => match candidate.forced_kind() {
+                None if !self.is_paused() => Action::Leave,
+                kind => Action::Activate(kind),
+            },
+            (Some(Plan::Resume | Plan::Prove), _) => Action::Activate(Some(PromotionKind::Planned)),
+            (None, _) if self.is_paused() => {
+                Action::Activate(Some(if force { PromotionKind::Forced } else { PromotionKind::Planned }))
+            }
+            _ => Action::Leave,
+        }
+    }
+
+    /// Why a planned promotion could skip or repeat messages. With `is_check`, the application may still be running.
+    pub fn blocker(&self, is_check: bool) -> Option<Blocker> {
+        let Outcome { name, role, candidate, .. } = self.outcome;
+        let blocker = match (self.plan(), candidate) {
+            (Some(Plan::RefuseBothActive), _) => refuse(
+                "is already active here and at the source; run 'rhio demote' at the site that should be the standby, \
+                 then promote again"
+                    .to_owned(),
+            ),
+            (Some(Plan::Prove), Some(candidate)) => self.unproven(candidate, is_check)?,
+            (Some(_), _) => return None,
+            (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(is_check)?,
+            (None, _) if *role == ConsumerRole::Following => self.unpaired(is_check)?,
+            (None, _) => return None,
+        };
+        Some(Blocker { text: format!("consumer '{name}' {}", blocker.text), ..blocker })
+    }
+
+    fn reason(&self) -> &str {
+        self.outcome.reason.as_deref().unwrap_or("its backlog is still being compared")
+    }
+
+    fn unproven(&self, candidate: &Candidate, is_check: bool) -> Option<Blocker> {
+        let in_flight = self.outcome.source.as_ref().map_or(0, |source| source.consumer.ack_pending);
+        if candidate.relation() == Relation::Diverged {
+            let is_idle = !is_check && in_flight == 0 && self.local.is_some_and(|local| local.ack_pending == 0);
+            return (!is_idle || !self.proof.is_some_and(Proof::holds))
+                .then(|| refuse(diverged(candidate, self.proof)));
+        }
+        let Some(proof) = self.proof.filter(|_| self.outcome.completed().is_some() && !self.is_searching) else {
+            return Some(wait(format!("is not ready ({}); try again, or use --force", self.reason())));
+        };
+        Some(match proof {
+            Proof { skipped: count @ 1.., .. } => refuse(format!(
+                "would skip {count} messages that are pending at the source and missing here; check this stream's \
+                 limits, and let the application process them at the source, or use --force"
+            )),
+            _ if in_flight > 0 && !is_check => wait(format!(
+                "has unacknowledged messages at the source ({in_flight}); let the application acknowledge them, or use \
+                 --force"
+            )),
+            Proof { replayed: count @ 1.., .. } => wait(match &self.outcome.reason {
+                Some(reason) => {
+                    format!("would replay {count} messages, because {reason}; replicate or delete it, or use --force")
+                }
+                None => format!(
+                    "would replay {count} messages; let the application finish its backlog at the source, or use --force"
+                ),
+            }),
+            _ => return None,
+        })
+    }
+
+    fn unsupported(&self, is_check: bool) -> Option<Blocker> {
+        let problem = format!("cannot follow, because {}", self.reason());
+        if !self.outcome.starts_at_end {
+            return Some(refuse(format!("{problem}; leave it out of 'consumers', or use --consumer or --force")));
+        }
+        let backlog = self.outcome.source.as_ref().map_or(0, |source| source.consumer.backlog());
+        match self.local.map_or(0, ConsumerSnapshot::backlog) {
+            _ if backlog > 0 => Some(wait(format!(
+                "{problem}, so it would skip {backlog} pending messages; let the application finish its backlog at the \
+                 source, or use --force"
+            ))),
+            0 if is_check => Some(refuse(format!("{problem}; a forced move would skip its backlog"))),
+            0 => None,
+            stale => Some(refuse(format!("{problem}, and would replay {stale} messages here; delete it here"))),
+        }
+    }
+
+    /// A following consumer that only one site has.
+    fn unpaired(&self, is_check: bool) -> Option<Blocker> {
+        let Some(local) = self.local else { return Some(wait(format!("is not ready ({}); try again", self.reason()))) };
+        (is_check || (self.outcome.is_copy && local.backlog() > 0)).then(|| {
+            refuse(format!(
+                "is not reported by the source, so its {} pending messages cannot be compared; delete it here if it is \
+                 no longer used, or use --force",
+                local.backlog()
+            ))
+        })
+    }
+
+    /// What the operator has to know about a consumer that is not moved, or not moved exactly.
+    pub fn note(&self, force: bool) -> Option<String> {
+        let Outcome { name, role, source, candidate, is_taken, starts_at_end, .. } = self.outcome;
+        let note = match (self.plan(), candidate) {
+            _ if *is_taken || self.action(force) == Action::Create => return None,
+            (Some(_), Some(candidate)) if force && candidate.local.role == Role::Active => forced_active(candidate),
+            (Some(Plan::RefuseForced), _) => ALREADY_FORCED,
+            (Some(Plan::Keep), _) if *role == ConsumerRole::Promoted => "is already promoted",
+            (Some(Plan::Keep), _) => "is already active here",
+            (Some(_), Some(candidate)) if force && candidate.relation() == Relation::Diverged => {
+                "keeps this site's position, which the source does not follow"
+            }
+            (None, _) if *role == ConsumerRole::Unsupported && force && self.local.is_some() && *starts_at_end => {
+                "keeps this site's position, so it may repeat or skip messages"
+            }
+            (None, _) if *role == ConsumerRole::Unsupported && force => {
+                "cannot follow, so it may repeat or skip messages; create it here at the right position before its \
+                 application starts"
+            }
+            (None, _) if source.is_none() && self.is_paused() => {
+                "is not reported by the source and keeps its last position; delete it here if it is no longer used"
+            }
+            (None, _) if source.is_none() => "is already active here, and the source does not report it",
+            _ => return None,
+        };
+        Some(format!("consumer '{name}' {note}"))
+    }
+}
+
+const ALREADY_FORCED: &str = "is already active here since a forced promotion, so it does not take the source's position; \
+                              if its application has been running here, there is nothing to do";
+
+fn refuse(text: String) -> Blocker {
+    Blocker { text, is_final: true }
+}
+
+fn wait(text: String) -> Blocker {
+    Blocker { text, is_final: false }
+}
+
+fn diverged(candidate: &Candidate, proof: Option<Proof>) -> String {
+    let Candidate { local, source, .. } = *candidate;
+    let cost = match proof.filter(|proof| !proof.holds()) {
+        Some(Proof { skipped, replayed }) => format!(", which would skip {skipped} messages and replay {replayed}"),
+        None => String::new(),
+    };
+    let can_yield = source.role == Role::Demoted && !source.is_drill() && (local.is_drill() || source.succeeds(local));
+    let remedy = if local.role == Role::Active && can_yield {
+        "to take the source's position, run 'rhio demote' here and promote again; to keep this one, use --force"
+    } else {
+        "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other"
+    };
+    let state = if local.role == Role::Active { "is already active here with" } else { "has" };
+    format!("{state} a position of its own{cost}; {remedy}")
+}
+
+fn forced_active(candidate: &Candidate) -> &'static str {
+    match candidate.relation() {
+        Relation::Leads if candidate.is_fresh => "is already active here",
+        _ if candidate.forced_kind().is_some() => {
+            "is already active here and keeps its own position, so it may repeat or skip messages; the source gives up \
+             its position and follows"
+        }
+        _ => {
+            "is already active here and keeps its own position, so it may repeat or skip messages; to take the source's, \
+             run 'rhio demote' here and promote again"
+        }
+    }
+}
+
+/// Notes about the source's consumers that stay active beside this site's.
+pub fn source_notes(cases: &[Case<'_>], force: bool) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut active = Vec::new();
+    for case in cases.iter().filter(|case| case.plan().is_some()) {
+        let Outcome { name, source: Some(source), candidate: Some(candidate), .. } = case.outcome else { continue };
+        if source.site.role != Role::Active {
+            continue;
+        }
+        notes.extend(config::pause_warning(&source.consumer).filter(|_| case.is_paused()));
+        if source.consumer.waiting > 0 {
+            notes.push(format!("an application was still pulling from consumer '{name}' at the source"));
+        }
+        active.extend(candidate.is_fresh.then_some(name));
+    }
+    let remedy = if force {
+        "to end a drill, run 'rhio demote' here; to move for good, run 'rhio demote' there and repeat this command"
+    } else {
+        "run 'rhio demote' there, or keep their applications stopped"
+    };
+    if !active.is_empty() {
+        notes.insert(0, format!("the source's consumers are still active; {remedy}"));
+    }
+    notes
+}

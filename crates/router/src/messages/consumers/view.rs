@@ -1,0 +1,158 @@
+//! Turns a round's outcomes into status.
+
+use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
+use rhio_core::messages::consumers::cursor::Stop;
+use rhio_core::messages::consumers::roles::{Relation, Role};
+use rhio_core::settings::router::ConsumerPatterns;
+use rhio_nats::consumers::ConsumerSnapshot;
+
+use super::config;
+use super::destination::Destination;
+use super::outcome::Outcome;
+use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
+use crate::runtime::clock::now_millis;
+
+const BOTH_ACTIVE: &str = "it is active at both sites; run 'rhio demote' at the standby";
+const DIVERGED: &str = "neither site follows the other; run 'rhio demote' at the site whose position is wrong, then \
+                        'rhio promote --force' at the other";
+
+/// Replaces the subscription's rows. `is_replicated` says that every message of the snapshot is here.
+pub fn show(destination: &Destination<'_>, cache: &Cache, outcomes: &[Outcome], is_fresh: bool, is_replicated: bool) {
+    let follower = destination.cx.consumers.follower(destination.subscription.status.id());
+    let mut view = follower.view.lock();
+    let earlier = std::mem::take(&mut view.rows);
+    let round = Round { destination, time: cache.snapshot.as_ref().map(|it| it.time), is_fresh, is_replicated };
+    for outcome in outcomes {
+        let earlier = earlier.iter().find(|row| row.consumer.name == outcome.name && row.consumer.role == outcome.role);
+        view.rows.push(round.row(outcome, earlier));
+    }
+    view.replicated = cache.replicated;
+    view.unmatched = if cache.snapshot.is_some() { unmatched(destination, outcomes) } else { Vec::new() };
+}
+
+/// Shows a command's result until the next round has compared it with the source.
+pub fn show_moved(destination: &Destination<'_>, name: &str, role: ConsumerRole) {
+    let follower = destination.cx.consumers.follower(destination.subscription.status.id());
+    let round = Round { destination, time: None, is_fresh: false, is_replicated: false };
+    let mut row = round.row(&Outcome::new(name.to_owned(), role), None);
+    row.consumer.reason = None;
+    row.consumer.ready = (role == ConsumerRole::Following).then_some(false);
+    let rows = &mut follower.view.lock().rows;
+    rows.retain(|it| it.consumer.name != name);
+    rows.insert(rows.partition_point(|it| it.consumer.name.as_str() < name), row);
+}
+
+/// The subscription's patterns that select nothing.
+pub fn unmatched(destination: &Destination<'_>, outcomes: &[Outcome]) -> Vec<String> {
+    let names = || outcomes.iter().map(|outcome| &outcome.name).chain(destination.consumers.keys());
+    let mut patterns = destination.subscription.consumers().0;
+    patterns.retain(|pattern| {
+        let pattern = ConsumerPatterns(vec![pattern.clone()]);
+        !names().any(|name| pattern.matches(name))
+    });
+    patterns
+}
+
+struct Round<'a> {
+    destination: &'a Destination<'a>,
+    /// The snapshot's time.
+    time: Option<u64>,
+    is_fresh: bool,
+    is_replicated: bool,
+}
+
+impl Round<'_> {
+    fn row(&self, outcome: &Outcome, earlier: Option<&Row>) -> Row {
+        let local = self.destination.consumers.get(&outcome.name);
+        let active = self.active(outcome);
+        let is_compared = self.is_fresh && !outcome.is_taken && outcome.role != ConsumerRole::Unsupported;
+        let is_diverged = is_compared && outcome.relation() == Some(Relation::Diverged);
+        let last_shortfall = earlier.and_then(|row| row.shortfall);
+        let (shortfall, missing) = match self.shortfall(outcome) {
+            Some(count) => (Some(count), Some(if last_shortfall > Some(0) { count } else { 0 })),
+            None if outcome.cursor.is_none() => (None, None),
+            None => (last_shortfall, earlier.and_then(|row| row.consumer.missing)),
+        };
+        let obstacle = match missing {
+            _ if active == ActiveSite::Both && outcome.role != ConsumerRole::Unsupported => {
+                Some(BOTH_ACTIVE.to_owned())
+            }
+            _ if is_diverged => Some(DIVERGED.to_owned()),
+            Some(count @ 1..) => Some(format!("{count} messages that are pending at the source are missing here")),
+            _ => self.standby_problem(outcome, active).map(str::to_owned),
+        };
+        let ready = match outcome.role {
+            _ if obstacle.is_some() => Some(false),
+            ConsumerRole::Unsupported => Some(false),
+            // A shortfall that is not confirmed yet must not make a new standby ready.
+            ConsumerRole::Following if shortfall > Some(0) => earlier.and_then(|it| it.consumer.ready).or(Some(false)),
+            ConsumerRole::Following => Some(outcome.candidate.is_some()),
+            ConsumerRole::Local | ConsumerRole::Promoted => None,
+        };
+        let pin = outcome.cursor.as_ref().filter(|cursor| matches!(cursor.stop, Some(Stop::Absent | Stop::Unknown)));
+        let consumer = FollowedConsumer {
+            name: outcome.name.clone(),
+            role: outcome.role,
+            active,
+            term: self.destination.ownership.term(&outcome.name).number,
+            ready,
+            missing,
+            next_sequence: local.map(ConsumerSnapshot::position),
+            source_ack_floor: outcome.source.as_ref().map(|source| source.consumer.floor()),
+            age_seconds: None,
+            pinned_by: pin.map(|cursor| cursor.next),
+            reason: obstacle.or_else(|| outcome.reason.clone()),
+        };
+        let inactive_since = earlier.and_then(|row| row.inactive_since).unwrap_or_else(now_millis);
+        Row {
+            consumer,
+            applied: self.applied(outcome, earlier.and_then(|row| row.applied)),
+            since: earlier.map_or_else(now_millis, |row| row.since),
+            inactive_since: (active == ActiveSite::Neither && is_compared).then_some(inactive_since),
+            is_diverged,
+            shortfall,
+        }
+    }
+
+    fn active(&self, outcome: &Outcome) -> ActiveSite {
+        let is_here = self.destination.site(&outcome.name).is_some_and(|site| site.role == Role::Active);
+        let source = outcome.source.as_ref().filter(|source| self.is_fresh && source.site.role == Role::Active);
+        match source {
+            // Without a subscription of its own, the source can only be paused by hand.
+            Some(source) if is_here && config::paused_until(&source.consumer).is_none() => ActiveSite::Both,
+            _ if is_here => ActiveSite::Here,
+            Some(_) => ActiveSite::Source,
+            None if self.is_fresh => ActiveSite::Neither,
+            None => ActiveSite::Unknown,
+        }
+    }
+
+    /// Why the other site could not take over a consumer that is active here.
+    fn standby_problem(&self, outcome: &Outcome, active: ActiveSite) -> Option<&'static str> {
+        if active != ActiveSite::Here || outcome.is_taken || !self.destination.shares(&outcome.name) {
+            None
+        } else if self.time.is_none_or(|time| age(time) > MAX_AGE_SECONDS) {
+            Some("the other site does not reply")
+        } else {
+            outcome.source.is_none().then_some("the other site has no copy of it")
+        }
+    }
+
+    /// A lower bound of the source's pending messages that a copy lacks. It needs no scan.
+    fn shortfall(&self, outcome: &Outcome) -> Option<u64> {
+        outcome.completed().filter(|_| self.is_replicated)?;
+        let local = self.destination.consumers.get(&outcome.name)?;
+        Some(outcome.source.as_ref()?.consumer.backlog().saturating_sub(local.backlog()))
+    }
+
+    /// The time of the last snapshot that was fully applied.
+    fn applied(&self, outcome: &Outcome, before: Option<u64>) -> Option<u64> {
+        let keeps_position = outcome.role == ConsumerRole::Following && outcome.relation() == Some(Relation::Leads);
+        match outcome.completed() {
+            Some(cursor) if cursor.is_held_back() => before.or(self.time),
+            Some(_) => self.time.or(before),
+            None if keeps_position => self.time,
+            None => before,
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! What `rhio promote` does with one consumer.
+
+use super::cursor::Cursor;
+use super::roles::{PromotionKind, Relation, Role, Site, compare};
+
+/// A consumer that exists at both sites.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate {
+    /// At the site that is being promoted.
+    pub local: Site,
+    /// At the other site, as last seen.
+    pub source: Site,
+    /// This site publishes the consumer too.
+    pub is_shared: bool,
+    /// The source has just replied.
+    pub is_fresh: bool,
+}
+
+/// What a planned promotion needs before it activates a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// Nothing: it is active, and the source follows it.
+    Keep,
+    /// Nothing: it is paused, and no site has a newer position.
+    Resume,
+    /// A [`Proof`] that its position equals the source's.
+    Prove,
+    /// It is refused, because both sites are active.
+    RefuseBothActive,
+    /// It is refused, because an earlier promotion was forced and the source's position is gone.
+    RefuseForced,
+}
+
+/// The difference between the messages that are pending at the source and at this site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Proof {
+    /// Pending at the source only.
+    pub skipped: u64,
+    /// Pending here, but acknowledged at the source.
+    pub replayed: u64,
+}
+
+impl Candidate {
+    /// How the two sites relate.
+    pub fn relation(&self) -> Relation {
+        compare(self.local, self.source, self.is_shared)
+    }
+
+    /// Whether a promotion first turns the demoted consumer into a copy, so that it takes the source's position.
+    pub fn yields(&self, force: bool) -> bool {
+        let Self { local, source, .. } = *self;
+        if local.role != Role::Demoted || source.role == Role::Copy || source.is_drill() {
+            return false;
+        }
+        match self.relation() {
+            Relation::Follows => true,
+            // With both positions at hand, `--force` chooses the local one.
+            Relation::Diverged if !(force && self.is_fresh) => {
+                local.is_drill() || (source.term.is_none() && !source.is_unused)
+            }
+            _ => false,
+        }
+    }
+
+    /// `is_source_idle` says that the source's consumer has not moved since the local one was promoted.
+    pub fn plan(&self, is_source_idle: bool) -> Plan {
+        let promotion = self.local.promotion();
+        match self.relation() {
+            // A repeated promotion, at a site whose source was not demoted.
+            Relation::BothActive if is_source_idle && promotion == Some(PromotionKind::Planned) => Plan::Keep,
+            Relation::BothActive => Plan::RefuseBothActive,
+            Relation::Leads if self.local.role == Role::Demoted => Plan::Resume,
+            Relation::Leads if promotion.is_some_and(|kind| kind != PromotionKind::Planned) => Plan::RefuseForced,
+            Relation::Leads => Plan::Keep,
+            Relation::Follows | Relation::Diverged => Plan::Prove,
+        }
+    }
+
+    /// How a forced promotion counts. `None` leaves the term as it is, so that it gains no precedence.
+    pub fn forced_kind(&self) -> Option<PromotionKind> {
+        let is_source_active = self.is_fresh && self.source.role == Role::Active;
+        match self.local.role {
+            Role::Copy if is_source_active => Some(PromotionKind::Drill),
+            _ if is_source_active => None,
+            Role::Active if !self.is_fresh || (self.relation() == Relation::Leads && !self.local.is_drill()) => None,
+            _ => Some(PromotionKind::Forced),
+        }
+    }
+}
+
+impl Proof {
+    /// Compares a [counting](Cursor::counting) scan with the source's `backlog`. `None` if the scan is incomplete.
+    pub fn of(scan: &Cursor, backlog: u64) -> Option<Self> {
+        let skipped = backlog.saturating_sub(scan.unacknowledged);
+        scan.is_complete().then_some(Self { skipped, replayed: scan.replayed })
+    }
+
+    /// Whether a move skips and replays nothing.
+    pub fn holds(self) -> bool {
+        self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cursor::Location::{Absent, At};
+    use super::super::roles::tests::site;
+    use super::PromotionKind::{Drill, Forced, Planned};
+    use super::Role::{Active, Copy, Demoted};
+    use super::*;
+
+    fn candidate(local: Site, source: Site) -> Candidate {
+        Candidate { local, source, is_shared: true, is_fresh: true }
+    }
+
+    #[test]
+    fn an_active_consumer_is_kept_only_after_a_planned_promotion() {
+        for (promotion, source, is_idle, expected) in [
+            (Planned, Copy, false, Plan::Keep),
+            (Planned, Active, true, Plan::Keep),
+            (Planned, Active, false, Plan::RefuseBothActive),
+            (Forced, Copy, true, Plan::RefuseForced),
+            (Drill, Active, true, Plan::RefuseBothActive),
+            (Drill, Demoted, true, Plan::Prove),
+        ] {
+            assert_eq!(candidate(site(Active, 1, Some(promotion)), site(source, 0, None)).plan(is_idle), expected);
+        }
+    }
+
+    #[test]
+    fn forcing_a_copy_is_a_drill_only_while_its_source_is_active() {
+        let beside = candidate(site(Copy, 0, None), site(Active, 0, None));
+        assert_eq!(beside.forced_kind(), Some(Drill));
+        assert_eq!(Candidate { is_fresh: false, ..beside }.forced_kind(), Some(Forced));
+        assert_eq!(Candidate { source: site(Demoted, 0, None), ..beside }.forced_kind(), Some(Forced));
+        assert_eq!(Candidate { local: site(Demoted, 0, None), ..beside }.forced_kind(), None);
+    }
+
+    #[test]
+    fn only_the_sources_own_backlog_counts_as_held() {
+        let mut scan = Cursor::counting(Vec::new(), 10, 1, 13);
+        for (seq, location) in (1..).zip([At(9), At(12), Absent, At(13), At(14)]) {
+            scan.visit(seq, b"a", location);
+        }
+        assert_eq!(Proof::of(&scan, 3), None);
+        scan.finish(5);
+        assert_eq!(Proof::of(&scan, 3), Some(Proof { skipped: 1, replayed: 1 }));
+    }
+}
