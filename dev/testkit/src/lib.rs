@@ -11,6 +11,7 @@ pub mod checker;
 mod chromium;
 mod cluster;
 mod eventually;
+pub mod failover;
 mod gate;
 pub mod gateway;
 mod generated;

@@ -10,5 +10,6 @@ mod order;
 mod partitions;
 mod redundancy;
 mod restarts;
+mod seeded_failover;
 mod soak;
 mod support;
