@@ -37,11 +37,11 @@ async fn following_pair() -> (Cluster, Cluster) {
     (a, b)
 }
 
-fn durable(name: &str, filter: &str) -> pull::Config {
+pub fn durable(name: &str, filter: &str) -> pull::Config {
     pull::Config { durable_name: Some(name.to_owned()), filter_subject: filter.to_owned(), ..Default::default() }
 }
 
-async fn declare(cluster: &Cluster, name: &str, filter: &str) -> PullConsumer {
+pub async fn declare(cluster: &Cluster, name: &str, filter: &str) -> PullConsumer {
     stream(cluster, "S").await.create_consumer(durable(name, filter)).await.unwrap()
 }
 
@@ -50,7 +50,7 @@ async fn receive(consumer: &PullConsumer, count: usize) -> Vec<Message> {
 }
 
 /// Receives and acknowledges messages. Returns their payloads.
-async fn consume(consumer: &PullConsumer, count: usize) -> Vec<String> {
+pub async fn consume(consumer: &PullConsumer, count: usize) -> Vec<String> {
     let mut texts = Vec::new();
     for message in receive(consumer, count).await {
         message.double_ack().await.unwrap();
@@ -60,7 +60,7 @@ async fn consume(consumer: &PullConsumer, count: usize) -> Vec<String> {
 }
 
 /// Waits until status has a consumer with these fields.
-async fn shows(cluster: &Cluster, fields: Value) {
+pub async fn shows(cluster: &Cluster, fields: Value) {
     eventually!(SOON, format!("a consumer with {fields}"), {
         let status = cluster.rhio.get("/api/v1/subscriptions").await.json();
         let mut consumers =
@@ -170,7 +170,7 @@ async fn a_consumer_that_is_ahead_of_its_source_goes_back() {
     start(&mut a, &mut b).await;
     consume(&ahead, 5).await;
     shows(&b, json!({ "reason": "it is active at both sites; run 'rhio demote' at the standby" })).await;
-    refuses_promotion(&b, "nothing to promote").await;
+    refuses_promotion(&b, "already active here and at the source").await;
 
     b.rhio.cli_ok(&["demote", "S"]).await;
     shows(&b, json!({ "name": "billing", "role": "following", "next_sequence": 4 })).await;

@@ -17,6 +17,7 @@ mod declared;
 mod discards;
 mod evidence;
 mod failover;
+mod failover_mistakes;
 mod formats;
 mod headers;
 mod identity;

@@ -15,10 +15,12 @@ const WARM_UP: usize = 100;
 /// How many messages are left unprocessed by a planned move, or unreplicated by a crash, at least.
 const BACKLOG: u64 = 20;
 
-/// Two planned moves, with a restart between them. The application must process each message once and in order.
+/// A drill and two planned moves, with a restart between them. The application must process each message once and in order.
 pub async fn planned(mut a: Cluster, mut b: Cluster) {
     let workload = prepare(&mut a, &mut b).await;
     runbook::run("Check the standby", &a.rhio, &b.rhio).await;
+    runbook::job(&b.rhio, "verify orders").await;
+    runbook::run("Drill", &a.rhio, &b.rhio).await;
     let mut processed = move_planned(workload, &a, &b).await;
 
     b.rhio.restart().await;

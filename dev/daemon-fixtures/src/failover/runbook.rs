@@ -7,14 +7,14 @@ use crate::SOON;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/site-failover.md");
 
-/// The only code block of a language under a heading.
+/// The code blocks of a language under a heading, joined.
 fn block(heading: &str, language: &str) -> String {
     let page = std::fs::read_to_string(PAGE).expect("the runbook");
     let section = page.split("\n## ").find(|section| section.lines().next() == Some(heading));
     let section = section.unwrap_or_else(|| panic!("the runbook has no section '{heading}'"));
     let blocks: Vec<_> = section.split("```").filter_map(|block| block.strip_prefix(language)).collect();
-    assert_eq!(blocks.len(), 1, "{language} blocks under '{heading}'");
-    blocks[0].trim().to_owned()
+    assert!(!blocks.is_empty(), "no {language} block under '{heading}'");
+    blocks.iter().map(|block| block.trim()).collect::<Vec<_>>().join("\n")
 }
 
 /// Links and configures both sites, and creates stream `S` at the primary. Starts neither.
@@ -32,7 +32,8 @@ pub async fn set_up(primary: &mut Cluster, standby: &mut Cluster) {
     }
 }
 
-/// Runs the commands under a heading, each at the site that its comment names. All must succeed. Returns the last one's job.
+/// Runs the commands under a heading, each at the site that its comment names. All must succeed. Returns the job of the last
+/// one that is not a check.
 pub async fn run(heading: &str, primary: &Rhio, standby: &Rhio) -> Value {
     let mut last = Value::Null;
     for line in block(heading, "sh").lines() {
@@ -41,7 +42,10 @@ pub async fn run(heading: &str, primary: &Rhio, standby: &Rhio) -> Value {
             Some((command, "standby")) => (command, standby),
             _ => panic!("cannot run this line of the runbook: {line}"),
         };
-        last = job(site, command).await;
+        let job = job(site, command).await;
+        if !command.contains("--dry-run") {
+            last = job;
+        }
     }
     last
 }
