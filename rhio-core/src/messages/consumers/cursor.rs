@@ -21,6 +21,25 @@ pub enum Location {
     Unknown,
 }
 
+/// Takes the destination's messages in order.
+pub trait Visitor {
+    /// The first local sequence that it needs.
+    fn start(&self) -> u64;
+    /// Whether it needs no more messages.
+    fn is_done(&self) -> bool;
+    /// Whether it needs this message's location.
+    fn wants(&self, seq: u64, subject: &[u8]) -> bool;
+    /// Takes the next message.
+    fn visit(&mut self, seq: u64, subject: &[u8], location: Location);
+    /// Ends a scan that has visited every message up to sequence `last`.
+    fn finish(&mut self, last: u64);
+}
+
+/// Whether a consumer with these filters receives the subject.
+pub fn is_selected(filters: &[Filter], subject: &[u8]) -> bool {
+    filters.is_empty() || filters.iter().any(|filter| filter.matches(subject))
+}
+
 /// Why a cursor goes no further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
@@ -46,43 +65,20 @@ pub struct Cursor {
     /// `None` while `next` may still advance.
     pub stop: Option<Stop>,
     /// Matching messages that it has seen from `next` on.
-    pub pending: u64,
+    pending: u64,
     /// How many of those are acknowledged at the source.
-    pub replayed: u64,
+    replayed: u64,
     /// How many of the pending messages the source holds unacknowledged.
-    pub unacknowledged: u64,
+    unacknowledged: u64,
     /// The local sequence up to which this site has acknowledged. An absent message up to there does not pin it.
     pub base: u64,
-    /// The last source sequence that it counts; `None` if it looks for a position.
-    through: Option<u64>,
     is_done: bool,
 }
 
 impl Cursor {
     /// Looks for the first unacknowledged message from `next` on.
     pub fn new(filters: Vec<Filter>, floor: u64, next: u64) -> Self {
-        Self {
-            filters,
-            floor,
-            next,
-            stop: None,
-            pending: 0,
-            replayed: 0,
-            unacknowledged: 0,
-            base: 0,
-            through: None,
-            is_done: false,
-        }
-    }
-
-    /// Stays at `next`, and counts what a consumer there would deliver. Source sequences above `through` are only pending.
-    pub fn counting(filters: Vec<Filter>, floor: u64, next: u64, through: u64) -> Self {
-        Self { through: Some(through), stop: Some(Stop::Unacknowledged), ..Self::new(filters, floor, next) }
-    }
-
-    /// Whether it needs no more messages.
-    pub fn is_done(&self) -> bool {
-        self.is_done
+        Self { filters, floor, next, stop: None, pending: 0, replayed: 0, unacknowledged: 0, base: 0, is_done: false }
     }
 
     /// Whether its position and counts are final for this floor.
@@ -93,44 +89,6 @@ impl Cursor {
     /// Whether a message that the source does not have keeps it behind the source.
     pub fn is_held_back(&self) -> bool {
         self.stop == Some(Stop::Absent) && (self.replayed > 0 || self.pending - self.unacknowledged >= MAX_LOOKAHEAD)
-    }
-
-    /// Whether it needs this message's location.
-    pub fn wants(&self, seq: u64, subject: &[u8]) -> bool {
-        !self.is_done
-            && seq >= self.next
-            && (self.filters.is_empty() || self.filters.iter().any(|filter| filter.matches(subject)))
-    }
-
-    /// Takes the destination's next message.
-    pub fn visit(&mut self, seq: u64, subject: &[u8], location: Location) {
-        if self.wants(seq, subject) {
-            match location {
-                Location::At(source) if source > self.floor => {
-                    self.stop_at(seq, Stop::Unacknowledged);
-                    self.unacknowledged += u64::from(self.through.is_none_or(|through| source <= through));
-                }
-                Location::Absent if seq > self.base => self.stop_at(seq, Stop::Absent),
-                Location::At(_) | Location::Dropped | Location::Absent => {
-                    self.replayed += u64::from(self.stop.is_some())
-                }
-                Location::Unknown => {
-                    self.stop_at(seq, Stop::Unknown);
-                    (self.stop, self.is_done) = (Some(Stop::Unknown), true);
-                }
-            }
-            self.pending += u64::from(self.stop.is_some());
-            self.is_done |= self.through.is_none() && (self.unacknowledged > 0 || self.is_held_back());
-        }
-        if self.stop.is_none() {
-            self.next = self.next.max(seq + 1);
-        }
-    }
-
-    /// Ends a scan that has visited every message up to sequence `last`.
-    pub fn finish(&mut self, last: u64) {
-        self.stop_at(last + 1, Stop::End);
-        self.is_done = true;
     }
 
     /// Takes over an earlier scan's result if the same unacknowledged message still stops it.
@@ -147,6 +105,50 @@ impl Cursor {
             self.stop = Some(stop);
             self.is_done = stop != Stop::Absent;
         }
+    }
+}
+
+impl Visitor for Cursor {
+    fn start(&self) -> u64 {
+        self.next
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    fn wants(&self, seq: u64, subject: &[u8]) -> bool {
+        !self.is_done && seq >= self.next && is_selected(&self.filters, subject)
+    }
+
+    fn visit(&mut self, seq: u64, subject: &[u8], location: Location) {
+        if self.wants(seq, subject) {
+            match location {
+                Location::At(source) if source > self.floor => {
+                    self.stop_at(seq, Stop::Unacknowledged);
+                    self.unacknowledged += 1;
+                }
+                Location::Absent if seq > self.base => self.stop_at(seq, Stop::Absent),
+                Location::At(_) | Location::Dropped | Location::Absent => {
+                    self.replayed += u64::from(self.stop.is_some())
+                }
+                Location::Unknown => {
+                    self.stop_at(seq, Stop::Unknown);
+                    self.stop = Some(Stop::Unknown);
+                    self.is_done = true;
+                }
+            }
+            self.pending += u64::from(self.stop.is_some());
+            self.is_done |= self.unacknowledged > 0 || self.is_held_back();
+        }
+        if self.stop.is_none() {
+            self.next = self.next.max(seq + 1);
+        }
+    }
+
+    fn finish(&mut self, last: u64) {
+        self.stop_at(last + 1, Stop::End);
+        self.is_done = true;
     }
 }
 

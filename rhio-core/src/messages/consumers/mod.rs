@@ -4,3 +4,4 @@ pub mod cursor;
 pub mod ownership;
 pub mod promotion;
 pub mod roles;
+pub mod tally;

@@ -1,7 +1,7 @@
 //! What `rhio promote` does with one consumer.
 
-use super::cursor::Cursor;
 use super::roles::{PromotionKind, Relation, Role, Site, compare};
+use super::tally::Tally;
 
 /// A consumer that exists at both sites.
 #[derive(Clone, Copy, Debug)]
@@ -89,9 +89,9 @@ impl Candidate {
 }
 
 impl Proof {
-    /// Compares a [counting](Cursor::counting) scan with the source's `backlog`. `None` if the scan is incomplete.
-    pub fn of(scan: &Cursor, backlog: u64) -> Option<Self> {
-        let skipped = backlog.saturating_sub(scan.unacknowledged);
+    /// Compares a scan with the source's `backlog`. `None` if the scan is incomplete.
+    pub fn of(scan: &Tally, backlog: u64) -> Option<Self> {
+        let skipped = backlog.saturating_sub(scan.held).saturating_add(scan.drilled);
         scan.is_complete().then_some(Self { skipped, replayed: scan.replayed })
     }
 
@@ -104,6 +104,7 @@ impl Proof {
 #[cfg(test)]
 mod tests {
     use super::super::cursor::Location::{Absent, At};
+    use super::super::cursor::Visitor;
     use super::super::roles::tests::site;
     use super::PromotionKind::{Drill, Forced, Planned};
     use super::Role::{Active, Copy, Demoted};
@@ -138,12 +139,33 @@ mod tests {
 
     #[test]
     fn only_the_sources_own_backlog_counts_as_held() {
-        let mut scan = Cursor::counting(Vec::new(), 10, 1, 13);
+        let mut scan = Tally::new(Vec::new(), 10, 1, 13);
         for (seq, location) in (1..).zip([At(9), At(12), Absent, At(13), At(14)]) {
             scan.visit(seq, b"a", location);
         }
         assert_eq!(Proof::of(&scan, 3), None);
         scan.finish(5);
         assert_eq!(Proof::of(&scan, 3), Some(Proof { skipped: 1, replayed: 1 }));
+    }
+
+    #[test]
+    fn what_a_drill_has_consumed_is_skipped_even_before_the_source_has_it() {
+        let mut scan = Tally::new(Vec::new(), 10, 5, 12);
+        scan.include_drill(Some(1));
+        for (seq, location) in (1..).zip([At(10), At(11), Absent, At(13), At(12)]) {
+            scan.visit(seq, b"a", location);
+        }
+        scan.finish(5);
+        assert_eq!(Proof::of(&scan, 2), Some(Proof { skipped: 3, replayed: 0 }));
+    }
+
+    #[test]
+    fn a_message_that_is_acknowledged_above_the_floor_does_not_hide_a_missing_one() {
+        let mut scan = Tally::new(Vec::new(), 10, 1, 13);
+        scan.limit_in_flight(12, 1);
+        scan.visit(1, b"a", At(11));
+        scan.visit(2, b"a", At(12));
+        scan.finish(2);
+        assert_eq!(Proof::of(&scan, 2), Some(Proof { skipped: 1, replayed: 1 }));
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
+use rhio_core::messages::consumers::cursor::is_selected;
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
@@ -92,7 +93,7 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
     let mut walk = stream.walk(&walked, (request.after.saturating_add(1), request.through), true);
     let mut count = 0;
     while let Some(message) = walk.next().await? {
-        count += u64::from(filters.is_empty() || filters.iter().any(|filter| filter.matches(&message.subject)));
+        count += u64::from(is_selected(&filters, &message.subject));
         if started.elapsed() >= WORK_BUDGET {
             return Ok(Response { count, through: message.seq });
         }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use anyhow::{Result, anyhow};
 use rhio_core::messages::consumers::cursor::Cursor;
 use rhio_core::messages::consumers::promotion::Proof;
+use rhio_core::messages::consumers::tally::Tally;
 use tokio::time::Instant;
 
 use super::destination::Destination;
@@ -42,34 +43,43 @@ pub async fn measure(
             let Some(source) = outcome.source.as_ref().filter(|source| source.stream == index) else { continue };
             let Some(local) = destination.consumers.get(&outcome.name) else { continue };
             is_fresh = outcome.candidate.is_some_and(|candidate| candidate.is_fresh);
-            let expected = Box::pin(expected(destination, stream, source, backlog, count_by)).await?;
+            let counted = Box::pin(counted(destination, stream, source, backlog, count_by)).await?;
             let filters = config::filters(&local.config)?;
-            let mut cursor = Cursor::counting(filters, source.consumer.floor(), local.position(), stream.last_seq);
-            cursor.base = destination.ownership.entries.get(&outcome.name).map_or(0, |entry| entry.base);
-            scans.push((outcome.name.clone(), expected, cursor));
+            // Not from its floor: it may have acknowledged messages above that.
+            let next = local.delivered.saturating_add(1);
+            let mut tally = Tally::new(filters, source.consumer.floor(), next, stream.last_seq);
+            if let Some(entry) = destination.ownership.entries.get(&outcome.name) {
+                tally.base = entry.base;
+                tally.include_drill(entry.drill_start());
+            }
+            if counted.is_none() {
+                tally.limit_in_flight(source.consumer.delivered, source.consumer.ack_pending);
+            }
+            scans.push((outcome.name.clone(), counted.unwrap_or(source.consumer.backlog()), tally));
         }
-        let cursors = scans.iter_mut().map(|(.., cursor)| cursor).collect();
+        let tallies = scans.iter_mut().map(|(.., tally)| tally).collect();
         let scanner = Scanner::new(destination, stream, is_fresh);
-        Box::pin(scanner.advance(cursors, deadline.saturating_duration_since(Instant::now()))).await?;
+        Box::pin(scanner.advance(tallies, deadline.saturating_duration_since(Instant::now()))).await?;
         proofs.extend(scans.into_iter().filter_map(|(name, expected, scan)| Some((name, Proof::of(&scan, expected)?))));
     }
     Ok(proofs)
 }
 
-async fn expected(
+/// The source's count of its backlog; `None` if the snapshot's has to do.
+async fn counted(
     destination: &Destination<'_>,
     stream: &DescribedStream,
     Source { consumer, site, .. }: &Source,
     backlog: Backlog,
     deadline: Instant,
-) -> Result<u64> {
+) -> Result<Option<u64>> {
     // A 0.4 source cannot count.
     if backlog == Backlog::Reported || site.term.is_none() {
-        return Ok(consumer.backlog());
+        return Ok(None);
     }
     match backlog::count(destination.cx, &destination.subscription.author, stream, consumer, deadline).await {
-        Err(_) if backlog == Backlog::PreferCounted => Ok(consumer.backlog()),
-        counted => counted.map_err(|error| anyhow!("failed to count the source's backlog: {error}")),
+        Err(_) if backlog == Backlog::PreferCounted => Ok(None),
+        counted => counted.map(Some).map_err(|error| anyhow!("failed to count the source's backlog: {error}")),
     }
 }
 
@@ -98,7 +108,7 @@ pub async fn find_backlog(
     let mut start = Cursor::new(filters, source.consumer.floor(), end);
     let mut lookback = Lookback { checked: end, ..Lookback::default() };
     Box::pin(scanner.look_back(&mut lookback, &mut start, deadline)).await?;
-    let mut scan = Cursor::counting(start.filters, start.floor, start.next, u64::MAX);
+    let mut scan = Tally::new(start.filters, start.floor, start.next, u64::MAX);
     Box::pin(scanner.advance(vec![&mut scan], deadline.saturating_duration_since(Instant::now()))).await?;
-    Ok((lookback.is_done && scan.is_complete()).then_some((scan.next, scan.unacknowledged)))
+    Ok((lookback.is_done && scan.is_complete()).then_some((start.next, scan.held)))
 }

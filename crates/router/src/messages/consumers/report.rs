@@ -13,7 +13,7 @@ use crate::messages::consumer_state::{Cache, age};
 use crate::messages::describe;
 
 const UNREPLICATED: &str = "the source has messages that are not replicated yet; they count as skipped, but are \
-                            delivered if they arrive, even if they were acknowledged there";
+                            delivered when they arrive, even if they were acknowledged there";
 
 pub struct Reporter<'a> {
     pub destination: &'a Destination<'a>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::cursor::{Cursor, Stop};
+use rhio_core::messages::consumers::cursor::{Cursor, Stop, Visitor};
 use rhio_core::messages::consumers::roles::{Relation, Role};
 use rhio_nats::consumers::{Change, Mode};
 use tokio::time::Instant;

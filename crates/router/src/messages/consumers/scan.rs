@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use bytes::Bytes;
 use rhio_core::id::LogId;
-use rhio_core::messages::consumers::cursor::{Cursor, Location};
+use rhio_core::messages::consumers::cursor::{Cursor, Location, Visitor};
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 use rhio_nats::reader::Scanned;
@@ -61,10 +61,10 @@ impl<'a> Scanner<'a> {
     }
 
     /// Scans for about `budget`. Each group of nearby cursors gets a share, so that a distant one delays no other.
-    pub async fn advance(&self, mut cursors: Vec<&mut Cursor>, budget: Duration) -> Result<()> {
+    pub async fn advance<V: Visitor>(&self, mut cursors: Vec<&mut V>, budget: Duration) -> Result<()> {
         cursors.retain(|cursor| !cursor.is_done());
-        cursors.sort_by_key(|cursor| std::cmp::Reverse(cursor.next));
-        let groups: Vec<_> = cursors.chunk_by_mut(|a, b| a.next - b.next <= MAX_GAP).collect();
+        cursors.sort_by_key(|cursor| std::cmp::Reverse(cursor.start()));
+        let groups: Vec<_> = cursors.chunk_by_mut(|a, b| a.start() - b.start() <= MAX_GAP).collect();
         let (started, mut left) = (Instant::now(), u32::try_from(groups.len())?);
         for group in groups {
             self.advance_group(group, budget.saturating_sub(started.elapsed()) / left).await?;
@@ -73,9 +73,9 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    async fn advance_group(&self, cursors: &mut [&mut Cursor], budget: Duration) -> Result<()> {
+    async fn advance_group<V: Visitor>(&self, cursors: &mut [&mut V], budget: Duration) -> Result<()> {
         let (stream, started) = (&self.destination.stream, Instant::now());
-        let (first, last) = (cursors.iter().map(|cursor| cursor.next).min().unwrap_or(1), stream.extent().last);
+        let (first, last) = (cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1), stream.extent().last);
         let mut walk = stream.walk(&Filter::parse(">")?, (first, last), true);
         let mut len = FIRST_BATCH;
         loop {
@@ -185,7 +185,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Asks the source about the messages that a cursor needs. Without an answer they stay unknown.
-    async fn locate(&self, batch: &mut [Message], cursors: &[&mut Cursor]) {
+    async fn locate<V: Visitor>(&self, batch: &mut [Message], cursors: &[&mut V]) {
         let (mut queries, mut slots) = (Vec::new(), Vec::new());
         for message in batch {
             if let Some(query) = message.query.take()

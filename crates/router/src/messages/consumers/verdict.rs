@@ -229,7 +229,7 @@ pub fn source_notes(cases: &[Case<'_>], force: bool) -> Vec<String> {
         if source.consumer.waiting > 0 {
             notes.push(format!("an application was still pulling from consumer '{name}' at the source"));
         }
-        active.extend(candidate.is_fresh.then_some(name));
+        active.extend(candidate.is_fresh.then_some(name.as_str()));
     }
     let remedy = if force {
         "to end a drill, run 'rhio demote' here; to move for good, run 'rhio demote' there and repeat this command"
@@ -237,7 +237,7 @@ pub fn source_notes(cases: &[Case<'_>], force: bool) -> Vec<String> {
         "run 'rhio demote' there, or keep their applications stopped"
     };
     if !active.is_empty() {
-        notes.insert(0, format!("the source's consumers are still active; {remedy}"));
+        notes.insert(0, format!("the source's consumers are still active ('{}'); {remedy}", active.join("', '")));
     }
     notes
 }
