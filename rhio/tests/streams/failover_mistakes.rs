@@ -113,6 +113,37 @@ async fn a_forgotten_drill_does_not_replace_the_primarys_position() {
 }
 
 #[tokio::test]
+async fn a_drill_cannot_keep_a_message_that_the_primary_has_yet_to_receive() {
+    let (a, b) = following_sites().await;
+    consume(&declare(&a, "billing", "").await, 4).await;
+    a.rhio.cli_ok(&["pause", "orders"]).await;
+    job(&b.rhio, "promote orders --force").await;
+    send(&b, 6..7).await;
+    assert_eq!(consume(&declare(&b, "billing", "").await, 1).await, ["6"]);
+
+    job(&a.rhio, "demote orders").await;
+    fails(&b, "promote orders", "would skip 1 messages").await;
+    job(&b.rhio, "demote orders").await;
+    job(&b.rhio, "promote orders").await;
+    continues_with(&b, &["6"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn what_a_drill_has_acknowledged_above_its_floor_counts_as_skipped() {
+    let (a, b) = following_sites().await;
+    job(&b.rhio, "promote orders --force").await;
+    let drill = declare(&b, "billing", "").await;
+    drill.fetch().max_messages(1).messages().await.unwrap().next().await.unwrap().unwrap();
+    assert_eq!(consume(&drill, 2).await, ["3", "4"]);
+
+    job(&a.rhio, "demote orders").await;
+    let forced = job(&b.rhio, "promote orders --force").await;
+    assert_eq!(forced["moves"][0]["consumers"][0]["skipped"], 3, "{forced}");
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_forgotten_drill_is_undone_without_the_primary() {
     let (mut a, b) = following_sites().await;
     job(&b.rhio, "promote orders --force").await;
