@@ -45,7 +45,7 @@ pub async fn declare(cluster: &Cluster, name: &str, filter: &str) -> PullConsume
     stream(cluster, "S").await.create_consumer(durable(name, filter)).await.unwrap()
 }
 
-async fn receive(consumer: &PullConsumer, count: usize) -> Vec<Message> {
+pub async fn receive(consumer: &PullConsumer, count: usize) -> Vec<Message> {
     consumer.batch().max_messages(count).expires(SOON).messages().await.unwrap().try_collect().await.unwrap()
 }
 
@@ -170,7 +170,7 @@ async fn a_consumer_that_is_ahead_of_its_source_goes_back() {
     start(&mut a, &mut b).await;
     consume(&ahead, 5).await;
     shows(&b, json!({ "reason": "it is active at both sites; run 'rhio demote' at the standby" })).await;
-    refuses_promotion(&b, "already active here and at the source").await;
+    refuses_promotion(&b, "nothing to promote").await;
 
     b.rhio.cli_ok(&["demote", "S"]).await;
     shows(&b, json!({ "name": "billing", "role": "following", "next_sequence": 4 })).await;

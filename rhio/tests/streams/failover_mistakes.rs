@@ -10,7 +10,7 @@ use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 
-use crate::consumers::{consume, declare, durable, shows};
+use crate::consumers::{consume, declare, durable, receive, shows};
 
 /// The runbook's two sites, not started, with so many messages at the primary.
 async fn sites(messages: u32) -> (Cluster, Cluster) {
@@ -276,5 +276,43 @@ async fn a_consumer_of_new_messages_moves_only_without_a_backlog() {
     job(&b.rhio, "promote orders").await;
     send(&b, 6..7).await;
     assert_eq!(consume(&stream(&b, "S").await.create_consumer(config).await.unwrap(), 1).await, ["6"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_drill_without_a_link_is_no_successor_once_it_has_ended() {
+    let (mut a, b) = following_sites().await;
+    a.rhio.terminate().await;
+    job(&b.rhio, "promote orders --force").await;
+    consume(&declare(&b, "billing", "").await, 3).await;
+    job(&b.rhio, "demote orders").await;
+    a.start().await;
+    reports(&b, "consumers-diverged").await;
+
+    job(&a.rhio, "demote orders").await;
+    fails(&b, "promote orders", "would skip 3 messages").await;
+    job(&a.rhio, "promote orders --force").await;
+    continues_with(&a, &["2", "3", "4", "5"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn cancelling_a_move_at_the_primary_ends_the_waiting_promotion() {
+    const TOKEN: &str = "sesame-0123456789";
+    let (a, mut b) = following_sites().await;
+    b.rhio.rewrite_config(|config| config.extra += &format!("\napi: {{ token: {TOKEN} }}\n"));
+    b.rhio.restart().await;
+    let in_flight = receive(&declare(&a, "billing", "").await, 1).await;
+    job(&a.rhio, "demote orders").await;
+    let started = b.rhio.request("POST", "/api/v1/subscriptions/orders/promote?wait=0", Some(TOKEN), "").await.json();
+    let path = format!("/api/v1/jobs/{}?wait=0", started["id"].as_str().unwrap());
+    let job_says = async |text: &str| {
+        eventually!(SOON, text.to_owned(), b.rhio.request("GET", &path, Some(TOKEN), "").await.body.contains(text));
+    };
+    job_says("unacknowledged messages").await;
+    job(&a.rhio, "promote orders").await;
+    in_flight[0].double_ack().await.unwrap();
+    job_says("was cancelled at the source").await;
+    shows(&b, json!({ "name": "billing", "role": "following", "active": "source" })).await;
     finish(a, b).await;
 }

@@ -92,7 +92,7 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
         Plan::Keep | Plan::RefuseForced => false,
         plan @ (Plan::Prove | Plan::RefuseBothActive) => return Err(format!("{plan:?} {candidate:?} {proof:?}")),
     };
-    Ok(Case { moved, activates, kind: Some(PromotionKind::Planned) })
+    Ok(Case { moved, activates, kind: Some(candidate.planned_kind()) })
 }
 
 fn prove(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consumer) -> Option<Proof> {

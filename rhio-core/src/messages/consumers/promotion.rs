@@ -65,15 +65,21 @@ impl Candidate {
     /// `is_source_idle` says that the source's consumer has not moved since the local one was promoted.
     pub fn plan(&self, is_source_idle: bool) -> Plan {
         let promotion = self.local.promotion();
+        let is_proven = matches!(promotion, Some(PromotionKind::Planned | PromotionKind::Unfenced));
         match self.relation() {
             // A repeated promotion, at a site whose source was not demoted.
-            Relation::BothActive if is_source_idle && promotion == Some(PromotionKind::Planned) => Plan::Keep,
+            Relation::BothActive if is_source_idle && is_proven => Plan::Keep,
             Relation::BothActive => Plan::RefuseBothActive,
             Relation::Leads if self.local.role == Role::Demoted => Plan::Resume,
-            Relation::Leads if promotion.is_some_and(|kind| kind != PromotionKind::Planned) => Plan::RefuseForced,
+            Relation::Leads if promotion.is_some() && !is_proven => Plan::RefuseForced,
             Relation::Leads => Plan::Keep,
             Relation::Follows | Relation::Diverged => Plan::Prove,
         }
+    }
+
+    /// How a planned promotion counts.
+    pub fn planned_kind(&self) -> PromotionKind {
+        if self.source.role == Role::Active { PromotionKind::Unfenced } else { PromotionKind::Planned }
     }
 
     /// How a forced promotion counts. `None` leaves the term as it is, so that it gains no precedence.

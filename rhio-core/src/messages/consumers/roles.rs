@@ -19,9 +19,11 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PromotionKind {
-    /// Its position was compared with the source's.
+    /// Its position was compared with that of a paused source.
     Planned,
-    /// Without that comparison.
+    /// Its position was compared with that of a source that stayed active.
+    Unfenced,
+    /// Without a comparison.
     Forced,
     /// A copy was forced while its source was reachable and active. The source keeps precedence.
     Drill,
@@ -92,7 +94,12 @@ impl Site {
             return true;
         }
         match (self.term, other.term) {
-            (Some(own), Some(other)) => own.number > other.number && !self.is_blank(),
+            // A term that began beside the other consumer and has ended again may have been a drill too.
+            (Some(own), Some(other)) => {
+                own.number > other.number
+                    && !self.is_blank()
+                    && (is_active || own.promotion == Some(PromotionKind::Planned))
+            }
             (Some(own), None) => is_active && own.promotion.is_some(),
             (None, _) => is_active && (!self.is_unused || other.is_unused),
         }
@@ -116,7 +123,7 @@ pub fn compare(local: Site, source: Site, is_shared: bool) -> Relation {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::PromotionKind::{Drill, Forced, Planned};
+    use super::PromotionKind::{Drill, Forced, Planned, Unfenced};
     use super::Relation::{Diverged, Follows, Leads};
     use super::Role::{Active, Copy, Demoted};
     use super::*;
@@ -153,7 +160,10 @@ pub(super) mod tests {
         let unused = Site { is_unused: true, ..site(Active, 0, None) };
         for (source, expected) in [
             (site(Active, 1, Some(Planned)), Follows),
-            (site(Demoted, 1, Some(Forced)), Follows),
+            (site(Active, 1, Some(Forced)), Follows),
+            (site(Demoted, 1, Some(Planned)), Follows),
+            (site(Demoted, 1, Some(Forced)), Diverged),
+            (site(Demoted, 1, Some(Unfenced)), Diverged),
             (site(Active, 1, Some(Drill)), Diverged),
             (site(Active, 0, None), Diverged),
             (unused, Diverged),

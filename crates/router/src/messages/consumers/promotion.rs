@@ -1,12 +1,13 @@
 //! `rhio promote`: compares each consumer with its source, then hands it to this site's applications.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, Verification};
 use rhio_core::messages::consumers::promotion::Plan;
-use rhio_core::messages::consumers::roles::Relation;
+use rhio_core::messages::consumers::roles::{Relation, Role};
 use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 use tokio::time::{Instant, sleep};
 use tracing::info;
@@ -58,6 +59,8 @@ struct Promotion<'a> {
     /// When the author last replied.
     reached: Instant,
     quiet: QuietPeriod,
+    /// The consumers that it has seen demoted at the source.
+    demoted: BTreeSet<String>,
     /// An error that ends the command at once.
     refusal: Option<CommandError>,
     /// An attempt has stored the promotion. Its report stands, even if it then failed to resume a consumer.
@@ -113,6 +116,7 @@ impl<'a> Promotion<'a> {
             deadline: Instant::now() + options.timeout,
             reached: Instant::now(),
             quiet: QuietPeriod::default(),
+            demoted: BTreeSet::new(),
             refusal: None,
             is_committed: false,
             shortfalls: Vec::new(),
@@ -141,7 +145,9 @@ impl<'a> Promotion<'a> {
                     refusals = if blockers.iter().any(|blocker| blocker.is_final) { refusals + 1 } else { 0 };
                     if refusals >= CONFIRMATIONS {
                         blockers.retain(|blocker| blocker.is_final);
-                        return Err(CommandError::conflict(format!("not promoted: {}", list(&blockers))));
+                        let is_any_moved = self.report.consumers.iter().any(|it| it.role == ConsumerRole::Promoted);
+                        let verdict = if is_any_moved { "not promoted" } else { "nothing to promote" };
+                        return Err(CommandError::conflict(format!("{verdict}: {}", list(&blockers))));
                     }
                     if is_last {
                         let seconds = self.options.timeout.as_secs();
@@ -151,7 +157,9 @@ impl<'a> Promotion<'a> {
                     list(&blockers)
                 }
                 Err(error) if is_last => {
-                    return Err(CommandError::unavailable(format!("failed to promote: {error}; repeat the command")));
+                    return Err(CommandError::unavailable(format!(
+                        "failed to promote: {error}; check 'rhio status', and repeat the command"
+                    )));
                 }
                 Err(error) => error.to_string(),
             };
@@ -189,7 +197,11 @@ impl<'a> Promotion<'a> {
         if is_drained || force {
             Box::pin(self.prove(&destination, &mut cache, &mut cases, is_fresh)).await?;
         }
-        self.refusal = self.refusal.take().or_else(|| self.nothing_to_do(&cases, &unmatched));
+        self.refusal = self
+            .refusal
+            .take()
+            .or_else(|| self.cancellation(&outcomes))
+            .or_else(|| self.nothing_to_do(&cases, &unmatched));
         let mut blockers = self.blockers(&cases, &undrained);
         if !self.is_committed {
             let reporter = Reporter { destination: &destination, cache: &cache, is_fresh, dry_run, force };
@@ -296,6 +308,23 @@ impl<'a> Promotion<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The error of a planned move whose source has been activated again while it waited.
+    fn cancellation(&mut self, outcomes: &[Outcome]) -> Option<CommandError> {
+        let is_planned = !self.options.force && !self.options.dry_run && !self.is_committed;
+        for outcome in outcomes.iter().filter(|_| is_planned) {
+            let name = &outcome.name;
+            match outcome.source.as_ref().map(|source| source.site.role) {
+                Some(Role::Demoted) => self.demoted.extend([name.clone()]),
+                Some(Role::Active) if self.demoted.contains(name) => {
+                    let message = format!("not promoted: the move of consumer '{name}' was cancelled at the source");
+                    return Some(CommandError::conflict(message));
+                }
+                _ => {}
+            }
+        }
+        None
     }
 
     /// The error of a command that would report success without having moved or checked anything.

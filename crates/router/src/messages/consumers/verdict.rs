@@ -56,7 +56,7 @@ impl Case<'_> {
                 None if !self.is_paused() => Action::Leave,
                 kind => Action::Activate(kind),
             },
-            (Some(Plan::Resume | Plan::Prove), _) => Action::Activate(Some(PromotionKind::Planned)),
+            (Some(Plan::Resume | Plan::Prove), Some(candidate)) => Action::Activate(Some(candidate.planned_kind())),
             (None, _) if self.is_paused() => {
                 Action::Activate(Some(if force { PromotionKind::Forced } else { PromotionKind::Planned }))
             }
@@ -68,11 +68,9 @@ impl Case<'_> {
     pub fn blocker(&self, is_check: bool) -> Option<Blocker> {
         let Outcome { name, role, candidate, .. } = self.outcome;
         let blocker = match (self.plan(), candidate) {
-            (Some(Plan::RefuseBothActive), _) => refuse(
-                "is already active here and at the source; run 'rhio demote' at the site that should be the standby, \
-                 then promote again"
-                    .to_owned(),
-            ),
+            (Some(Plan::RefuseBothActive), Some(candidate)) => {
+                refuse(format!("is already active here and at the source; {}", both_active_remedy(candidate)))
+            }
             (Some(Plan::Prove), Some(candidate)) => self.unproven(candidate, is_check)?,
             (Some(_), _) => return None,
             (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(is_check)?,
@@ -107,7 +105,9 @@ impl Case<'_> {
             )),
             Proof { replayed: count @ 1.., .. } => wait(match &self.outcome.reason {
                 Some(reason) => {
-                    format!("would replay {count} messages, because {reason}; replicate or delete it, or use --force")
+                    format!(
+                        "would replay {count} messages, because {reason}; use --force, which also delivers that message"
+                    )
                 }
                 None => format!(
                     "would replay {count} messages; let the application finish its backlog at the source, or use --force"
@@ -175,6 +175,21 @@ impl Case<'_> {
     }
 }
 
+/// How to end the state in which both sites are active.
+pub fn both_active_remedy(Candidate { local, source, .. }: &Candidate) -> &'static str {
+    if local.is_drill() && !source.is_drill() {
+        "to end this site's drill, run 'rhio demote' here"
+    } else if source.is_drill() && !local.is_drill() {
+        "to end the other site's drill, run 'rhio demote' there"
+    } else if source.succeeds(*local) && !local.succeeds(*source) {
+        "the other site has the newer position, so run 'rhio demote' here"
+    } else if local.succeeds(*source) && !source.succeeds(*local) {
+        "this site has the newer position, so run 'rhio demote' at the other"
+    } else {
+        "run 'rhio demote' at the standby"
+    }
+}
+
 const ALREADY_FORCED: &str = "is already active here since a forced promotion, so it does not take the source's position; \
                               if its application has been running here, there is nothing to do";
 
@@ -232,7 +247,8 @@ pub fn source_notes(cases: &[Case<'_>], force: bool) -> Vec<String> {
         active.extend(candidate.is_fresh.then_some(name.as_str()));
     }
     let remedy = if force {
-        "to end a drill, run 'rhio demote' here; to move for good, run 'rhio demote' there and repeat this command"
+        "to end a drill, run 'rhio demote' here; if their applications are gone for good, run 'rhio demote' there and \
+         repeat this command"
     } else {
         "run 'rhio demote' there, or keep their applications stopped"
     };

@@ -9,10 +9,10 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use super::config;
 use super::destination::Destination;
 use super::outcome::Outcome;
+use super::verdict::both_active_remedy;
 use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
 use crate::runtime::clock::now_millis;
 
-const BOTH_ACTIVE: &str = "it is active at both sites; run 'rhio demote' at the standby";
 const DIVERGED: &str = "neither site follows the other; run 'rhio demote' at the site whose position is wrong, then \
                         'rhio promote --force' at the other";
 
@@ -75,7 +75,7 @@ impl Round<'_> {
         };
         let obstacle = match missing {
             _ if active == ActiveSite::Both && outcome.role != ConsumerRole::Unsupported => {
-                Some(BOTH_ACTIVE.to_owned())
+                outcome.candidate.map(|it| format!("it is active at both sites; {}", both_active_remedy(&it)))
             }
             _ if is_diverged => Some(DIVERGED.to_owned()),
             Some(count @ 1..) => Some(format!("{count} messages that are pending at the source are missing here")),

@@ -194,7 +194,7 @@ causes! {
          see docs/operations/site-failover.md";
     ConsumersBothActive: "consumers-both-active" =>
         "A consumer is active at both sites, so messages can be processed twice.",
-        "run 'rhio demote' at the site that should be the standby; with one-way replication, pause or delete the \
+        "run 'rhio demote' at the site whose application should stop; with one-way replication, pause or delete the \
          consumer at the source instead";
     ConsumersDiverged: "consumers-diverged" =>
         "Neither site's consumer follows the other's, because rhio cannot tell whose position is right.",
@@ -205,7 +205,8 @@ causes! {
     ConsumerBacklogMissing: "consumer-backlog-missing" =>
         "This site lacks messages that are pending for a consumer at the source, so a move would skip them.",
         "raise this stream's limits and replicate every subject of the consumer; let the application process the \
-         missing messages at the source, or restore them with 'rhio resync'";
+         missing messages at the source, or restore them with 'rhio resync'; if this site has lost its stream, see \
+         docs/operations/disaster-recovery.md";
     ConsumersUnmatched: "consumers-unmatched" =>
         "A pattern in the subscription's `consumers` matches no consumer at either site.",
         "check its spelling, and that the publication's 'consumers' selects the consumer too";
