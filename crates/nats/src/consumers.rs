@@ -21,6 +21,8 @@ use crate::version;
 pub const MINIMUM_VERSION: &str = "2.14";
 /// The `pause_until` that marks a standby consumer. Unlike metadata, it survives an application's redeclaration.
 const STANDBY_UNTIL: &str = "2200-01-01T00:00:00Z";
+/// The `inactive_threshold` that the server gives an ephemeral consumer.
+const DEFAULT_THRESHOLD_NANOS: u64 = 5_000_000_000;
 /// Most consumers of one stream that are listed.
 const MAX_LISTED: usize = 16_384;
 
@@ -94,6 +96,11 @@ impl ConsumerSnapshot {
     /// Whether it has neither delivered nor passed a message of a stream that starts at sequence `first`.
     pub fn is_unused(&self, first: u64) -> bool {
         self.deliveries == 0 && self.delivered < first.max(1)
+    }
+
+    /// Whether an ephemeral consumer is kept for longer than by default.
+    pub fn outlives_client(&self) -> bool {
+        self.config.get("inactive_threshold").and_then(Value::as_u64) > Some(DEFAULT_THRESHOLD_NANOS)
     }
 
     /// Whether its settings are suspended as `mode` requires.

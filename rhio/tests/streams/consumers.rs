@@ -227,14 +227,17 @@ async fn the_backlog_of_a_lost_source_stream_is_not_skipped() {
 }
 
 #[tokio::test]
-async fn a_consumer_of_unpublished_subjects_is_not_disclosed() {
+async fn ephemeral_consumers_and_those_of_unpublished_subjects_are_not_listed() {
     let (mut a, mut b) = following_pair().await;
     update_stream(&a, "S", json!({ "subjects": ["s.>", "private.>"] })).await;
     declare(&a, "payroll", "private.>").await;
     declare(&a, "billing", "s.x").await;
+    let ephemeral = stream(&a, "S").await.create_consumer(pull::Config::default()).await.unwrap();
+    let _pulling = ephemeral.batch().max_messages(1).expires(SOON).messages().await.unwrap();
     start(&mut a, &mut b).await;
     shows(&b, json!({ "name": "billing", "role": "following" })).await;
     let status = b.rhio.get("/api/v1/subscriptions").await.json();
     assert!(!status.to_string().contains("payroll"), "{status}");
+    assert_eq!(status[0]["consumers"].as_array().unwrap().len(), 1, "{status}");
     finish(a, b).await;
 }

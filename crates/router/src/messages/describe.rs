@@ -12,7 +12,8 @@ use rhio_core::messages::consumers::roles::{Role, Term};
 use rhio_core::settings::router::ConsumerPatterns;
 use rhio_core::subject::Filter;
 use rhio_core::wire::MAX_LOGS;
-use rhio_nats::{consumers, provision};
+use rhio_nats::consumers::{self, ConsumerSnapshot};
+use rhio_nats::provision;
 use rhio_net::protocol::service::DESCRIBE;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -131,6 +132,12 @@ struct Query {
 }
 
 impl Query {
+    /// Leaves out the ephemeral consumers that only `*` selects and that end with their client: they have no position to move.
+    fn lists_ephemeral(&self, consumer: &ConsumerSnapshot) -> bool {
+        let named = ConsumerPatterns(self.consumers.0.iter().filter(|it| *it != "*").cloned().collect());
+        self.with_ephemeral && (named.matches(&consumer.name) || consumer.outlives_client())
+    }
+
     fn parse(peer: PublicKey, body: &[u8]) -> anyhow::Result<Self> {
         ensure!(body.len() <= MAX_REQUEST_BYTES, "the request is too large");
         let Request { filter, consumers, with_ephemeral } =
@@ -186,7 +193,7 @@ async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream
     let is_selected = |name: &str| shared.matches(name) && query.consumers.matches(name);
     stream.leaderless = listing.unavailable.into_iter().find(|name| is_selected(name));
     stream.consumers = listing.durable;
-    stream.consumers.extend(listing.ephemeral.into_iter().filter(|_| query.with_ephemeral));
+    stream.consumers.extend(listing.ephemeral.into_iter().filter(|it| query.lists_ephemeral(it)));
     stream
         .consumers
         .retain(|consumer| is_selected(&consumer.name) && readable.iter().any(|it| consumer.overlaps(&it.filter)));

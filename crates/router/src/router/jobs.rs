@@ -256,7 +256,8 @@ mod tests {
     #[test]
     fn a_demotion_cancels_the_waiting_promotion_of_its_subscription() {
         let jobs = Jobs::default();
-        let (same, other) = (start(&jobs, promote(None), 0), start(&jobs, promote(None), 1));
+        let same = start(&jobs, promote(None), 0);
+        let other = start(&jobs, promote(None), 1);
         start(&jobs, demote(None), 0);
         assert!(same.cancelled().now_or_never().is_some());
         assert!(other.cancelled().now_or_never().is_none());

@@ -75,7 +75,8 @@ impl<'a> Scanner<'a> {
 
     async fn advance_group<V: Visitor>(&self, cursors: &mut [&mut V], budget: Duration) -> Result<()> {
         let (stream, started) = (&self.destination.stream, Instant::now());
-        let (first, last) = (cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1), stream.extent().last);
+        let first = cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1);
+        let last = stream.extent().last;
         let mut walk = stream.walk(&Filter::parse(">")?, (first, last), true);
         let mut len = FIRST_BATCH;
         loop {
