@@ -10,7 +10,19 @@ use crate::versions::{Version, cluster, install, with_release};
 
 with_release!(v0_2, V0_2, an_old_author_replicates_and_its_missing_capability_is_named);
 with_release!(v0_3, V0_3, an_old_author_replicates_and_its_missing_capability_is_named);
-with_release!(v0_4, V0_4, an_application_moves_to_an_upgraded_site_and_back, an_old_node_refuses_to_move_one_consumer);
+with_release!(
+    v0_4,
+    V0_4,
+    an_upgraded_primary_follows_its_successor_after_a_forced_move,
+    an_application_moves_to_an_upgraded_site_and_back,
+    an_old_node_refuses_to_move_one_consumer
+);
+
+async fn an_upgraded_primary_follows_its_successor_after_a_forced_move(version: Version) {
+    let (new, old) =
+        tokio::join!(cluster("new", Kind::Folder, Version::Current), cluster("old", Kind::Folder, version));
+    drills::primary_killed(new, old).await;
+}
 
 async fn an_application_moves_to_an_upgraded_site_and_back(version: Version) {
     let (old, new) =
