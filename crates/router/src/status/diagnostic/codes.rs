@@ -121,7 +121,7 @@ causes! {
         "The destination stream is at its size limit and rejects new messages.",
         "raise max_bytes on the destination stream, or consume or purge its messages; rhio resumes automatically";
     StreamNotBatched: "stream-not-batched" =>
-        "rhio cannot use `allow_batched` on the destination stream, so the server does not enforce the order of writes.",
+        "The destination stream's `allow_batched` is not in use, so the server does not enforce the order of writes.",
         "remove the cause named in the notice, or set 'strict_order' on the subscription (docs/reference/jetstream.md)";
     StreamRemembersId: "stream-remembers-id" =>
         "With `deduplicate`, the destination stream rejects a message because it remembers the id of a failed attempt.",
