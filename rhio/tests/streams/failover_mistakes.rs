@@ -130,7 +130,7 @@ async fn a_drill_cannot_keep_a_message_that_the_primary_has_yet_to_receive() {
 }
 
 #[tokio::test]
-async fn what_a_drill_has_acknowledged_above_its_floor_counts_as_skipped() {
+async fn a_drills_acks_above_its_floor_count_as_skipped() {
     let (a, b) = following_sites().await;
     job(&b.rhio, "promote orders --force").await;
     let drill = declare(&b, "billing", "").await;

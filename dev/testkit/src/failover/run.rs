@@ -5,7 +5,7 @@ use super::script::{Script, Step};
 use super::sites::{Active, CONSUMERS, Command, Consumer, Hold, Site, Sites, Status, Verb};
 
 /// How many ticks replication and status may take to catch up.
-const PATIENCE: usize = 40;
+const MAX_TICKS: usize = 40;
 /// How many times an operator reads the status and acts on it, before a standby must be ready.
 const MAX_REPAIRS: usize = 8;
 
@@ -139,7 +139,7 @@ impl Run {
     /// Waits until both sites have every message and show the right roles. Returns each consumer's status at both.
     async fn wait(&mut self, sites: &mut impl Sites) -> Result<Vec<[Status; 2]>, String> {
         let mut result = Ok(Vec::new());
-        for _ in 0..PATIENCE {
+        for _ in 0..MAX_TICKS {
             sites.tick().await;
             result = self.look(sites).await;
             if result.is_ok() {

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_drill_has_consumed_is_skipped_even_before_the_source_has_it() {
+    fn a_drills_messages_count_as_skipped_before_the_source_has_them() {
         let mut scan = Tally::new(Vec::new(), 10, 5, 12);
         scan.include_drill(Some(1));
         for (seq, location) in (1..).zip([At(10), At(11), Absent, At(13), At(12)]) {
