@@ -316,3 +316,23 @@ async fn cancelling_a_move_at_the_primary_ends_the_waiting_promotion() {
     shows(&b, json!({ "name": "billing", "role": "following", "active": "source" })).await;
     finish(a, b).await;
 }
+
+mod release {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "waits for 30 s: make test-release"]
+    async fn a_move_that_is_left_after_its_demotion_is_reported() {
+        let (a, b) = following_sites().await;
+        job(&a.rhio, "demote orders").await;
+        let is_reported = async |site: &Cluster| {
+            let status = site.rhio.get("/api/v1/status").await.json();
+            status["health"]["problems"].to_string().contains("consumers-not-active")
+        };
+        assert!(!is_reported(&a).await, "a move in progress is no problem");
+        eventually!(2 * SOON, "both sites to report it", is_reported(&a).await && is_reported(&b).await);
+        job(&b.rhio, "promote orders").await;
+        eventually!(SOON, "the problem to end", !is_reported(&a).await && !is_reported(&b).await);
+        finish(a, b).await;
+    }
+}

@@ -4,6 +4,7 @@ mod each;
 mod failover;
 mod full_queues;
 mod identity;
+mod leaderless_consumer;
 mod leaders;
 mod limits;
 mod order;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
@@ -63,9 +63,11 @@ async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>
         moved.next_sequence = local.map(ConsumerSnapshot::position);
         moved.pending = local.map(ConsumerSnapshot::backlog);
     }
-    report.notes.extend(destination.unavailable.iter().filter(|name| is_selected(name)).map(|name| {
-        format!("consumer '{name}' has no leader and was not paused; if it is durable, repeat the command")
-    }));
+    if let Some(name) = destination.unavailable.iter().find(|name| is_selected(name)) {
+        bail!(
+            "consumer '{name}' has no leader and was not paused (if it is ephemeral, name the others with --consumer)"
+        );
+    }
     // Still under the lock, so that no round replaces a position before it is reported.
     let source = timeout(COMPARE_TIMEOUT, Box::pin(describe::fetch(cx, subscription, true))).await;
     let source = source.ok().and_then(Result::ok);

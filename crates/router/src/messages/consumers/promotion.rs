@@ -67,6 +67,8 @@ struct Promotion<'a> {
     is_committed: bool,
     /// Each copy that lacks part of its source's backlog, and how much.
     shortfalls: Vec<(String, u64)>,
+    /// Why the last attempt has not compared every copy's backlog.
+    uncompared: Option<String>,
     report: Move,
 }
 
@@ -83,6 +85,7 @@ pub async fn promote(
 }
 
 /// Counts as missing what a consumer still needs, even if the destination's retention explains its absence.
+/// The result is unknown if a backlog could not be compared.
 pub async fn verify_backlog(
     cx: &Context,
     subscription: &Subscription,
@@ -92,14 +95,17 @@ pub async fn verify_backlog(
     let options = PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT };
     let Ok(mut check) = Promotion::new(cx, subscription, &options) else { return verification };
     if cx.replication.links.get(&subscription.author).is_some() {
-        // The other obstacles to a move are no difference between the streams.
+        // Any other blocker of a move is no difference between the streams.
         let _ = Box::pin(check.run(progress)).await;
+    } else {
+        check.uncompared = Some("the source is not connected".to_owned());
     }
     for (name, count) in &check.shortfalls {
         verification.missing = verification.missing.max(*count);
         verification.notes.push(format!("{count} messages that consumer '{name}' has yet to process are missing here"));
     }
-    let reason = verification.reason.take();
+    let uncompared = check.uncompared.map(|cause| format!("the consumers' backlogs were not compared: {cause}"));
+    let reason = verification.reason.take().or(uncompared);
     verification.finish(reason)
 }
 
@@ -120,6 +126,7 @@ impl<'a> Promotion<'a> {
             refusal: None,
             is_committed: false,
             shortfalls: Vec::new(),
+            uncompared: None,
             report: Move { dry_run: options.dry_run, ..begin_move(cx, subscription)? },
         })
     }
@@ -130,6 +137,9 @@ impl<'a> Promotion<'a> {
         let mut refusals = 0;
         loop {
             let result = Box::pin(self.attempt()).await;
+            if let Err(error) = &result {
+                self.uncompared = Some(error.to_string());
+            }
             if let Some(refusal) = self.refusal.take() {
                 return Err(refusal);
             }
@@ -178,6 +188,7 @@ impl<'a> Promotion<'a> {
         self.shortfalls.clear();
         let unreachable = self.refresh(&mut cache).await?;
         let is_fresh = unreachable.is_none();
+        self.uncompared.clone_from(&unreachable);
         if let Some(text) = unreachable.clone().filter(|_| !force) {
             return Ok(vec![Blocker { text, is_final: false }]);
         }
@@ -202,7 +213,12 @@ impl<'a> Promotion<'a> {
             .take()
             .or_else(|| self.cancellation(&outcomes))
             .or_else(|| self.nothing_to_do(&cases, &unmatched));
-        let mut blockers = self.blockers(&cases, &undrained);
+        let leaderless = leaderless(&cache);
+        self.uncompared = leaderless.clone().or_else(|| {
+            let name = &cases.iter().find(|case| case.lacks_proof())?.outcome.name;
+            Some(undrained.first().cloned().unwrap_or_else(|| format!("consumer '{name}' is not ready")))
+        });
+        let mut blockers = self.blockers(&cases, &undrained, leaderless);
         if !self.is_committed {
             let reporter = Reporter { destination: &destination, cache: &cache, is_fresh, dry_run, force };
             Box::pin(reporter.fill(&mut self.report, &cases)).await;
@@ -270,9 +286,7 @@ impl<'a> Promotion<'a> {
             let deadline = self.deadline.min(Instant::now() + wait);
             reasons.extend(drain::unreplicated(self.cx, self.subscription, cache, deadline).await?);
         }
-        for name in cache.streams().iter().filter_map(|stream| stream.leaderless.as_ref()) {
-            reasons.push(format!("consumer '{name}' has no leader at the source, so its position is unknown"));
-        }
+        reasons.extend(leaderless(cache));
         Ok(reasons)
     }
 
@@ -347,14 +361,13 @@ impl<'a> Promotion<'a> {
         Some(CommandError::conflict(format!("nothing to promote: {reason}")))
     }
 
-    fn blockers(&self, cases: &[Case<'_>], undrained: &[String]) -> Vec<Blocker> {
+    fn blockers(&self, cases: &[Case<'_>], undrained: &[String], leaderless: Option<String>) -> Vec<Blocker> {
         if self.options.force {
             return Vec::new();
         }
-        let mut blockers = Vec::new();
-        if cases.iter().any(needs_drain) {
-            blockers.extend(undrained.iter().map(|text| Blocker { text: text.clone(), is_final: false }));
-        }
+        // A leaderless consumer is missing from the snapshot, so no case shows that it needs a drain.
+        let awaited = if cases.iter().any(needs_drain) { undrained } else { leaderless.as_slice() };
+        let mut blockers: Vec<_> = awaited.iter().map(|text| Blocker { text: text.clone(), is_final: false }).collect();
         let is_judged = |case: &&Case<'_>| undrained.is_empty() || case.plan() != Some(Plan::Prove);
         blockers.extend(cases.iter().filter(is_judged).filter_map(|case| case.blocker(self.options.dry_run)));
         blockers
@@ -394,6 +407,12 @@ impl<'a> Promotion<'a> {
         info!(parent: self.subscription.status.span(), code = "consumers_promoted", force, "resumed the consumers; they no longer follow the source");
         Ok(())
     }
+}
+
+/// Names a selected consumer that the snapshot lacks because it has no leader.
+fn leaderless(cache: &Cache) -> Option<String> {
+    let name = cache.streams().iter().find_map(|stream| stream.leaderless.as_ref())?;
+    Some(format!("consumer '{name}' has no leader at the source, so its position is unknown"))
 }
 
 /// Whether its move depends on the source standing still.

@@ -44,6 +44,18 @@ impl Case<'_> {
         self.outcome.candidate.filter(|_| is_managed).map(|candidate| candidate.plan(self.is_source_idle))
     }
 
+    /// Whether it follows a source consumer whose backlog has not been compared with its own.
+    pub fn lacks_proof(&self) -> bool {
+        let follows = self.outcome.role == ConsumerRole::Following
+            && self.outcome.source.is_some()
+            && self.outcome.relation().is_none_or(|relation| relation == Relation::Follows);
+        follows && self.final_proof().is_none()
+    }
+
+    fn final_proof(&self) -> Option<Proof> {
+        self.proof.filter(|_| self.outcome.completed().is_some() && !self.is_searching)
+    }
+
     fn is_paused(&self) -> bool {
         self.outcome.role == ConsumerRole::Following && self.local.is_some()
     }
@@ -91,7 +103,7 @@ impl Case<'_> {
             return (!is_idle || !self.proof.is_some_and(Proof::holds))
                 .then(|| refuse(diverged(candidate, self.proof)));
         }
-        let Some(proof) = self.proof.filter(|_| self.outcome.completed().is_some() && !self.is_searching) else {
+        let Some(proof) = self.final_proof() else {
             return Some(wait(format!("is not ready ({}); try again, or use --force", self.reason())));
         };
         Some(match proof {
