@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::destination::{Destination, begin_move};
+use super::verdict::CONFLICT_REMEDY;
 use super::{config, view};
 use crate::messages::context::Context;
 use crate::messages::describe::{self, Description};
@@ -105,8 +106,7 @@ fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str)
         Some((Relation::Follows, _)) => format!("{gives_up}, and follows the other site's"),
         Some((_, true)) => format!("{gives_up} once either site is promoted; 'rhio promote --force' here keeps it"),
         Some((Relation::Diverged, _)) => format!(
-            "consumer '{name}' keeps its position, because the other site's is not its successor; run 'rhio demote' at \
-             the site whose position is wrong, then 'rhio promote --force' at the other"
+            "consumer '{name}' keeps its position, because the other site's is not its successor; {CONFLICT_REMEDY}"
         ),
         None if source.is_none() => {
             format!("the other site did not reply; {gives_up} if that site has taken over, or if this was a drill")

@@ -8,6 +8,10 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use super::config;
 use super::outcome::Outcome;
 
+/// How to end a conflict in which rhio cannot tell whose position is right.
+pub const CONFLICT_REMEDY: &str =
+    "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
+
 /// What a promotion does with a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -223,7 +227,7 @@ fn diverged(candidate: &Candidate, proof: Option<Proof>) -> String {
     let remedy = if local.role == Role::Active && can_yield {
         "to take the source's position, run 'rhio demote' here and promote again; to keep this one, use --force"
     } else {
-        "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other"
+        CONFLICT_REMEDY
     };
     let state = if local.role == Role::Active { "is already active here with" } else { "has" };
     format!("{state} a position of its own{cost}; {remedy}")

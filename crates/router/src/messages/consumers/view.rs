@@ -9,12 +9,9 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use super::config;
 use super::destination::Destination;
 use super::outcome::Outcome;
-use super::verdict::both_active_remedy;
+use super::verdict::{CONFLICT_REMEDY, both_active_remedy};
 use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
 use crate::runtime::clock::now_millis;
-
-const DIVERGED: &str = "neither site follows the other; run 'rhio demote' at the site whose position is wrong, then \
-                        'rhio promote --force' at the other";
 
 /// Replaces the subscription's rows. `is_replicated` says that every message of the snapshot is here.
 pub fn show(destination: &Destination<'_>, cache: &Cache, outcomes: &[Outcome], is_fresh: bool, is_replicated: bool) {
@@ -77,7 +74,7 @@ impl Round<'_> {
             _ if active == ActiveSite::Both && outcome.role != ConsumerRole::Unsupported => {
                 outcome.candidate.map(|it| format!("it is active at both sites; {}", both_active_remedy(&it)))
             }
-            _ if is_diverged => Some(DIVERGED.to_owned()),
+            _ if is_diverged => Some(format!("neither site follows the other; {CONFLICT_REMEDY}")),
             Some(count @ 1..) => Some(format!("{count} messages that are pending at the source are missing here")),
             _ => self.standby_problem(outcome, active).map(str::to_owned),
         };
