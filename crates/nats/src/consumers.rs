@@ -67,6 +67,9 @@ pub struct ConsumerSnapshot {
     /// Deliveries since it was created or reset. 0.4 peers do not send it.
     #[serde(default)]
     pub deliveries: u64,
+    /// A client subscribes to the delivery subject of this push consumer. It is not sent to peers.
+    #[serde(skip)]
+    pub is_bound: bool,
     /// The settings of `config` that are not in effect.
     #[serde(skip)]
     pub suspended: Vec<&'static str>,
@@ -96,6 +99,11 @@ impl ConsumerSnapshot {
     /// Whether it has neither delivered nor passed a message of a stream that starts at sequence `first`.
     pub fn is_unused(&self, first: u64) -> bool {
         self.deliveries == 0 && self.delivered < first.max(1)
+    }
+
+    /// Whether an application is waiting for its messages.
+    pub fn is_attached(&self) -> bool {
+        self.waiting > 0 || self.is_bound
     }
 
     /// Whether an ephemeral consumer is kept for longer than by default.
@@ -154,6 +162,8 @@ struct Info {
     num_ack_pending: u64,
     num_pending: u64,
     num_waiting: u64,
+    #[serde(default)]
+    push_bound: bool,
     cluster: Option<ClusterInfo>,
 }
 
@@ -185,6 +195,7 @@ impl Info {
             ack_pending: self.num_ack_pending,
             pending: self.num_pending,
             waiting: self.num_waiting,
+            is_bound: self.push_bound,
         })
     }
 }

@@ -297,6 +297,26 @@ async fn a_drill_without_a_link_is_no_successor_once_it_has_ended() {
 }
 
 #[tokio::test]
+async fn a_forgotten_drill_without_a_link_is_no_successor_of_an_idle_application() {
+    let (mut a, b) = following_sites().await;
+    a.rhio.terminate().await;
+    job(&b.rhio, "promote orders --force").await;
+    let application = declare(&a, "billing", "").await;
+    consume(&application, 4).await;
+    let _pull = application.batch().max_messages(1).expires(4 * SOON).messages().await.unwrap();
+    a.start().await;
+    reports(&a, "consumers-both-active").await;
+
+    job(&a.rhio, "demote orders").await;
+    reports(&a, "consumers-diverged").await;
+    job(&b.rhio, "demote orders").await;
+    job(&a.rhio, "promote orders --force").await;
+    assert_eq!(info(&a, "billing").await["num_pending"], 0);
+    shows(&b, json!({ "name": "billing", "next_sequence": 7, "active": "source", "ready": true })).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn cancelling_a_move_at_the_primary_ends_the_waiting_promotion() {
     const TOKEN: &str = "sesame-0123456789";
     let (a, mut b) = following_sites().await;

@@ -51,6 +51,8 @@ pub struct Challenge {
     pub term: u64,
     /// The highest local sequence that had been delivered.
     pub delivered: u64,
+    /// An application has been connected to it since.
+    pub is_attached: bool,
 }
 
 /// What a subscription does with a consumer that it selects.
@@ -120,14 +122,22 @@ impl Entry {
     pub fn observe(&mut self, source: Site, delivered: u64) {
         let known = self.challenge.map_or(self.term.number, |challenge| challenge.term);
         if source.role != Role::Copy && !source.is_drill() && source.number() > known {
-            self.challenge = Some(Challenge { term: source.number(), delivered });
+            self.challenge = Some(Challenge { term: source.number(), delivered, is_attached: false });
+        }
+    }
+
+    /// Records that an application is connected to the active consumer. After a failover, none would be.
+    pub fn observe_application(&mut self) {
+        if let Some(challenge) = &mut self.challenge {
+            challenge.is_attached = true;
         }
     }
 
     /// Records that the active consumer is paused, with this ack `floor` and last delivery.
     pub fn demote(&mut self, floor: u64, delivered: u64, is_shared: bool) {
         // It was still in use after the other site's promotion, so that site is not its successor.
-        if let Some(challenge) = self.challenge.take().filter(|challenge| challenge.delivered != delivered) {
+        let was_used = |challenge: &Challenge| challenge.is_attached || challenge.delivered != delivered;
+        if let Some(challenge) = self.challenge.take().filter(was_used) {
             self.term.number = challenge.term;
         }
         // The source will receive what was written during a drill, and its application has yet to process that.
@@ -211,9 +221,12 @@ mod tests {
 
     #[test]
     fn a_consumer_that_is_used_after_the_other_sites_promotion_reaches_its_term() {
-        for (delivered, term) in [(5, 0), (6, 1)] {
+        for (delivered, is_attached, term) in [(5, false, 0), (6, false, 1), (5, true, 1)] {
             let mut entry = Entry::default();
             entry.observe(site(Active, 1, Some(PromotionKind::Forced)), 5);
+            if is_attached {
+                entry.observe_application();
+            }
             entry.demote(delivered, delivered, true);
             assert_eq!(entry.term.number, term);
         }

@@ -81,7 +81,13 @@ fn record_demotion(destination: &mut Destination<'_>, consumer: &ConsumerSnapsho
     config::check_movable(&consumer.config)?;
     let is_shared = destination.shares(&consumer.name);
     match destination.ownership.role(&consumer.name, consumer.is_standby) {
-        Role::Active => destination.own(&consumer.name)?.demote(consumer.floor(), consumer.delivered, is_shared),
+        Role::Active => {
+            let entry = destination.own(&consumer.name)?;
+            if consumer.is_attached() {
+                entry.observe_application();
+            }
+            entry.demote(consumer.floor(), consumer.delivered, is_shared);
+        }
         Role::Demoted => destination.own(&consumer.name)?.is_one_way = !is_shared,
         Role::Copy => {}
     }

@@ -88,8 +88,11 @@ fn record_challenges(destination: &mut Destination<'_>, outcomes: &[Outcome]) ->
     for outcome in outcomes.iter().filter(|it| matches!(it.role, ConsumerRole::Local | ConsumerRole::Promoted)) {
         let Some(source) = outcome.source.as_ref().filter(|_| !outcome.is_taken) else { continue };
         let is_later = source.site.number() > destination.ownership.term(&outcome.name).number;
-        if let Some(delivered) = destination.consumers.get(&outcome.name).map(|it| it.delivered).filter(|_| is_later) {
-            destination.own(&outcome.name)?.observe(source.site, delivered);
+        let Some(local) = destination.consumers.get(&outcome.name).filter(|_| is_later).cloned() else { continue };
+        let entry = destination.own(&outcome.name)?;
+        entry.observe(source.site, local.delivered);
+        if local.is_attached() {
+            entry.observe_application();
         }
     }
     Ok(())
