@@ -65,6 +65,30 @@ async fn a_reload_that_adds_consumers_releases_the_work_queue() {
 }
 
 #[tokio::test]
+async fn a_job_in_flight_when_consumers_is_added_reaches_only_one_site() {
+    let (mut a, mut b) = sites("workqueue").await;
+    publish_with(&mut a, "");
+    expect_departures(&mut a);
+    // The subscriber stores the job, and the author dies before it has acknowledged it.
+    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
+    let moved = fill(&a, "s.x", 0..1).await;
+    b.start().await;
+    a.rhio.spawn().unwrap();
+    a.rhio.wait_exit(SOON).await.unwrap();
+    wait_for_records(&b, "S", 1).await;
+    assert_eq!(a.stream_len("S").await, 1);
+
+    let jobs = fill(&a, "s.x", 1..4).await;
+    publish_with(&mut a, "consumers: ['*']");
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    a.start().await;
+    waits_with(&a, CODE, "limits retention").await;
+    assert_eq!(work(&a, "S", 3).await, jobs);
+    assert_eq!(texts(&common::records(&b, "S").await), moved);
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn an_interest_stream_is_reported_and_keeps_its_messages_for_both() {
     let (mut a, mut b) = sites("interest").await;
     work(&a, "S", 0).await;

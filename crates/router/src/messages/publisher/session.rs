@@ -63,6 +63,8 @@ pub(super) struct Session {
     pruned_at: Instant,
     /// The status reports a stalled queue.
     is_stalled: bool,
+    /// The work queue goes to its local workers once the jobs up to this one have left. Nothing more is signed.
+    release_after: Option<SourceSeq>,
 }
 
 impl Session {
@@ -126,7 +128,7 @@ impl Session {
                 () = self.live.wait_for_pace(), if is_ahead => {}
                 () = tick.tick(), if poll.is_none() => {
                     self.check_server()?;
-                    queue::check_consumers(&self.publication, &self.live.source)?;
+                    self.check_workers()?;
                     poll = Some(self.poll(follower.consumer().cloned(), redeliver, &tick));
                 }
                 delivered = follower.next_update(), if may_read => {
@@ -134,7 +136,7 @@ impl Session {
                     tick.touch();
                     // A restarted server may deliver other messages under sequences that are already signed.
                     self.check_server()?;
-                    queue::check_consumers(&self.publication, &self.live.source)?;
+                    self.check_workers()?;
                     self.take_burst(delivered, &mut follower).await?;
                 }
             }
@@ -161,8 +163,14 @@ impl Session {
         if self.cx.server_id() == self.server { Ok(()) } else { Err(Recovery::ServerRestarted) }
     }
 
+    /// Restarts the session when a reload has added or removed a work queue's `consumers`.
+    fn check_workers(&self) -> Result<(), Recovery> {
+        let has_workers = queue::workers_conflict(&self.publication, &self.live.source).is_some();
+        if has_workers == self.release_after.is_some() { Ok(()) } else { Err(Recovery::Start) }
+    }
+
     fn skips_unsigned(&self) -> bool {
-        self.blocked.as_ref().is_some_and(Blocked::skips_unsigned)
+        self.release_after.is_some() || self.blocked.as_ref().is_some_and(Blocked::skips_unsigned)
     }
 
     /// Signs the next operation, if records wait, and starts its append.

@@ -13,7 +13,6 @@ use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
 use tokio::time::Instant;
-use tracing::debug;
 
 use super::Session;
 use crate::messages::context::Context;
@@ -37,12 +36,6 @@ impl Session {
         let server = cx.server_id();
         cx.state.ensure().await?;
         let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
-        if let Err(refusal) = queue::check_consumers(publication, &stream) {
-            if let Err(error) = Box::pin(stream.release_work_queue(cx.me)).await {
-                debug!(%error, "failed to delete the work queue's consumer; the next attempt retries");
-            }
-            return Err(refusal);
-        }
         if publication.status.lacks_room() {
             pruning::make_room(cx, publication, &stream).await?;
         }
@@ -50,6 +43,13 @@ impl Session {
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
         let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;
+        let signed = logs
+            .iter()
+            .filter(|log| log.stream_id() == stream.id())
+            .map(|log| log.through.seq)
+            .max()
+            .unwrap_or_default();
+        let is_releasing = Box::pin(queue::release(cx, publication, &stream, signed)).await?;
         let lineage = Arc::new(Box::pin(failback::prepare(cx, publication, &stream, &logs)).await?);
         let Recovered { descriptor, tail, after, state_seq, closed, .. } =
             find_log(cx, publication, &stream, cause).await?;
@@ -115,6 +115,7 @@ impl Session {
             signed_at: now,
             pruned_at: now,
             is_stalled: false,
+            release_after: is_releasing.then_some(signed),
         };
         publication.set_logs(Logs { closed, live: Some(live), lineage });
         publication.status.active();

@@ -53,7 +53,13 @@ impl Session {
         let drained = self.ingest.ledger.drained(self.ingest.sealer.durable().through.time);
         let stranded = self.ingest.ledger.stranded(&live.committed().borrow()).take(MAX_STRANDED_READS).collect();
         let (cx, publication) = (Arc::clone(&self.cx), Arc::clone(&self.publication));
+        let release_after = self.release_after;
         Box::pin(async move {
+            if let Some(signed) = release_after
+                && !queue::has_signed_jobs(&publication, &live.source, signed).await?
+            {
+                return Err(Recovery::Start.into());
+            }
             if let Some((consumer, passed)) = consumer.as_ref().zip(passed) {
                 consumer.forget(passed).await?;
             }
@@ -91,6 +97,7 @@ impl Session {
         self.ingest.sealer.is_idle()
             && counts.ack_pending == 0
             && !self.is_stalled
+            && self.release_after.is_none()
             && !(is_estimating && self.live.source.info().has_short_retention())
     }
 
