@@ -1,7 +1,7 @@
 //! A chain from an author through a hub to a subscriber that cannot reach the author.
 
 use async_nats::jetstream::{self, kv};
-use common::buckets::{Kind, put, wait_for_object};
+use common::buckets::{Kind, keys, put, sync, wait_for_object, wait_until_gone};
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records, waits_with};
 use testkit::{Cluster, eventually};
 
@@ -104,6 +104,37 @@ async fn a_bucket_subscriber_behind_a_hub_is_running() {
     c.start().await;
     wait_for_object(&c, "inbox", "key", b"content").await;
     wait_for_health(&c, "Running").await;
+    finish([a, b, c]).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_behind_a_hub_deletes_omitted_objects_only_once_the_author_confirms() {
+    let [mut a, mut b, mut c] = bucket_holders::chain(Kind::Folder, Some("follow")).await;
+    a.rhio.allow_event("source-folder-replaced");
+    // The author's new grant no longer lists the lost catalog.
+    c.rhio.allow_event("not-published-for-us");
+    for cluster in [&mut a, &mut b, &mut c] {
+        common::expect_outages(cluster);
+        cluster.rhio.allow_text("has not confirmed the delete");
+    }
+    put(&a, "out", "key", "content").await;
+    common::start(&mut a, &mut b).await;
+    c.start().await;
+    wait_for_object(&c, "inbox", "key", b"content").await;
+
+    // The author loses its drive, its state stream and `blobs_dir`.
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    std::fs::remove_dir_all(a.rhio.config.blobs_dir.as_ref().unwrap()).unwrap();
+    std::fs::remove_file(a.folder().join("out/key")).unwrap();
+    put(&a, "out", "job", "job").await;
+    a.start().await;
+    sync(&a, &c, "lost").await;
+    waits_with(&a, "source-folder-replaced", "confirm-deletes").await;
+    assert_eq!(keys(&c, "inbox").await, ["job", "key", "sync-lost-1", "sync-lost-2"]);
+
+    a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
+    wait_until_gone(&c, "inbox", "key").await;
     finish([a, b, c]).await;
 }
 

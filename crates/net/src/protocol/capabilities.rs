@@ -23,6 +23,7 @@ const LOCAL: &[&str] = &[
     super::receipts::CAPABILITY,
     super::service::BACKLOG,
     super::service::CAPABILITY,
+    super::service::CONFIRM_DELETE,
     super::service::DESCRIBE,
     super::service::DIGESTS,
     super::service::INSTANCE,

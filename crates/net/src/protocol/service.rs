@@ -17,6 +17,8 @@ pub const DESCRIBE: &str = "stream-describe";
 pub const LOCATE: &str = "stream-locate";
 /// Service and capability: how many messages in a range of a source stream match a consumer.
 pub const BACKLOG: &str = "consumer-backlog";
+/// Service and capability: a replica has the author confirm the delete of an object that a new epoch omits.
+pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
 /// Service and capability: a random id that tells processes with one key apart.

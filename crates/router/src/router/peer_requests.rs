@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::author_queries;
 use super::layers::Layers;
 use crate::messages::{consumers, describe, verify};
+use crate::objects::writer::omitted;
 use crate::replication::services::{self, PeerRequestError, while_active};
 use crate::replication::session_error::SessionError;
 use crate::runtime::quotas::Quotas;
@@ -54,7 +55,7 @@ impl PeerRequests {
 
     /// Registers the router's own services.
     pub(super) fn register_builtin(&self) {
-        let services: [(&'static str, Builtin); 6] = [
+        let services: [(&'static str, Builtin); 7] = [
             (service::DESCRIBE, |layers, peer, body| Box::pin(describe::serve(&layers.messages, peer, body))),
             (service::INSTANCE, |layers, _, _| {
                 Box::pin(async move { Some(Bytes::copy_from_slice(&layers.replication.instances.own)) })
@@ -62,6 +63,7 @@ impl PeerRequests {
             (service::LOCATE, |layers, peer, body| Box::pin(consumers::locate::serve(&layers.messages, peer, body))),
             (service::BACKLOG, |layers, peer, body| Box::pin(consumers::backlog::serve(&layers.messages, peer, body))),
             (service::DIGESTS, |layers, peer, body| Box::pin(verify::server::serve(&layers.messages, peer, body))),
+            (service::CONFIRM_DELETE, |layers, peer, body| Box::pin(omitted::serve(&layers.objects, peer, body))),
             (service::OMISSIONS, |layers, peer, body| Box::pin(author_queries::serve(layers, peer, body))),
         ];
         for (name, serve) in services {

@@ -18,10 +18,10 @@ use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::fetcher::Fetcher;
 use crate::objects::writer::put::{ObjectWriter, Stored};
-use crate::objects::writer::{delete, multipart_checkpoint};
+use crate::objects::writer::{delete, multipart_checkpoint, omitted};
 use crate::status::diagnostic::Diagnostic;
 
-/// A write or a delete, with what the plan knew when it was scheduled.
+/// A write or a delete, omitted, with what the plan knew when it was scheduled.
 pub struct Transfer {
     pub destination: Arc<Destination>,
     pub task: Task,
@@ -95,7 +95,8 @@ impl Transfer {
             // Nothing can be stored under a key that is too long or reserved for backups.
             let Ok(key) = keys.local(self.task.key()) else { return Ok(Outcome::Done) };
             if let Some(epoch) = self.omitted_since {
-                let confirming = Box::pin(delete::confirm_omitted(destination, self.task.key(), epoch));
+                let confirming =
+                    Box::pin(omitted::confirm(&destination.cx, &destination.subscription, self.task.key(), epoch));
                 stop.run_until_cancelled(confirming).await.ok_or(WriteError::Superseded)??;
             }
             return delete::delete(destination, &key, delete::Cause::Author, stop).await.map(|()| Outcome::Done);

@@ -3,34 +3,12 @@
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::Check;
-use rhio_net::protocol::exists;
 use tokio_util::sync::CancellationToken;
 
 use super::destination::Destination;
 use super::error::WriteError;
 use super::inspect::Inspection;
-use super::{adoption, backup, source_query};
-
-/// Has the author confirm that an object is deleted, which its new epoch omits. After a loss of its state, the author cannot tell
-/// an incomplete listing from a delete, because only subscribers know the key. `epoch` is the oldest that may have listed it.
-///
-/// The catalog alone decides where the author cannot be asked: a site that only reaches replicas must follow deletes too.
-pub async fn confirm_omitted(destination: &Destination, remote_key: &ObjectKey, epoch: u64) -> Result<(), WriteError> {
-    let subscription = &destination.subscription;
-    let is_direct = subscription.provider() == Some(subscription.author);
-    let unconfirmed = || WriteError::Retry("the author has not confirmed the delete");
-    let Some(author) = destination.cx.replication.links.get(&subscription.author) else {
-        return if is_direct { Err(unconfirmed()) } else { Ok(()) };
-    };
-    if !author.try_supports(exists::CAPABILITY).await.ok_or_else(unconfirmed)? {
-        return Ok(());
-    }
-    match source_query::exists(&author, &subscription.remote, remote_key, Some(epoch)).await? {
-        Some(false) => Ok(()),
-        Some(true) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
-        None => Err(unconfirmed()),
-    }
-}
+use super::{adoption, backup};
 
 /// Why a replica is deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -16,6 +16,7 @@ pub mod freshness;
 pub mod inspect;
 pub mod multipart;
 pub mod multipart_checkpoint;
+pub mod omitted;
 pub mod put;
 pub mod same_bucket;
 pub mod source_query;

@@ -1,0 +1,115 @@
+//! Confirms the delete of an object that a new epoch omits.
+//!
+//! After a loss of its state, an author cannot tell an incomplete listing from a delete, because only subscribers know the key.
+//! So a subscriber asks the author first. Replicas relay the request for a subscriber that cannot reach it.
+
+use bytes::Bytes;
+use rhio_core::id::PublicKey;
+use rhio_core::log::query::MAX_HOPS;
+use rhio_core::object::ObjectKey;
+use rhio_core::wire::Interest;
+use rhio_net::protocol::exists;
+use rhio_net::protocol::service::CONFIRM_DELETE;
+use serde::{Deserialize, Serialize};
+
+use super::error::WriteError;
+use super::{adoption, source_query};
+use crate::objects::context::Context;
+use crate::objects::subscription::BucketSubscription;
+use crate::replication::services::{self, PeerRequestError};
+
+const UNCONFIRMED: &str = "the author has not confirmed the delete";
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    author: PublicKey,
+    bucket: String,
+    key: String,
+    /// The oldest epoch that may have listed the object.
+    epoch: u64,
+    /// How many more replicas may relay it.
+    hops: u8,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Response {
+    is_deleted: bool,
+}
+
+/// Fails unless the object may be deleted. `epoch` is the oldest that may have listed it.
+pub async fn confirm(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    key: &ObjectKey,
+    epoch: u64,
+) -> Result<(), WriteError> {
+    match is_deleted(cx, subscription, key, epoch, MAX_HOPS).await? {
+        Some(true) => Ok(()),
+        Some(false) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
+        None => Err(WriteError::Retry(UNCONFIRMED)),
+    }
+}
+
+/// Asks the author, or else the replica that provides its catalog. `None` without an answer.
+///
+/// A peer of a release that cannot be asked leaves the decision to the catalog.
+async fn is_deleted(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    key: &ObjectKey,
+    epoch: u64,
+    hops: u8,
+) -> Result<Option<bool>, WriteError> {
+    if let Some(author) = cx.replication.links.get(&subscription.author) {
+        return match author.try_supports(exists::CAPABILITY).await {
+            Some(true) => {
+                Ok(source_query::exists(&author, &subscription.remote, key, Some(epoch)).await?.map(|exists| !exists))
+            }
+            Some(false) => Ok(Some(true)),
+            None => Ok(None),
+        };
+    }
+    let replica = subscription.provider().filter(|provider| *provider != subscription.author);
+    let Some((replica, hops)) = replica.zip(hops.checked_sub(1)) else { return Ok(None) };
+    let request = Request {
+        author: subscription.author,
+        bucket: subscription.remote.clone(),
+        key: key.as_str().to_owned(),
+        epoch,
+        hops,
+    };
+    let body = serde_json::to_vec(&request).map_err(|_| WriteError::Retry(UNCONFIRMED))?;
+    Ok(match Box::pin(services::request(&cx.replication, &replica, CONFIRM_DELETE, &body)).await {
+        Ok(body) => serde_json::from_slice::<Response>(&body).ok().map(|response| response.is_deleted),
+        Err(PeerRequestError::Unsupported) => Some(true),
+        Err(_) => None,
+    })
+}
+
+/// Responds to a subscriber that the author's forwarding grant admits.
+pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
+    let Request { author, bucket, key, epoch, hops } = serde_json::from_slice(&body).ok()?;
+    let key = ObjectKey::new(key).ok()?;
+    let grants = cx.replication.grants.governing(author, &Interest::Bucket(bucket.clone()), &peer);
+    if !cx.replication.forwarding.enabled || grants.is_empty() {
+        return None;
+    }
+    let subscriptions = cx.registry.subscriptions().into_iter().filter(|it| it.author == author && it.remote == bucket);
+    let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
+    let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
+    let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok()? {
+        Some(is_deleted) => is_deleted,
+        None if cx.replication.links.get(&author).is_some() => return None,
+        // It was confirmed before the author went away, if this replica has deleted it.
+        None => Box::pin(lacks(cx, &subscription, &key)).await.filter(|lacks| *lacks)?,
+    };
+    serde_json::to_vec(&Response { is_deleted }).ok().map(Bytes::from)
+}
+
+/// Whether a full replica has no copy of the author's object. `None` if that is unknown.
+async fn lacks(cx: &Context, subscription: &BucketSubscription, key: &ObjectKey) -> Option<bool> {
+    let key = subscription.keys.local(key).ok().filter(|_| subscription.is_full_replica())?;
+    let Some(mut object) = subscription.bucket.head(&key).await.ok()? else { return Some(true) };
+    adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
+    Some(object.own_origin().is_none_or(|origin| origin.author != subscription.author.to_string()))
+}
