@@ -312,9 +312,10 @@ impl Router {
 
     /// Stops all workers, and waits until they have drained. The caller sets the timeout.
     pub async fn shutdown(&self) {
-        // Tasks stop in any order. A test can force the one in which peers see the most of it.
+        // Tasks stop in any order. A test can force the one in which peers see the most of it: one subscription
+        // outlives the others, and keeps the receipt stream open.
         if let Some(millis) = failpoint::setting("RHIO_TEST_SUBSCRIPTIONS_STOP_FIRST_MILLIS") {
-            self.layers.messages.registry.subscriptions().iter().for_each(|of| of.stop.cancel());
+            self.layers.messages.registry.subscriptions().iter().skip(1).for_each(|of| of.stop.cancel());
             self.layers.objects.registry.subscriptions().iter().for_each(|of| of.stop.cancel());
             tokio::time::sleep(Duration::from_millis(millis)).await;
         }
