@@ -249,7 +249,7 @@ pub fn whereabouts(input: &[u8]) {
     said.put(&mut written);
     assert_eq!(written.freeze(), bytes.slice(..len));
     let signed = SignedPeerRecord::sign(&SigningKey::from_bytes(&[1; 32]), said);
-    // One that names too many nodes is written by nobody, and not taken.
+    // A record that lists too many nodes is never written, and is rejected.
     assert!(len > PeerRecord::MAX_LEN || SignedPeerRecord::read(signed.raw().clone()) == Ok(signed));
 }
 
@@ -270,7 +270,7 @@ pub fn claim(input: &[u8]) {
     assert!(claims.receive(by, signed.clone(), 0) && !claims.receive(by, signed, 0), "each version is news once");
 }
 
-/// Where an author's readers find a holder, with and without a signature around it.
+/// The introduction of a replica to an author's subscribers, signed and unsigned.
 pub fn invitation(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(input);
     if let Ok(signed) = SignedIntroduction::read(bytes.clone()) {

@@ -15,7 +15,7 @@ pub fn run(input: &[u8]) {
     let _ = play(&mut Unstructured::new(input));
 }
 
-/// The landing and the tasks that are out.
+/// The transfer plan and its running tasks.
 struct Game {
     deletes: Deletes,
     landing: TransferPlan,

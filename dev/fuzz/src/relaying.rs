@@ -8,7 +8,7 @@ use rhio_net::relay_login::{verify_session, verify_url};
 const FROM: [u8; 32] = [0xa5; 32];
 
 pub fn run(input: &[u8]) {
-    // Nobody can sign by chance.
+    // Random input is never a valid signature.
     assert!(verify_challenge(input, &[1; CHALLENGE_LEN]).is_err());
     assert!(verify_url(input, &[1; CHALLENGE_LEN], &["https://relay.example.org/".to_owned()]).is_err());
     for header in [input, BASE64URL_NOPAD.encode(input).as_bytes()] {

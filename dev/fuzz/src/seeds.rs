@@ -108,7 +108,7 @@ pub fn charters() -> Vec<Vec<u8>> {
     let bucket = LogDescriptor::bucket(world::author(), 1, "b");
     let both = |charter: Grant| {
         let signed = SignedGrant::sign(&SigningKey::from_bytes(&[1; 32]), charter).raw().to_vec();
-        // What is said alone, too: behind version and key, before the signature.
+        // Also the bare statement, which lies between the key and the signature.
         [signed[33..signed.len() - 64].to_vec(), signed]
     };
     worlds().map(|world| world.descriptor).chain([bucket]).flat_map(|log| both(charter(log))).collect()
@@ -133,7 +133,7 @@ pub fn invitations() -> Vec<Vec<u8>> {
 
 fn statements(lines: &str) -> Vec<Vec<u8>> {
     let signed: Vec<_> = lines.lines().map(unhex).collect();
-    // What is said alone, too: behind version and key, before the signature.
+    // Also the bare statement, which lies between the key and the signature.
     let said = signed.iter().map(|signed| signed[33..signed.len() - 64].to_vec());
     said.chain(signed.clone()).collect()
 }

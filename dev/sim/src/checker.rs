@@ -68,7 +68,7 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
                 .push(Invariant::Ordered.violated(format!("{to} holds message {id} of {from} after message {before}")));
         }
     }
-    if world.config.holders.as_ref().is_some_and(|holders| holders.author_leaves) {
+    if world.config.replicas.as_ref().is_some_and(|replicas| replicas.author_leaves) {
         check_without_author(world, reader, author, &seen, problems);
         return;
     }
@@ -89,14 +89,14 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
             problems.push(Invariant::Delivered.violated(format!("{to} had message {id} of {from} and lost it")));
         } else if !published.forgotten
             && covered.contains(&published.place)
-            && !(history.begun_anew.contains(&reader)
+            && !(history.lost_commits.contains(&reader)
                 && first.get(&published.created).is_some_and(|first| published.place < *first))
         {
             gone.push(id);
         }
     }
     let counted = counted(world, reader, author);
-    // Under a narrower filter nobody can say whether a record that is gone was wanted.
+    // Under a narrower filter it is unknown whether a lost record matched.
     let published = world.config.nodes[author].publishes.as_ref();
     if published.is_some_and(|all| !filter.covers(all)) {
         return;
@@ -118,16 +118,16 @@ fn check_without_author(
     problems: &mut Vec<Problem>,
 ) {
     let history = &world.history;
-    let liar = world.config.holders.as_ref().and_then(|holders| holders.liar);
+    let liar = world.config.replicas.as_ref().and_then(|replicas| replicas.liar);
     let whole = world.config.nodes[author].publishes.as_ref();
     let wanted = world.config.wanted(reader, author);
     let others = world.config.readers(author).into_iter().filter(|other| *other != reader && Some(*other) != liar);
     for other in others.filter(|other| world.config.wanted(*other, author) == whole) {
-        let state = world.sites[other].state.from(0).filter(|message| message.subject.starts_with("charter."));
-        let Some(charter) = state.filter_map(|m| SignedGrant::read(m.payload.clone()).ok()).next_back() else {
+        let state = world.sites[other].state.from(0).filter(|message| message.subject.starts_with("grant."));
+        let Some(grant) = state.filter_map(|m| SignedGrant::read(m.payload.clone()).ok()).next_back() else {
             continue;
         };
-        let covered = covered(world, other, author, |log| charter.statement().terms(charter.by(), log).is_some());
+        let covered = covered(world, other, author, |log| grant.statement().terms(grant.by(), log).is_some());
         for id in world.sites[other].data.from(0).filter(|message| is_replica(message)).map(id_of) {
             let published = &history.published[id];
             let is_wanted = published.site == author && wanted.is_some_and(|wanted| wanted.matches(&published.subject));

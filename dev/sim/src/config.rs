@@ -13,11 +13,11 @@ use crate::rng::Rng;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Broken {
-    /// The subscriber commits an operation whose records are still under way.
+    /// The subscriber commits an operation whose records are still in flight.
     CommitBeforeWritten,
-    /// The subscriber acknowledges an operation whose commit is still under way.
+    /// The subscriber acknowledges an operation whose commit is still in flight.
     AcknowledgeBeforeCommit,
-    /// The subscriber does not look at what its stream holds behind the last commit.
+    /// The subscriber does not scan its stream beyond the last commit.
     SkipScan,
     /// The subscriber does not check that its stream still holds what the last commit says.
     SkipPresence,
@@ -33,7 +33,7 @@ pub enum Broken {
     SealAgain,
     /// The author sends what its stream has under a number, without a look whether that is what it has signed.
     SendAnything,
-    /// The author serves whoever asks.
+    /// The author serves revoked subscribers.
     ServeAnyone,
     /// The author does not check that its stream still holds what its log covers.
     SkipTailRecord,
@@ -59,9 +59,9 @@ pub enum Broken {
     TrustListing,
     /// The author of a catalog takes absent objects for gone without asking whether the bucket is there at all.
     SkipWitness,
-    /// A subscriber follows deletes although it is told to keep.
+    /// A subscriber follows deletes although it is configured to keep objects.
     FollowAlways,
-    /// A subscriber writes over an object of somebody else's.
+    /// A subscriber overwrites an application's object.
     Overwrite,
     /// A subscriber's writes do not name what they replace.
     Unconditional,
@@ -83,11 +83,11 @@ pub enum Broken {
     UnreadIsGone,
     /// A subscriber does not look for what is put again with the same content.
     SkipAgain,
-    /// A subscriber takes a holder's word for the author's.
-    TrustHolder,
-    /// A holder forwards to whoever asks.
+    /// A subscriber trusts a replica like the author.
+    TrustReplica,
+    /// A replica serves subscribers that the grant does not admit.
     ForwardToAnyone,
-    /// A holder forwards although the author's time is over.
+    /// A replica serves after the grant has expired.
     ForwardForever,
     /// The author of a queue signs deliveries in the order in which they come.
     TrustDeliveryOrder,
@@ -181,9 +181,9 @@ pub struct Buckets {
     pub severed: Vec<NodeId>,
 }
 
-/// What a run about holders is made of: the first node publishes, all others read it, from each other too.
+/// The forwarding scenario: the first node publishes, and the others subscribe, also through each other.
 #[derive(Clone, Debug)]
-pub struct Holders {
+pub struct Replicas {
     /// How long others may forward what the author publishes without hearing from it.
     pub valid_for: u64,
     /// Readers that never have a way to the author.
@@ -192,7 +192,7 @@ pub struct Holders {
     pub author_leaves: bool,
     /// Mean time between changes of who may read; 0 for never.
     pub mean_revoke: u64,
-    /// A reader that tells others what is not true.
+    /// A replica that sends false frames.
     pub liar: Option<NodeId>,
 }
 
@@ -287,7 +287,7 @@ pub struct Config {
     /// What it has of buckets, if it is about those.
     pub buckets: Option<Buckets>,
     /// What readers do for each other, if it is about that.
-    pub holders: Option<Holders>,
+    pub replicas: Option<Replicas>,
     /// The source, if it is a work queue.
     pub queue: Option<Queue>,
     /// The streams that subscribers write to.
@@ -322,7 +322,7 @@ impl Config {
             prune: rng.chance(500),
             max_closed: if rng.chance(800) { MAX_CLOSED } else { rng.between(2, 6) as usize },
             buckets: None,
-            holders: None,
+            replicas: None,
             queue: None,
             destination: Destination::SHARED,
             broken: None,
@@ -365,14 +365,14 @@ impl Config {
         // queue as a false loss. An acknowledged message has no other copy, so neither holds once a stream loses data.
         let faults = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..common.faults.clone() };
         let destination = Destination::draw(rng, &faults, false);
-        let holders = has_replicas.then(|| Holders {
+        let replicas = has_replicas.then(|| Replicas {
             valid_for: 10_000 * SECOND,
             severed: Vec::new(),
             author_leaves: false,
             mean_revoke: 0,
             liar: None,
         });
-        Self { nodes, faults, holders, queue: Some(queue), destination, max_closed: MAX_CLOSED, ..common }
+        Self { nodes, faults, replicas, queue: Some(queue), destination, max_closed: MAX_CLOSED, ..common }
     }
 
     /// Draws a run about write strategies, and destinations with limits.
@@ -411,8 +411,8 @@ impl Config {
         self
     }
 
-    /// Draws a run about holders.
-    pub fn draw_holders(rng: &mut Rng) -> Self {
+    /// Draws a run with forwarding replicas.
+    pub fn draw_replicas(rng: &mut Rng) -> Self {
         let own = if rng.chance(700) { "a.>" } else { ">" };
         let count = rng.between(3, 7) as usize;
         let mut nodes = vec![Node { publishes: Some(filter(own)), subscriptions: vec![] }];
@@ -422,7 +422,7 @@ impl Config {
             nodes.push(Node { publishes: None, subscriptions: vec![(0, filter(wanted))] });
         }
         let author_leaves = rng.chance(300);
-        let holders = Holders {
+        let replicas = Replicas {
             // An author that has left can neither renew a grant nor readmit a reader. Forwarding then stops by design, and the
             // checker would have nothing to demand.
             valid_for: if author_leaves { 10_000 * SECOND } else { rng.between(1, 8) * SECOND },
@@ -433,11 +433,11 @@ impl Config {
         };
         let drawn = Faults::draw(rng);
         // Limit of the model: without the author, the checker demands that all readers end up with the same messages. These
-        // faults can leave a gap that no replica fills and no grant excuses, where readers wait by design (`held-by-nobody`).
+        // faults can leave a gap that no replica fills and no grant excuses, where subscribers wait by design.
         let lossless = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..drawn.clone() };
         let faults = if author_leaves { lossless } else { drawn };
-        let (holders, common) = (Some(holders), Self::draw(rng));
-        Self { nodes, faults, holders, ..common }
+        let (replicas, common) = (Some(replicas), Self::draw(rng));
+        Self { nodes, faults, replicas, ..common }
     }
 
     /// Draws a run about buckets.
@@ -450,7 +450,7 @@ impl Config {
         let drawn = Faults::draw(rng);
         let left_out = if rng.chance(300) { rng.between(1, 200) } else { 0 };
         // With a loss of the author's state, either fault gives the same catalog as a delete. A subscriber that only reaches
-        // replicas has nothing else to go by, and the checker also demands that it follows deletes. So `Goods::removed` lets
+        // replicas has nothing else to go by, and the checker also demands that it follows deletes. So `ObjectHistory::removed` lets
         // that subscriber delete the object until the next listing.
         let hides = rng.chance(400);
         // These two strike the message stream, which a run about buckets does not use.
@@ -480,7 +480,7 @@ impl Config {
             prune: false,
             max_closed: MAX_CLOSED,
             buckets: Some(buckets),
-            holders: None,
+            replicas: None,
             queue: None,
             destination: Destination::SHARED,
             broken: None,
@@ -488,7 +488,7 @@ impl Config {
     }
 
     /// Draws a run about buckets in which all readers but one have a way to that one alone.
-    pub fn draw_held_buckets(rng: &mut Rng) -> Self {
+    pub fn draw_replica_buckets(rng: &mut Rng) -> Self {
         let count = rng.between(3, 5) as usize;
         let mut drawn = Self::draw_buckets(rng);
         drawn.nodes = vec![Node { publishes: None, subscriptions: vec![] }; count];
@@ -524,7 +524,7 @@ impl Config {
 
     /// Whether two nodes never have a way to each other.
     pub fn is_severed(&self, pair: [NodeId; 2]) -> bool {
-        let of_messages = self.holders.iter().flat_map(|holders| &holders.severed);
+        let of_messages = self.replicas.iter().flat_map(|replicas| &replicas.severed);
         let of_buckets = self.buckets.iter().flat_map(|buckets| &buckets.severed);
         of_messages.chain(of_buckets).any(|reader| pair == [0, *reader] || pair == [*reader, 0])
     }

@@ -11,10 +11,10 @@ use std::task::{Context, Poll, Waker};
 use crate::base::{NodeId, ProcId};
 use crate::world::{Task, World};
 
-/// Something that a task has under way beside other things.
+/// A future that a task polls concurrently with its other work.
 pub type Job<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// What a job has given, once it has ended.
+/// Polls a job, and takes its output if it has completed.
 pub fn ended<T>(job: &mut Option<Job<T>>) -> Option<T> {
     match job.as_mut()?.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(given) => {
@@ -25,7 +25,7 @@ pub fn ended<T>(job: &mut Option<Job<T>>) -> Option<T> {
     }
 }
 
-/// What the first of some jobs has given that has ended.
+/// Removes the first completed job, and returns its output.
 pub fn first_ended<T>(jobs: &mut Vec<Job<T>>) -> Option<T> {
     let mut cx = Context::from_waker(Waker::noop());
     for at in 0..jobs.len() {
@@ -58,7 +58,7 @@ impl Cx {
         self.with(|w| w.now)
     }
 
-    /// Waits until the answer is there.
+    /// Waits until `ask` returns a value.
     pub async fn until<T>(&self, mut ask: impl FnMut() -> Option<T>) -> T {
         poll_fn(|_| ask().map_or(Poll::Pending, Poll::Ready)).await
     }
@@ -69,13 +69,13 @@ impl Cx {
         self.until(|| if std::mem::take(&mut first) { None } else { Some(()) }).await;
     }
 
-    /// Tells the process's other tasks that something changed.
+    /// Wakes the process's other tasks.
     pub fn touch(&self) {
         self.with(|w| w.wake(self.proc));
     }
 
-    /// Has the process look again later.
-    pub fn look_in(&self, delay: u64) {
+    /// Wakes the process after a delay.
+    pub fn wake_in(&self, delay: u64) {
         let proc = self.proc;
         self.with(|w| w.after(delay, move |w| w.wake(proc)));
     }
@@ -83,7 +83,7 @@ impl Cx {
     /// Waits.
     pub async fn sleep(&self, delay: u64) {
         let end = self.now() + delay;
-        self.look_in(delay);
+        self.wake_in(delay);
         self.until(|| (self.now() >= end).then_some(())).await;
     }
 
@@ -97,7 +97,7 @@ impl Cx {
         self.with(|w| w.spawn(self.proc, Box::pin(task)));
     }
 
-    /// Notes what happens.
+    /// Adds a line to the trace.
     pub fn note(&self, text: impl FnOnce() -> String) {
         let (proc, node) = (self.proc, self.node);
         self.with(|w| w.note(|| format!("{}/{proc}: {}", crate::base::name(node), text())));
@@ -117,7 +117,7 @@ impl Sim {
         Self { world: Rc::new(RefCell::new(world)), tasks: BTreeMap::new(), program }
     }
 
-    /// Looks at the world, or changes it.
+    /// Reads or changes the world.
     pub fn with<R>(&self, f: impl FnOnce(&mut World) -> R) -> R {
         f(&mut self.world.borrow_mut())
     }

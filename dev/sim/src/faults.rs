@@ -17,7 +17,7 @@ impl World {
             self.start(node);
         }
         self.publish_later();
-        self.begin_goods();
+        self.begin_objects();
         let f = self.config.faults.clone();
         let kinds: [(u64, Strike); 10] = [
             (f.mean_kill, Self::strike_kill),
@@ -32,7 +32,7 @@ impl World {
             (f.mean_restore, Self::strike_restore),
         ];
         kinds.into_iter().filter(|(mean, _)| *mean > 0).for_each(|(mean, strike)| self.strike_later(mean, strike));
-        let mean_revoke = self.config.holders.as_ref().map_or(0, |holders| holders.mean_revoke);
+        let mean_revoke = self.config.replicas.as_ref().map_or(0, |replicas| replicas.mean_revoke);
         if mean_revoke > 0 {
             self.strike_later(mean_revoke, Self::strike_revoke);
         }
@@ -57,7 +57,7 @@ impl World {
         self.net.parted.clear();
         self.revoked.clear();
         self.sites.iter_mut().for_each(|site| site.bucket.hidden = false);
-        let leaves = self.config.holders.as_ref().is_some_and(|holders| holders.author_leaves);
+        let leaves = self.config.replicas.as_ref().is_some_and(|replicas| replicas.author_leaves);
         if leaves {
             self.note(|| "the author is gone for good".to_owned());
             let running: Vec<_> = self.procs.iter().filter(|(_, of)| **of == 0).map(|(proc, _)| *proc).collect();
@@ -104,7 +104,7 @@ impl World {
             let is_oversized = self.config.destination.max_payload.is_some_and(|max| message.payload.len() > max);
             let is_optional = match &self.config.queue {
                 // A replica does not say that the source is a queue.
-                Some(queue) => queue.rejects(id) || is_oversized && self.config.holders.is_some(),
+                Some(queue) => queue.rejects(id) || is_oversized && self.config.replicas.is_some(),
                 None => is_oversized,
             };
             self.history.publish(site, created, &message, is_optional);
@@ -124,7 +124,8 @@ impl World {
     fn start_later(&mut self, node: NodeId) {
         let delay = if self.rng.chance(700) { self.rng.below(300 * MS) } else { self.rng.below(6 * SECOND) };
         self.after(delay, move |w| {
-            let left = !w.faulty && node == 0 && w.config.holders.as_ref().is_some_and(|holders| holders.author_leaves);
+            let left =
+                !w.faulty && node == 0 && w.config.replicas.as_ref().is_some_and(|replicas| replicas.author_leaves);
             if !left && w.procs.values().all(|running| *running != node) {
                 w.start(node);
             }
@@ -195,7 +196,7 @@ impl World {
             server.unnoticed = now + 60 * MS;
         }
         for change in state {
-            // A commit whose *delete* was forgotten is back, and its operations do not count when forks are looked for:
+            // A commit whose *delete* was forgotten is back, and its operations do not count in the fork check:
             // the reader may have answered a recall in between, and then the author goes another way. The two notice at
             // the next pull, and a new log is begun.
             if let Forgotten::Message(message) = change {
@@ -238,7 +239,7 @@ impl World {
         self.data_forgotten(site, changes);
     }
 
-    /// The author changes its mind about a reader.
+    /// The author changes its memory about a reader.
     fn strike_revoke(&mut self) {
         let reader = self.rng.between(1, self.sites.len() as u64 - 1) as NodeId;
         let now = self.now;
@@ -294,7 +295,7 @@ impl World {
         let may_go = |m: &&Message| !is_replica(m) && (!reads || !stream.is_again(m.seq));
         let count = stream.from(0).count() as u64;
         // A grant names only a trimmed range, so a reader without a path to the author waits at a single deleted message.
-        let seqs: Vec<_> = if self.config.holders.is_none() && self.rng.chance(700) {
+        let seqs: Vec<_> = if self.config.replicas.is_none() && self.rng.chance(700) {
             let at = self.rng.below(count) as usize;
             stream.from(0).filter(may_go).map(|m| m.seq).skip(at).take(1).collect()
         } else {

@@ -1,7 +1,7 @@
 //! A simulated cluster: exactly the state machines that ship, between servers and wires that fail.
 //!
 //! A seed decides everything: how many nodes there are, who reads whom, what is published when, and which faults strike
-//! between which two events. The same seed gives the same run, so a failure can be looked at again and again:
+//! between which two events. The same seed gives the same run, so a failure can be replayed:
 //! `make sim-replay SCENARIO=messages SEED=<seed>` prints the event log.
 //!
 //! | module | models |

@@ -1,6 +1,6 @@
-//! Chance, from a seed and from nothing else (SplitMix64).
+//! Deterministic random numbers (SplitMix64).
 
-/// A source of numbers that gives the same ones for the same seed, on every machine and for ever.
+/// A generator whose output depends only on its seed.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 

@@ -10,26 +10,26 @@ use crate::node;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// How long a run about messages may take to come to rest once nothing goes wrong any more.
-const PATIENCE: u64 = 120 * SECOND;
-/// The same for buckets: an object that somebody else's was in the way of is tried again after five minutes.
-const PATIENCE_FOR_BUCKETS: u64 = 700 * SECOND;
-/// The same where messages go through several hands, each of which may rest for a minute after failures.
-const PATIENCE_FOR_HOLDERS: u64 = 400 * SECOND;
-/// How long it must then stay at rest.
-const REST: u64 = 4 * SECOND;
+/// How long a run about messages may take to converge after the last fault.
+const TIMEOUT: u64 = 120 * SECOND;
+/// The same for buckets: a put that conflicts with an application's object is retried after five minutes.
+const BUCKET_TIMEOUT: u64 = 700 * SECOND;
+/// The same where messages pass through several replicas, each of which may back off for a minute after failures.
+const REPLICA_TIMEOUT: u64 = 400 * SECOND;
+/// How long it must then stay converged.
+const STABLE_FOR: u64 = 4 * SECOND;
 
 /// What a run is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum Scenario {
     /// Messages of streams.
     Messages,
     /// Objects of buckets.
     Buckets,
     /// Messages that readers have from each other too.
-    Holders,
+    Replicas,
     /// Objects that most readers have from another one.
-    HeldBuckets,
+    ReplicaBuckets,
     /// Messages of streams that are restored and edited.
     Restores,
     /// Messages of a work queue.
@@ -38,13 +38,13 @@ pub enum About {
     Destinations,
 }
 
-impl About {
+impl Scenario {
     /// Every scenario.
     pub const ALL: [Self; 7] = [
         Self::Messages,
         Self::Buckets,
-        Self::Holders,
-        Self::HeldBuckets,
+        Self::Replicas,
+        Self::ReplicaBuckets,
         Self::Restores,
         Self::Queues,
         Self::Destinations,
@@ -55,8 +55,8 @@ impl About {
         match self {
             Self::Messages => "messages",
             Self::Buckets => "buckets",
-            Self::Holders => "holders",
-            Self::HeldBuckets => "held-buckets",
+            Self::Replicas => "replicas",
+            Self::ReplicaBuckets => "replica-buckets",
             Self::Restores => "restores",
             Self::Queues => "queues",
             Self::Destinations => "destinations",
@@ -79,16 +79,16 @@ fn problems(world: &World) -> Vec<Problem> {
 }
 
 /// Runs a seed.
-pub fn run(about: About, seed: u64, broken: Option<Broken>, traced: bool) -> Verdict {
+pub fn run(scenario: Scenario, seed: u64, broken: Option<Broken>, traced: bool) -> Verdict {
     let mut rng = Rng::new(seed);
-    let (drawn, patience) = match about {
-        About::Messages => (Config::draw(&mut rng), PATIENCE),
-        About::Restores => (Config::draw_restores(&mut rng), PATIENCE),
-        About::Queues => (Config::draw_queues(&mut rng), PATIENCE),
-        About::Destinations => (Config::draw_destinations(&mut rng), PATIENCE),
-        About::Buckets => (Config::draw_buckets(&mut rng), PATIENCE_FOR_BUCKETS),
-        About::HeldBuckets => (Config::draw_held_buckets(&mut rng), PATIENCE_FOR_BUCKETS),
-        About::Holders => (Config::draw_holders(&mut rng), PATIENCE_FOR_HOLDERS),
+    let (drawn, timeout) = match scenario {
+        Scenario::Messages => (Config::draw(&mut rng), TIMEOUT),
+        Scenario::Restores => (Config::draw_restores(&mut rng), TIMEOUT),
+        Scenario::Queues => (Config::draw_queues(&mut rng), TIMEOUT),
+        Scenario::Destinations => (Config::draw_destinations(&mut rng), TIMEOUT),
+        Scenario::Buckets => (Config::draw_buckets(&mut rng), BUCKET_TIMEOUT),
+        Scenario::ReplicaBuckets => (Config::draw_replica_buckets(&mut rng), BUCKET_TIMEOUT),
+        Scenario::Replicas => (Config::draw_replicas(&mut rng), REPLICA_TIMEOUT),
     };
     let config = Config { broken, ..drawn }.provoked();
     let end = config.active;
@@ -97,17 +97,17 @@ pub fn run(about: About, seed: u64, broken: Option<Broken>, traced: bool) -> Ver
     let start = world.now;
     world.begin();
     let mut sim = Sim::new(world, |cx| Box::pin(node::run(cx)));
-    let failed = |w: &mut World| !w.history.failures.is_empty() || !w.goods.failures.is_empty();
+    let failed = |w: &mut World| !w.history.failures.is_empty() || !w.objects.failures.is_empty();
     sim.run(start + end, failed);
-    // Looked at now and then, because looking takes longer than most events.
+    // Checked periodically, because a check takes longer than most events.
     let mut at = start + end + SECOND / 4;
-    while at < start + end + patience {
+    while at < start + end + timeout {
         sim.run(at, failed);
         if sim.with(|w| w.history.published.len() as u64 == w.config.messages && problems(w).is_empty()) {
             break;
         }
         at += SECOND / 4;
     }
-    sim.run(at + REST, failed);
+    sim.run(at + STABLE_FOR, failed);
     sim.with(|w| Verdict { problems: problems(w), trace: w.trace.take().unwrap_or_default() })
 }

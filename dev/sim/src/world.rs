@@ -14,7 +14,7 @@ use crate::model::clients::Clients;
 use crate::model::consumer::Consumer;
 use crate::model::history::History;
 use crate::model::links::Network;
-use crate::model::objects::Goods;
+use crate::model::objects::ObjectHistory;
 use crate::model::site::Site;
 use crate::model::stream::Stream;
 use crate::rng::Rng;
@@ -58,7 +58,7 @@ pub struct World {
     /// What happened, for the checker.
     pub history: History,
     /// What happened to objects.
-    pub goods: Goods,
+    pub objects: ObjectHistory,
     /// Stands for the content that an app last put.
     pub next_content: u64,
     /// The event log, when it is wanted.
@@ -98,7 +98,7 @@ impl World {
             clients: Clients::default(),
             net: Network::default(),
             history: History::new(&config),
-            goods: Goods::new(
+            objects: ObjectHistory::new(
                 authors,
                 config.buckets.as_ref().is_some_and(|buckets| buckets.left_out > 0 || buckets.mean_hide > 0),
             ),
@@ -133,7 +133,7 @@ impl World {
         self.now
     }
 
-    /// Notes what happens.
+    /// Adds a line to the trace.
     pub fn note(&mut self, text: impl FnOnce() -> String) {
         if let Some(trace) = &mut self.trace {
             let time = self.now - EPOCH;
@@ -180,7 +180,7 @@ impl World {
         self.break_conns(|conn| conn.procs.contains(&proc));
     }
 
-    /// Lets a process look at what happened.
+    /// Schedules a process to be polled.
     pub fn wake(&mut self, proc: ProcId) {
         self.ready.insert(proc);
     }
@@ -191,7 +191,7 @@ impl World {
         self.wake(proc);
     }
 
-    /// The next process that has to look.
+    /// The next process to poll.
     pub fn take_ready(&mut self) -> Option<ProcId> {
         self.ready.pop_first()
     }

@@ -38,7 +38,7 @@ pub struct Game {
     durable: Cursor,
     /// What it took since then.
     taken: VecDeque<Taken>,
-    /// How many of these are in the commit under way.
+    /// How many of these are in the commit in flight.
     committing: usize,
     pruned_to: Option<OpSeq>,
     /// This log's records in the local stream.
@@ -241,7 +241,7 @@ impl Game {
         }
         let holds = |position: &Position| self.local.values().any(|held| held == position);
         assert!(wanted.iter().all(holds), "a record is missing in the local stream");
-        // Whoever signs nonsense may sign any order.
+        // An author that signs invalid operations may sign them in any order.
         if last.is_some() && self.nonsense.is_empty() {
             // What was there before may be an app's, who sends messages again in any order.
             let written = self.local.range(self.first_written..).map(|(_, position)| (position.time, position.seq));
@@ -271,7 +271,7 @@ impl Game {
         self.applier.written(taken.last);
     }
 
-    /// Asks for a commit, or says that the one under way is stored.
+    /// Starts a commit, or completes the one in flight.
     pub fn commit(&mut self) {
         if self.committing == 0 {
             let Some(commit) = self.applier.commit() else {

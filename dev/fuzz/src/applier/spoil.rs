@@ -43,7 +43,7 @@ pub fn batch(u: &mut Unstructured<'_>, game: &Game, mut batch: Batch) -> Result<
             batch.slots.swap(a, b);
         }
         6 => batch.operation = again(u, game, &batch)?,
-        // The parts and the record that was verified must be of one message: a peer can't tell them apart, since both
+        // The parts and the record that was verified must be of one message: a peer cannot make them differ, since both
         // are made from the same bytes when they arrive.
         _ if !batch.slots.is_empty() => {
             let at = u.choose_index(batch.slots.len())?;

@@ -19,7 +19,7 @@ fn key(number: u64) -> ObjectKey {
 
 impl World {
     /// Fills the authors' buckets and starts the apps, and what goes wrong with buckets.
-    pub fn begin_goods(&mut self) {
+    pub fn begin_objects(&mut self) {
         let Some(buckets) = self.config.buckets.clone() else { return };
         for author in self.config.catalog_authors() {
             self.put_object(author, &ObjectKey::new(ANCHOR).expect("a short key"));
@@ -44,16 +44,16 @@ impl World {
             (buckets.mean_lose, Self::lose_state),
         ];
         for (mean, strike) in kinds.into_iter().filter(|(mean, _)| *mean > 0) {
-            self.strike_goods(mean, strike, buckets.clone());
+            self.strike_objects(mean, strike, buckets.clone());
         }
     }
 
-    fn strike_goods(&mut self, mean: u64, strike: Strike, buckets: Buckets) {
+    fn strike_objects(&mut self, mean: u64, strike: Strike, buckets: Buckets) {
         let delay = if self.rng.chance(300) { self.rng.below(MS) } else { self.rng.below(2 * mean) };
         self.after(delay, move |w| {
             if w.faulty {
                 strike(w, &buckets);
-                w.strike_goods(mean, strike, buckets);
+                w.strike_objects(mean, strike, buckets);
             }
         });
     }
@@ -70,7 +70,7 @@ impl World {
         let now = self.now / MS;
         let before = self.sites[site].bucket.put(now, key, version, None);
         self.note(|| format!("an app puts {key} at {} as {version:?}", name(site)));
-        self.goods.put(site, key, version, before.as_ref());
+        self.objects.put(site, key, version, before.as_ref());
     }
 
     /// An app puts what another bucket has under the same key, if an app put it there and nothing is here.
@@ -80,26 +80,26 @@ impl World {
             let now = self.now / MS;
             self.sites[to].bucket.put(now, key, version, None);
             self.note(|| format!("an app copies {key} to {} as {version:?}", name(to)));
-            self.goods.put(to, key, version, None);
+            self.objects.put(to, key, version, None);
         }
     }
 
     /// An app puts an object once more as it was last, whether it is still there or not.
     fn put_again(&mut self, site: NodeId, key: &ObjectKey) {
         let there = self.sites[site].bucket.get(key);
-        let Some(version) = self.goods.last(site, key).filter(|_| there.is_none_or(|o| o.origin.is_none())) else {
+        let Some(version) = self.objects.last(site, key).filter(|_| there.is_none_or(|o| o.origin.is_none())) else {
             return;
         };
         let now = self.now / MS;
         self.sites[site].bucket.put(now, key, version, None);
         self.note(|| format!("an app puts {key} at {} again, as {version:?}", name(site)));
-        self.goods.put_again(key, version);
+        self.objects.put_again(key, version);
     }
 
     fn delete_object(&mut self, site: NodeId, key: &ObjectKey) {
         if let Some(object) = self.sites[site].bucket.delete(key) {
             self.note(|| format!("an app deletes {key} at {}", name(site)));
-            self.goods.deleted(site, key, &object);
+            self.objects.deleted(site, key, &object);
         }
     }
 
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// An app at a destination puts an object of its own where one is to land, or takes one away.
+    /// An application at a destination puts its own object at a replicated key, or deletes an object.
     fn tamper_reader(&mut self, buckets: &Buckets) {
         let (site, key) = (self.rng.below(self.sites.len() as u64) as NodeId, key(self.rng.below(buckets.keys)));
         if self.config.catalog_authors().contains(&site) {
@@ -160,7 +160,7 @@ impl World {
         self.after(delay, move |w| w.sites[site].bucket.hidden = false);
     }
 
-    /// Somebody deletes a state stream; it is there again at once, with nothing in it.
+    /// A state stream is deleted, and re-created empty at once.
     fn lose_state(&mut self, _buckets: &Buckets) {
         let site = self.rng.below(self.sites.len() as u64) as NodeId;
         self.note(|| format!("the state stream at {} is deleted and created again", name(site)));
@@ -168,8 +168,8 @@ impl World {
         for message in old.from(0) {
             self.state_gone(site, message);
         }
-        self.goods.all_forgotten(site);
-        // Answers that are on their way tell of what was there.
+        self.objects.all_forgotten(site);
+        // Responses in flight still describe the old stream.
         self.sites[site].unnoticed = self.now + SECOND;
     }
 }

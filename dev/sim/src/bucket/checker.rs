@@ -11,7 +11,7 @@ use crate::world::World;
 
 /// What is not as it must be.
 pub fn problems(world: &World) -> Vec<Problem> {
-    let mut problems = world.goods.failures.clone();
+    let mut problems = world.objects.failures.clone();
     for (reader, author) in world.config.catalog_readers() {
         check(world, reader, author, &mut problems);
     }
@@ -26,7 +26,7 @@ fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Probl
     let keys: BTreeSet<&ObjectKey> = from.iter().chain(to.iter()).map(|(key, _)| key).collect();
     for key in keys {
         if from.get(key).is_some_and(|object| object.frozen) {
-            // Nobody gets it, and what is there of it stays: that is seen when it is removed.
+            // It cannot be fetched, and existing replicas stay. A delete is checked when it happens.
             continue;
         }
         let wanted = from.get(key).filter(|object| object.origin.is_none()).map(|object| object.version);
@@ -37,22 +37,22 @@ fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Probl
         }
         let place = (reader, key.clone());
         match to.get(key).map(|object| (object.version, object.origin.map(|(_, author)| author))) {
-            // Somebody else's, or an object that came here from a third node.
+            // An application's object, or one from another author.
             Some((_, origin)) if origin != Some(key_of_author) => {}
             Some((version, _)) => match wanted {
                 Some(wanted) if wanted == version => {}
                 Some(wanted) => problems.push(
                     Invariant::Delivered.violated(format!("{at} holds {key} as {version:?} instead of {wanted:?}")),
                 ),
-                // What a state stream forgot of a key, nobody knows any more.
-                None if !follow || world.goods.doubted.contains(&place) => {}
+                // The state stream has lost the key's entries, so the delete is unknown.
+                None if !follow || world.objects.doubted.contains(&place) => {}
                 None => problems.push(
                     Invariant::DeletesFollowed.violated(format!("{at} holds {key}, which its author has deleted")),
                 ),
             },
             None => {
                 if let Some(wanted) = wanted
-                    && !world.goods.is_taken(reader, key, wanted)
+                    && !world.objects.is_taken(reader, key, wanted)
                 {
                     problems.push(Invariant::Delivered.violated(format!("{at} lacks {key}: {wanted:?}")));
                 }

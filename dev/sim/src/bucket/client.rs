@@ -114,13 +114,13 @@ pub async fn put(
         let now = w.now / MS;
         let before = w.sites[site].bucket.put(now, &key, version, Some(origin));
         w.note(|| format!("bucket {}: rhio writes {key} as {version:?}", name(site)));
-        w.goods.landed(site, &key, version, origin.1, before.as_ref());
+        w.objects.landed(site, &key, version, origin.1, before.as_ref());
         Ok(w.sites[site].bucket.get(&key).map_or(0, |object| object.etag))
     });
     put.await?.map_err(|Conflict| Failed::Conflict)
 }
 
-/// Removes the object under a key, if it still is the one that was looked at.
+/// Deletes the object at a key, if it still has this ETag.
 pub async fn delete(cx: &Cx, key: &ObjectKey, etag: u64) -> Result<(), Failed> {
     let (site, key) = (cx.node, key.clone());
     request(cx, move |w| {
@@ -129,7 +129,7 @@ pub async fn delete(cx: &Cx, key: &ObjectKey, etag: u64) -> Result<(), Failed> {
         {
             w.note(|| format!("bucket {}: rhio removes {key}", name(site)));
             let rule = w.config.buckets.as_ref().is_some_and(|buckets| buckets.follow);
-            w.goods.removed(site, &key, &object, rule);
+            w.objects.removed(site, &key, &object, rule);
         }
     })
     .await

@@ -112,7 +112,7 @@ pub struct Client {
     pub(crate) broken: bool,
     /// The process has noticed.
     pub(crate) lost: bool,
-    /// A message was stored in the users' stream since the process last looked.
+    /// A message was stored in the users' stream since the process last checked.
     pub(crate) news: bool,
     /// What this connection alone may write.
     pub(crate) claim: Option<NodeId>,

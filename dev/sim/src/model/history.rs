@@ -33,7 +33,7 @@ pub struct Published {
     pub gone: bool,
     /// It is gone because its stream forgot it.
     pub forgotten: bool,
-    /// It was deleted, and its stream forgot the delete: readers that were told that it is gone need not get it.
+    /// It was deleted, and its stream forgot the delete: subscribers that have counted it as lost need not get it.
     pub returned: bool,
     /// Subscribers need not get it: it is rejected at the source, or too large for the destination.
     pub is_optional: bool,
@@ -55,7 +55,7 @@ pub struct History {
     pub removed: BTreeSet<(NodeId, usize)>,
     /// Readers whose state stream has once lost commits. If it was all of them, what came before the first record that
     /// the reader still held counts as had before, and so not as gone.
-    pub begun_anew: BTreeSet<NodeId>,
+    pub lost_commits: BTreeSet<NodeId>,
     /// What must never happen and did.
     pub failures: Vec<Problem>,
 }
@@ -86,7 +86,7 @@ impl History {
             logs: BTreeMap::new(),
             operations: BTreeMap::new(),
             removed: BTreeSet::new(),
-            begun_anew: BTreeSet::new(),
+            lost_commits: BTreeSet::new(),
             failures: Vec::new(),
         }
     }
@@ -217,7 +217,7 @@ impl History {
         let log = about.and_then(|rest| rest.split('.').nth(1));
         let theirs = self.logs.iter().any(|(id, (of, _))| *of != site && log.is_some_and(|log| log == id.to_string()));
         if theirs {
-            self.begun_anew.insert(site);
+            self.lost_commits.insert(site);
         }
         for operation in operations_of(message) {
             if let Some(there) = self.operations.get_mut(&(operation.log(), operation.seq().0))
@@ -253,7 +253,7 @@ impl History {
         }
     }
 
-    /// A reader told the author that it has everything up to here.
+    /// A subscriber has acknowledged a log up to `head`.
     pub fn acknowledged(&mut self, site: NodeId, log: LogId, head: Head, now: u64, sites: &[Site]) {
         let there = self.operations.get(&(log, head.seq.0));
         let stored = there.is_some_and(|there| there.contains(&(site, head.hash)));

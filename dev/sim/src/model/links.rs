@@ -1,4 +1,4 @@
-//! The connections between nodes, and what is under way on them.
+//! The connections between nodes, and the frames in flight on them.
 
 use std::collections::{BTreeMap, VecDeque};
 

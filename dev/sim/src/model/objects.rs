@@ -30,7 +30,7 @@ struct Line {
 
 /// Everything that happened to objects.
 #[derive(Clone, Debug, Default)]
-pub struct Goods {
+pub struct ObjectHistory {
     lines: BTreeMap<(NodeId, ObjectKey), Line>,
     authors: BTreeMap<PublicKey, NodeId>,
     /// The latest version of an author's that rhio wrote at a node, by its place among those that were put.
@@ -49,7 +49,7 @@ pub struct Goods {
     pub failures: Vec<Problem>,
 }
 
-impl Goods {
+impl ObjectHistory {
     /// Nothing has happened.
     pub fn new(authors: BTreeMap<PublicKey, NodeId>, has_lossy_listings: bool) -> Self {
         Self { authors, has_lossy_listings, ..Self::default() }
@@ -197,7 +197,7 @@ impl Goods {
         let of = self.authors.get(&author).copied().unwrap_or(usize::MAX);
         let line = self.lines.get(&(of, key.clone()));
         let made = line.and_then(|line| line.versions.iter().find(|(made, _)| *made == object.version));
-        // A copy of the catalog that lost its end may end with a delete, until its author has been heard again.
+        // A copy of the catalog that lost its end may end with a delete, until the subscriber reaches the author again.
         let doubted = self.doubted.contains(&(site, key.clone()));
         // The author has forgotten the key, its listing omits it, and it cannot be asked. The object must still come back.
         let is_unknown =

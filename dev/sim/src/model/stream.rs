@@ -4,7 +4,7 @@
 //! acknowledgement that is no fsync: [`Stream::forget`] takes back the last changes (appended messages *and* deletes),
 //! as a power cut does, and the sequence numbers are given again.
 //!
-//! Not modelled: replicas (one server stands for the cluster; what a leader change does to requests under way is in
+//! Not modelled: replicas (one server stands for the cluster; what a leader change does to requests in flight is in
 //! [`crate::nats`]), the duplicate window (rhio sets no `Nats-Msg-Id`), limits by size or age (a run deletes
 //! and expires messages explicitly), and clocks that go back.
 
@@ -28,7 +28,7 @@ pub struct Message {
     pub headers: Rc<[(String, String)]>,
     /// Its payload.
     pub payload: Bytes,
-    /// The operations in it, read once for all copies: whoever looks at a stream looks at each message again.
+    /// Its decoded operations, cached for all clones, because every scan of a stream needs them.
     pub operations: Rc<OnceCell<Vec<Operation>>>,
 }
 
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_is_as_if_it_had_never_been() {
+    fn power_cut_undoes_appends_and_deletes() {
         let mut stream = Stream::new(0);
         (0..3).for_each(|_| assert!(append(&mut stream, "a", None).is_ok()));
         stream.delete(1);

@@ -1,7 +1,7 @@
 //! A process's connection to its cluster's NATS.
 //!
 //! Requests are carried out in the order in which they were sent, each some time after it was sent; the answer takes its
-//! time as well. At any moment the connection may break or the process be killed: a beginning of what is under way is
+//! time as well. At any moment the connection may break or the process be killed: a prefix of the requests in flight is
 //! still carried out, sometimes with one left out of the middle (a leader change does that), and no answer comes. An
 //! answer may be lost although the request was carried out. A connection is never made again: what waits in one is lost
 //! with it. (The daemon keeps that rule for its sink; requests that a library sends again over the next connection are
@@ -165,12 +165,12 @@ impl World {
         }
     }
 
-    /// A message was stored: the checker looks at it, and who follows the stream hears of it.
+    /// Passes a stored message to the checker, and wakes the stream's consumers.
     pub fn stored(&mut self, site: NodeId, which: Which, message: &Message) {
         if which == Which::State {
             self.history.state_stored(site, message, &self.sites);
             for operation in operations_of(message) {
-                self.goods.signed(site, message, operation.author(), operation.entries());
+                self.objects.signed(site, message, operation.author(), operation.entries());
             }
             return;
         }
@@ -190,11 +190,11 @@ impl World {
     pub fn state_gone(&mut self, site: NodeId, message: &Message) {
         self.history.state_gone(site, message);
         for operation in operations_of(message) {
-            self.goods.forgotten(site, operation.author(), operation.entries());
+            self.objects.forgotten(site, operation.author(), operation.entries());
         }
     }
 
-    /// Breaks connections. A beginning of what is under way is carried out, perhaps with one left out of the middle.
+    /// Breaks connections. A prefix of the requests in flight is executed, perhaps with one left out of the middle.
     pub fn break_clients(&mut self, which: impl Fn(&Client) -> bool) {
         let ids: Vec<_> = self.clients.all.iter().filter(|(_, c)| which(c)).map(|(id, _)| *id).collect();
         ids.into_iter().for_each(|id| self.break_client(id));

@@ -1,6 +1,6 @@
 //! What lies between nodes: connections, and streams on them. Frames travel as the bytes that the daemon sends, in
-//! order within a stream, each with a delay of its own. A connection breaks at any time: of what is under way a
-//! beginning still arrives, and each side learns of it some time later. Flow control lets a few frames wait, no more.
+//! order within a stream, each with a delay of its own. A connection breaks at any time: a prefix of the frames in
+//! flight still arrives, and each side notices some time later. Flow control lets a few frames wait, no more.
 //!
 //! Not modelled: authentication (a connection is from whom it says), and frames that were tampered with (unit tests of
 //! the applier do that).
@@ -16,10 +16,10 @@ use crate::invariant::Invariant;
 use crate::model::links::{Conn, Stream};
 use crate::world::World;
 
-/// Frames that may be under way or unread on one stream and direction.
+/// Maximum frames in flight or unread, per stream and direction.
 const WINDOW: usize = 6;
 
-/// How long a process may take to notice that somebody may not read any more.
+/// How long a process may take to enforce a revocation.
 const GRACE: u64 = 50 * MS;
 
 /// The stream or the connection is gone.
@@ -86,11 +86,11 @@ impl World {
         if self.net.conns.get(&open.conn).is_none_or(|conn| conn.broken) {
             return;
         }
-        if let (Some(holders), Some(bytes)) = (&self.config.holders, &frame) {
+        if let (Some(replicas), Some(bytes)) = (&self.config.replicas, &frame) {
             let nodes = self.net.conns.get(&open.conn).map_or([0; 2], |conn| conn.nodes);
             let (from, to) = (nodes[side], nodes[1 - side]);
-            // Whoever may not read gets nothing more from the author, and nothing from others once its time is over.
-            let grace = if from == 0 { 0 } else { holders.valid_for + GRACE };
+            // A revoked subscriber gets nothing from the author, and nothing from replicas once the grant expires.
+            let grace = if from == 0 { 0 } else { replicas.valid_for + GRACE };
             let since = self.revoked.get(&to).copied();
             if since.is_some_and(|since| self.now > since + grace.max(GRACE)) && brings_records(bytes) {
                 self.history.fail(
@@ -223,7 +223,7 @@ impl Wire {
         let next = self.conn.cx.with(|w| {
             let stream = w.net.streams.get_mut(&self.id)?;
             let next = stream.pipes[self.conn.side].arrived.pop_front()?;
-            // The sender hears that there is room.
+            // The sender gets flow control credit.
             let conn = w.net.conns.get(&stream.conn)?;
             let (proc, delay) = (conn.procs[1 - self.conn.side], w.rng.between(MS, 15 * MS));
             w.after(delay, move |w| w.wake(proc));
@@ -239,7 +239,7 @@ impl Wire {
     /// Waits for the next frame, but not beyond `end`.
     pub async fn next(&self, end: u64) -> Result<Frame, Closed> {
         let cx = &self.conn.cx;
-        cx.look_in(end.saturating_sub(cx.now()));
+        cx.wake_in(end.saturating_sub(cx.now()));
         cx.until(|| match self.receive() {
             Ok(None) if cx.now() < end => None,
             Ok(None) | Err(Closed) => Some(Err(Closed)),
@@ -249,7 +249,7 @@ impl Wire {
     }
 }
 
-/// Whether a frame has records of somebody's in it.
+/// Whether a frame carries records.
 fn brings_records(bytes: &Bytes) -> bool {
     let records = |slots: &[Slot]| slots.iter().any(|slot| matches!(slot, Slot::Present(..)));
     matches!(decode(bytes.clone()), Ok(Frame::Batch(batch)) if records(&batch.slots))

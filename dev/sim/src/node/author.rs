@@ -18,9 +18,9 @@ use rhio_core::subject::Filter;
 
 use super::queue::QueueReader;
 use super::recover::recover;
-use super::shared::{End, Mind, OwnLog, Shared};
+use super::shared::{End, Memory, OwnLog, Shared};
 use super::store::{bounds, logs_of, ops_subject, position, record_of, source};
-use super::{charter, serve};
+use super::{grant, serve};
 use crate::base::{MS, SECOND};
 use crate::config::Broken;
 use crate::exec::Cx;
@@ -35,24 +35,24 @@ const PRUNE_EVERY: u64 = 2 * SECOND;
 pub async fn run(cx: Cx, filter: Filter) {
     let shared = Rc::new(RefCell::new(Shared::default()));
     cx.spawn(serve::accept(cx.clone(), Rc::clone(&shared)));
-    if cx.with(|w| w.config.holders.is_some()) {
-        cx.spawn(charter::keep(cx.clone(), filter.clone(), Rc::clone(&shared)));
+    if cx.with(|w| w.config.replicas.is_some()) {
+        cx.spawn(grant::keep(cx.clone(), filter.clone(), Rc::clone(&shared)));
     }
-    let mut mind = Mind::default();
+    let mut memory = Memory::default();
     loop {
         let nats = Nats::connect(&cx).await;
-        let end = match recover(&cx, &nats, &filter, &shared, &mut mind).await {
+        let end = match recover(&cx, &nats, &filter, &shared, &mut memory).await {
             Ok(start) => {
                 open(&nats, &shared, &start);
                 cx.touch();
-                seal(&cx, &nats, &shared, &mut mind, start).await
+                seal(&cx, &nats, &shared, &mut memory, start).await
             }
             Err(end) => end,
         };
         nats.close();
         shared.borrow_mut().stop();
-        mind.refused = shared.borrow_mut().refused.take();
-        cx.note(|| format!("author stops: {end:?}, {:?}", mind.refused));
+        memory.refused = shared.borrow_mut().refused.take();
+        cx.note(|| format!("author stops: {end:?}, {:?}", memory.refused));
         cx.touch();
         if end == End::StandBack {
             // Readers must be free to find the process that is at work.
@@ -77,10 +77,10 @@ fn open(nats: &Nats, shared: &Rc<RefCell<Shared>>, start: &Writable) {
     shared.nats = Some(nats.clone());
 }
 
-async fn seal(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, mind: &mut Mind, start: Writable) -> End {
-    let mut ingest = begin(cx, &start, mind);
-    let Err(end) = try_seal(cx, nats, shared, mind, start, &mut ingest).await;
-    mind.losses = ingest.finish();
+async fn seal(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, memory: &mut Memory, start: Writable) -> End {
+    let mut ingest = begin(cx, &start, memory);
+    let Err(end) = try_seal(cx, nats, shared, memory, start, &mut ingest).await;
+    memory.losses = ingest.finish();
     end
 }
 
@@ -142,7 +142,7 @@ fn release_early(cx: &Cx, shared: &Rc<RefCell<Shared>>, delivered: &[SourceRecor
     cx.touch();
 }
 
-fn begin(cx: &Cx, start: &Writable, mind: &Mind) -> Ingest<u64> {
+fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
     let (mut tail, mut after) = (start.tail, start.after);
     if cx.with(|w| w.config.broken == Some(Broken::SealAgain)) {
         (tail.through, after) = Default::default();
@@ -150,23 +150,23 @@ fn begin(cx: &Cx, start: &Writable, mind: &Mind) -> Ingest<u64> {
     let sealer = Signer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
     let capacity = cx.with(|w| w.config.queue.as_ref().map_or(usize::MAX, |queue| queue.max_ack_pending));
     let source = Source {
-        created: mind.created,
+        created: memory.created,
         first_ever: SourceSeq(1),
         is_empty: false,
         is_destination: cx.with(|w| !w.config.nodes[cx.node].subscriptions.is_empty()),
         after: after.seq,
         counts_gaps: false,
-        checkpoint: mind.losses.checkpoint(sealer.log()).unwrap_or_default(),
+        checkpoint: memory.losses.checkpoint(sealer.log()).unwrap_or_default(),
         process_started: 0,
     };
-    Ingest::new(sealer, Ledger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, mind.losses)
+    Ingest::new(sealer, Ledger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, memory.losses)
 }
 
 async fn try_seal(
     cx: &Cx,
     nats: &Nats,
     shared: &Rc<RefCell<Shared>>,
-    mind: &mut Mind,
+    memory: &mut Memory,
     start: Writable,
     ingest: &mut Ingest<u64>,
 ) -> Result<Infallible, End> {
@@ -176,7 +176,7 @@ async fn try_seal(
     let next = if broken == Some(Broken::SealAgain) { 1 } else { after.max(tail.through).seq.0 + 1 };
     let mut ordered = OrderedReader { next, has_more: true, fetching: None };
     let mut queue = match queue {
-        Some(queue) => Some(QueueReader::open(cx, nats, &queue, next, mind.created).await?),
+        Some(queue) => Some(QueueReader::open(cx, nats, &queue, next, memory.created).await?),
         None => None,
     };
     let mut appending: Option<Ticket> = None;
@@ -208,7 +208,7 @@ async fn try_seal(
                 take(cx, ingest, &message, ack)?;
             }
             queue.maintain(ingest, &shared.borrow().committed)?;
-        } else if let Some(messages) = ordered.step(cx, nats, &ingest.sealer, mind.created)? {
+        } else if let Some(messages) = ordered.step(cx, nats, &ingest.sealer, memory.created)? {
             if broken == Some(Broken::ReleaseEarly) {
                 delivered.extend(messages.iter().filter_map(|message| record_of(message, false)));
             }
@@ -218,7 +218,7 @@ async fn try_seal(
         if appending.is_none()
             && let Some(operation) = ingest.sealer.sign_batch(cx.now() / 1000)
         {
-            mind.operations.insert(operation.hash());
+            memory.operations.insert(operation.hash());
             let expected = (broken != Some(Broken::NoCompareAndSet)).then_some(expected);
             appending = Some(nats.send(append(&subject, operation, expected)));
             if broken == Some(Broken::ReleaseEarly) {
@@ -230,9 +230,9 @@ async fn try_seal(
             if let Some(queue) = &queue {
                 queue.store_drained(ingest).await?;
             }
-            prune_logs(nats, &descriptor, mind.created).await?;
+            prune_logs(nats, &descriptor, memory.created).await?;
             if queue.is_some() {
-                // Replies and timers that came meanwhile wake nobody again.
+                // Replies and timers that arrived meanwhile cause no second wake-up.
                 continue;
             }
         }

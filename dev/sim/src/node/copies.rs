@@ -41,11 +41,11 @@ pub enum End {
     Recreated,
     /// Another process with this key commits too.
     StandBack,
-    /// A holder does not have what comes next.
+    /// A replica lacks the next operation.
     Lacking(Gap),
-    /// A holder has no more than there is here.
+    /// A replica has nothing newer.
     Exhausted,
-    /// A holder sent what nobody signed, or left out what was asked for.
+    /// A replica sent unsigned data, or withheld a requested record.
     Lied,
     /// The author can be asked.
     Better,

@@ -29,7 +29,8 @@ async fn stored_alias(nats: &Nats, role: &str, created: u64) -> Result<Option<u6
 async fn resolve(
     cx: &Cx,
     nats: &Nats,
-    (role, created): (&str, u64),
+    role: &str,
+    created: u64,
     decide: impl FnOnce(&[Message], &[Message], Info) -> Option<u64>,
 ) -> Result<u64, Lost> {
     if !has_restores(cx) {
@@ -70,7 +71,7 @@ pub async fn source_id(cx: &Cx, nats: &Nats, author: PublicKey, created: u64) ->
             stream.published_as
         })
     };
-    resolve(cx, nats, ("source", created), decide).await
+    resolve(cx, nats, "source", created, decide).await
 }
 
 /// The same, once the author has determined it. Until then no record counts as gone.
@@ -111,5 +112,5 @@ pub async fn destination_id(cx: &Cx, nats: &Nats, author: PublicKey, created: u6
         };
         last.subject.rsplit('.').next()?.parse().ok().filter(|_| evidence.is_same_stream())
     };
-    resolve(cx, nats, ("destination", created), decide).await
+    resolve(cx, nats, "destination", created, decide).await
 }

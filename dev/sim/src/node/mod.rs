@@ -3,20 +3,20 @@
 //! the daemon must keep as well; each stands where it is kept.
 
 mod author;
-mod charter;
 mod copies;
-mod goods;
-mod holding;
+mod grant;
 mod identity;
+mod objects;
 mod queue;
+mod recall;
 mod recover;
+mod replica;
 mod sending;
 mod sent;
 mod serve;
 mod shared;
 mod store;
 mod subscriber;
-mod take;
 mod writer;
 
 use std::rc::Rc;
@@ -31,18 +31,18 @@ pub async fn run(cx: Cx) {
     }
     if let Some(filter) = node.publishes {
         cx.spawn(author::run(cx.clone(), filter));
-    } else if cx.with(|w| w.config.holders.is_some()) {
+    } else if cx.with(|w| w.config.replicas.is_some()) {
         cx.spawn(serve::accept(cx.clone(), Rc::default()));
     }
     let (authors, readers) = cx.with(|w| (w.config.catalog_authors(), w.config.catalog_readers()));
     for (_, author) in readers.into_iter().filter(|(reader, _)| *reader == cx.node) {
-        cx.spawn(goods::follower::run(cx.clone(), author));
+        cx.spawn(objects::follower::run(cx.clone(), author));
     }
     if cx.node == 1 && cx.with(|w| w.config.buckets.as_ref().is_some_and(|buckets| !buckets.severed.is_empty())) {
         let author = cx.with(|w| w.public_key(0));
-        cx.spawn(goods::holder::accept(cx.clone(), author));
+        cx.spawn(objects::replica::accept(cx.clone(), author));
     }
     if authors.contains(&cx.node) {
-        cx.spawn(goods::author::run(cx.clone()));
+        cx.spawn(objects::author::run(cx.clone()));
     }
 }

@@ -169,7 +169,7 @@ impl QueueReader {
         if self.poll.is_none() && (now >= self.next_poll || ingest.ledger.is_congested()) {
             self.poll = Some(self.start_poll(ingest));
             self.next_poll = now + POLL_INTERVAL;
-            self.cx.look_in(POLL_INTERVAL);
+            self.cx.wake_in(POLL_INTERVAL);
             self.cx.touch();
         }
         Ok(())

@@ -13,9 +13,9 @@ use rhio_core::messages::publisher::signer::{
 use rhio_core::subject::Filter;
 
 use super::identity;
-use super::shared::{End, Mind, Shared};
+use super::recall::{AskedReader, HELD};
+use super::shared::{End, Memory, Shared};
 use super::store::{Stored, StoredLog, descriptor_subject, logs_of, ops_subject, server_subject, source};
-use super::take::{AskedReader, HELD};
 use crate::base::MS;
 use crate::config::Broken;
 use crate::exec::Cx;
@@ -27,40 +27,40 @@ pub async fn recover(
     nats: &Nats,
     filter: &Filter,
     shared: &Rc<RefCell<Shared>>,
-    mind: &mut Mind,
+    memory: &mut Memory,
 ) -> Result<Writable, End> {
     let (author, broken, max_closed) = cx.with(|w| (w.public_key(cx.node), w.config.broken, w.config.max_closed));
-    mind.created = nats.info(Which::Data).await?.created;
-    let created = identity::source_id(cx, nats, author, mind.created).await?;
+    memory.created = nats.info(Which::Data).await?.created;
+    let created = identity::source_id(cx, nats, author, memory.created).await?;
     // Logs are sorted: the last one of this life of the stream is the one to continue.
     let logs = logs_of(&nats.state(None).await?, author);
     let newest = logs.into_iter().rfind(|log| source(&log.descriptor).created == created);
-    stand_back(newest.as_ref(), mind)?;
+    stand_back(newest.as_ref(), memory)?;
     if let Some(log) = &newest {
-        mind.logs.insert(log.descriptor.id());
-        mind.operations.extend(log.operations().values().map(|op| op.hash()));
+        memory.logs.insert(log.descriptor.id());
+        memory.operations.extend(log.operations().values().map(|op| op.hash()));
     }
-    let doubt = mind.refused.take();
+    let doubt = memory.refused.take();
     let about = Source { stream: "data".to_owned(), created, filter: filter.clone() };
     let wanted = WantedLog { author, about, doubt, now: cx.now() / MS, max_closed };
-    let own = Own { cx, nats, shared, author, broken, mind: RefCell::new(mind) };
+    let own = Own { cx, nats, shared, author, broken, memory: RefCell::new(memory) };
     let found = find_log(&own, &Users { nats, broken }, &wanted).await?;
     cx.note(|| format!("author writes to {:?}: {:?}", found.descriptor.id(), found.origin));
     Ok(found)
 }
 
-/// A process that was at work before and finds at the end of the log what it did not write has company. It waits; when
-/// the end has not moved since it last looked, the other one is gone, and it takes over.
-fn stand_back(newest: Option<&StoredLog>, mind: &mut Mind) -> Result<(), End> {
-    let Some(log) = newest.filter(|_| !mind.logs.is_empty()) else { return Ok(()) };
+/// Backs off if another process with this key has appended to the log. Takes over once the log's end has not moved since
+/// the last check.
+fn stand_back(newest: Option<&StoredLog>, memory: &mut Memory) -> Result<(), End> {
+    let Some(log) = newest.filter(|_| !memory.logs.is_empty()) else { return Ok(()) };
     let id = log.descriptor.id();
     let head = log.commits.last().map(|stored| stored.last().head());
-    let ours = mind.logs.contains(&id) && head.is_none_or(|head| mind.operations.contains(&head.hash));
-    if ours || mind.other == Some((id, head)) {
-        mind.other = None;
+    let ours = memory.logs.contains(&id) && head.is_none_or(|head| memory.operations.contains(&head.hash));
+    if ours || memory.other == Some((id, head)) {
+        memory.other = None;
         return Ok(());
     }
-    mind.other = Some((id, head));
+    memory.other = Some((id, head));
     Err(End::StandBack)
 }
 
@@ -71,7 +71,7 @@ struct Own<'a> {
     shared: &'a Rc<RefCell<Shared>>,
     author: PublicKey,
     broken: Option<Broken>,
-    mind: RefCell<&'a mut Mind>,
+    memory: RefCell<&'a mut Memory>,
 }
 
 impl OwnLogs for Own<'_> {
@@ -108,7 +108,7 @@ impl OwnLogs for Own<'_> {
 
     async fn describe(&self, log: &LogDescriptor) -> Result<(), End> {
         let stored = self.nats.put(&descriptor_subject(self.author, log.id()), log.encode(), Some(0)).await?;
-        self.mind.borrow_mut().logs.insert(log.id());
+        self.memory.borrow_mut().logs.insert(log.id());
         stored.map(|_| ()).ok_or(End::Doubt)
     }
 
@@ -160,12 +160,12 @@ impl OwnLog for Appending<'_, '_> {
     type Error = End;
 
     async fn append(&mut self, commit: Commit) -> Result<(), End> {
-        let Own { cx, nats, author, mind, .. } = self.own;
+        let Own { cx, nats, author, memory, .. } = self.own;
         let stored = nats.put(&ops_subject(*author, self.log), commit.encode(), Some(*self.last)).await?;
         *self.last = stored.ok_or(End::Doubt)?;
         let stored = Stored::of(*self.last, cx.now(), commit);
         cx.note(|| format!("author takes back operation {} of {:?}", stored.last().seq(), self.log));
-        mind.borrow_mut().operations.insert(stored.last().hash());
+        memory.borrow_mut().operations.insert(stored.last().hash());
         Ok(())
     }
 }

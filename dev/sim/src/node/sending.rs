@@ -1,5 +1,4 @@
-//! What serving has in common: sends an operation with its records, as the author and holders do; and a holder's way through
-//! its copy, whatever the log is about.
+//! Helpers for serving a log of either kind: sending an operation with its records, and reading a replica's copy.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use crate::model::stream::Message;
 use crate::nats::{Lost, Nats};
 use crate::network::{Closed, Wire};
 
-/// Why somebody is not served, or not any more.
+/// The subscriber cannot be served any longer.
 pub struct Over;
 
 impl From<Lost> for Over {
@@ -53,8 +52,8 @@ pub fn open(operations: &Operations, pull: &Pull) -> Result<Session, Over> {
     Session::open((pull.next, pull.held), head(operations), before).map_err(|_| Over)
 }
 
-/// Takes note of how far the reader has it.
-pub fn hear(wire: &Wire, session: &mut Session) -> Result<(), Over> {
+/// Records the subscriber's acknowledgements.
+pub fn receive_acks(wire: &Wire, session: &mut Session) -> Result<(), Over> {
     while let Some(frame) = wire.receive()? {
         let Frame::Applied(head) = frame else { return Err(Over) };
         session.applied(head).map_err(|_| Over)?;
@@ -73,7 +72,8 @@ pub fn leave(nats: &Nats, wire: &Wire) {
 pub fn send(
     wire: &Wire,
     selected: &[Selected],
-    (operation, records): (&Operation, &[SourceRecord]),
+    operation: &Operation,
+    records: &[SourceRecord],
     omission: Option<&SignedOmission>,
 ) {
     let slot = |selected: &Selected| match selected {

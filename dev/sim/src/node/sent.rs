@@ -31,9 +31,11 @@ impl SentStore {
     /// Loads a reader's records for a pull from `next`. `None` if the source is no queue.
     pub async fn open(
         cx: &Cx,
-        (nats, reader): (&Nats, NodeId),
+        nats: &Nats,
+        reader: NodeId,
         log: &LogDescriptor,
-        (next, wanted): (OpSeq, Option<Wanted>),
+        next: OpSeq,
+        wanted: Option<Wanted>,
     ) -> Result<Option<Self>, Lost> {
         let (is_queue, broken) = cx.with(|w| (w.config.queue.is_some(), w.config.broken));
         let Some((wanted, empty)) = wanted.zip(Sent::new(log)).filter(|_| is_queue) else { return Ok(None) };

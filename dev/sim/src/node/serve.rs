@@ -14,12 +14,12 @@ use rhio_core::messages::queue::sent::Wanted;
 use rhio_core::messages::select::Selection;
 use rhio_core::wire::{CloseCode, Frame, LogState, Pull, Want};
 
-use super::holding;
+use super::recall::AskedReader;
+use super::replica;
 use super::sending::send;
 use super::sent::SentStore;
 use super::shared::{OwnLog, Shared};
 use super::store::{Stored, ops_subject, record_of, source};
-use super::take::AskedReader;
 use crate::base::NodeId;
 use crate::config::Broken;
 use crate::exec::Cx;
@@ -52,8 +52,8 @@ async fn stream(cx: Cx, conn: Connection, wire: Wire, shared: Rc<RefCell<Shared>
     let writes = cx.with(|w| w.config.nodes[cx.node].publishes.is_some());
     match wire.receive() {
         Ok(Some(Frame::Watch { .. })) => watch(&cx, &conn, &wire, &shared).await,
-        Ok(Some(Frame::Seek { author, .. })) => holding::tell(&cx, &conn, &wire, author).await,
-        Ok(Some(Frame::Pull(pull))) if !writes => holding::serve(&cx, &conn, &wire, pull).await,
+        Ok(Some(Frame::Seek { author, .. })) => replica::list(&cx, &conn, &wire, author).await,
+        Ok(Some(Frame::Pull(pull))) if !writes => replica::serve(&cx, &conn, &wire, pull).await,
         Ok(Some(Frame::Pull(pull))) => {
             // Nothing is served before recovery: the end of the log might be no end.
             let ready = || match conn.check() {
@@ -61,7 +61,7 @@ async fn stream(cx: Cx, conn: Connection, wire: Wire, shared: Rc<RefCell<Shared>
                 Ok(()) => shared.borrow().nats.clone().map(Some),
             };
             let Some(nats) = cx.until(ready).await else { return };
-            let code = serve(&cx, (&nats, conn.peer), &wire, &shared, pull).await.err();
+            let code = serve(&cx, &nats, conn.peer, &wire, &shared, pull).await.err();
             let code = code.unwrap_or(CloseCode::Unavailable);
             wire.send(&Frame::Refused { code, reason: String::new() });
             wire.finish();
@@ -70,14 +70,14 @@ async fn stream(cx: Cx, conn: Connection, wire: Wire, shared: Rc<RefCell<Shared>
     }
 }
 
-/// Tells the reader what there is, now and whenever it changes.
+/// Sends the grant and the list of logs, now and after each change.
 async fn watch(cx: &Cx, conn: &Connection, wire: &Wire, shared: &Rc<RefCell<Shared>>) {
     let (mut told, mut said) = (None, None);
     while conn.check().is_ok() && may_read(cx, conn.peer) {
-        let charter = shared.borrow().charter.clone();
-        if charter != said && wire.has_room() {
-            charter.iter().for_each(|charter| wire.send(&Frame::Charter(charter.clone())));
-            said = charter;
+        let grant = shared.borrow().grant.clone();
+        if grant != said && wire.has_room() {
+            grant.iter().for_each(|grant| wire.send(&Frame::Charter(grant.clone())));
+            said = grant;
         }
         if shared.borrow().nats.is_some() && wire.has_room() {
             let state = |log: &super::shared::OwnLog| LogState {
@@ -109,7 +109,8 @@ fn may_read(cx: &Cx, reader: NodeId) -> bool {
 
 async fn serve(
     cx: &Cx,
-    (nats, reader): (&Nats, NodeId),
+    nats: &Nats,
+    reader: NodeId,
     wire: &Wire,
     shared: &Rc<RefCell<Shared>>,
     pull: Pull,
@@ -130,7 +131,7 @@ async fn serve(
             // Of a closed log the reader may hold more than its author: it has what it can get.
             if !own.closed {
                 let last = OpSeq(pull.next.0.saturating_sub(1));
-                let lacks = lacks(cx, (nats, reader), shared, &own, last).await.map_err(unavailable)?;
+                let lacks = lacks(cx, nats, reader, shared, &own, last).await.map_err(unavailable)?;
                 if lacks.is_some() && shared.borrow().generation == generation {
                     shared.borrow_mut().refused = lacks;
                     cx.touch();
@@ -142,8 +143,7 @@ async fn serve(
             });
         }
     };
-    let mut sent =
-        SentStore::open(cx, (nats, reader), &own.descriptor, (pull.next, wanted)).await.map_err(unavailable)?;
+    let mut sent = SentStore::open(cx, nats, reader, &own.descriptor, pull.next, wanted).await.map_err(unavailable)?;
     loop {
         if shared.borrow().generation != generation {
             return Err(CloseCode::Unavailable);
@@ -166,7 +166,7 @@ async fn serve(
                 let batch =
                     shared.borrow().ring.iter().find(|b| b.operation.log() == id && b.operation.seq() == seq).cloned();
                 let batch = batch.ok_or(CloseCode::Unavailable)?;
-                give(cx, wire, &selection, sent.as_mut(), (&batch.operation, &batch.records))
+                give(cx, wire, &selection, sent.as_mut(), &batch.operation, &batch.records)
                     .await
                     .map_err(unavailable)?;
                 session.sent(seq);
@@ -180,7 +180,7 @@ async fn serve(
                 }
                 let records = records(cx, nats, &own.descriptor, &next).await.map_err(unavailable)?;
                 if shared.borrow().generation == generation && may_read(cx, reader) {
-                    give(cx, wire, &selection, sent.as_mut(), (&next, &records)).await.map_err(unavailable)?;
+                    give(cx, wire, &selection, sent.as_mut(), &next, &records).await.map_err(unavailable)?;
                     session.sent(next.seq());
                 }
             }
@@ -192,7 +192,8 @@ async fn serve(
 /// Has a reader show the operation that it says to hold last. Returns what is wrong with the log if it does not have that.
 async fn lacks(
     cx: &Cx,
-    (nats, reader): (&Nats, NodeId),
+    nats: &Nats,
+    reader: NodeId,
     shared: &Rc<RefCell<Shared>>,
     own: &OwnLog,
     last: OpSeq,
@@ -214,15 +215,16 @@ async fn give(
     wire: &Wire,
     selection: &Selection,
     sent: Option<&mut SentStore>,
-    (operation, records): (&Operation, &[SourceRecord]),
+    operation: &Operation,
+    records: &[SourceRecord],
 ) -> Result<(), crate::nats::Lost> {
     let selected = selection.select(operation, records);
     if let Some(sent) = sent {
         sent.add(operation, &selected).await?;
     }
-    let omission = selection.omission(operation, &selected).filter(|_| cx.with(|w| w.config.holders.is_some()));
+    let omission = selection.omission(operation, &selected).filter(|_| cx.with(|w| w.config.replicas.is_some()));
     let omission = omission.map(|said| SignedOmission::sign(&cx.with(|w| w.key(cx.node)), said));
-    send(wire, &selected, (operation, records), omission.as_ref());
+    send(wire, &selected, operation, records, omission.as_ref());
     Ok(())
 }
 

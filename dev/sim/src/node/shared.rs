@@ -60,7 +60,7 @@ pub struct Shared {
     /// Readers' connections, the latest last.
     pub conns: Vec<Connection>,
     /// What others may do with the logs.
-    pub charter: Option<Bytes>,
+    pub grant: Option<Bytes>,
     /// A reader holds what this node does not have, or something else than it has.
     pub refused: Option<Mismatch>,
     /// What readers of a queue have committed since the last recovery.
@@ -89,9 +89,9 @@ impl Shared {
     }
 }
 
-/// What this process knows of its own doing, to tell another process with its key from itself.
+/// What this process has written. It outlives recoveries, and reveals another process with the same key.
 #[derive(Default)]
-pub struct Mind {
+pub struct Memory {
     /// The `Created` time of the stream when it was identified.
     pub created: u64,
     pub operations: BTreeSet<OpHash>,
@@ -99,6 +99,6 @@ pub struct Mind {
     /// The end of the log that another process wrote, as last seen.
     pub other: Option<(LogId, Option<Head>)>,
     pub losses: LossHistory,
-    /// What a reader said about the log.
+    /// A mismatch between a subscriber's copy and the log.
     pub refused: Option<Mismatch>,
 }

@@ -5,10 +5,10 @@
 //! | `ops.<author>.<log>` | an own log: [`Commit`]s |
 //! | `ops.<author>.<log>.<created>` | a subscriber's copy, by when its local stream was created; the last one is the cursor |
 //! | `ops.<author>.<log>.copy` | a subscriber's copy of a catalog |
-//! | `landed.<log>` | which entries of a catalog are settled |
+//! | `settled.<log>` | which entries of a catalog are settled |
 //! | `log.<author>.<log>` | the log's descriptor |
 //! | `drained` | the sequence and time below which a queue's messages were acknowledged |
-//! | `charter.<author>` | what the author lets others do; the newest counts |
+//! | `grant.<author>` | forwarding grants; the newest counts |
 //! | `server.<log>` | which run of the NATS server the author of the log knew when it last made sure of its end, and where |
 
 use std::collections::BTreeMap;
@@ -40,8 +40,8 @@ pub fn server_subject(log: LogId) -> String {
     format!("server.{log}")
 }
 
-pub fn charter_subject(author: PublicKey) -> String {
-    format!("charter.{author}")
+pub fn grant_subject(author: PublicKey) -> String {
+    format!("grant.{author}")
 }
 
 pub fn copy_subject(author: PublicKey, log: LogId, created: u64) -> String {
@@ -52,8 +52,8 @@ pub fn catalog_copy_subject(author: PublicKey, log: LogId) -> String {
     format!("{}.copy", ops_subject(author, log))
 }
 
-pub fn landed_subject(log: LogId) -> String {
-    format!("landed.{log}")
+pub fn settled_subject(log: LogId) -> String {
+    format!("settled.{log}")
 }
 
 /// One commit in the state stream.

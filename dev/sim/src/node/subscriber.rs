@@ -14,9 +14,9 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, Frame, Interest, LogState, Slot};
 
 use super::copies::{End, Of};
-use super::store::{charter_subject, descriptor_subject, source};
+use super::store::{descriptor_subject, grant_subject, source};
 use super::writer::{RetryState, Writer};
-use super::{holding, take};
+use super::{recall, replica};
 use crate::base::{MS, NodeId, SECOND};
 use crate::config::Broken;
 use crate::exec::Cx;
@@ -25,19 +25,19 @@ use crate::model::site::SKIPPED;
 use crate::nats::{Nats, Request, Response, Ticket, Which};
 use crate::network::{Connection, SILENCE, Wire};
 
-/// How long a holder may bring nothing before another one is asked.
-const TURN: u64 = 4 * SECOND;
+/// How long a replica may deliver nothing before another one is tried.
+const REPLICA_IDLE_TIMEOUT: u64 = 4 * SECOND;
 
 /// Who is asked.
 struct Provider {
     peer: NodeId,
     /// It is not the author itself.
-    holder: bool,
-    /// What nobody has who can be asked.
+    is_replica: bool,
+    /// The operations that no reachable provider has.
     agreed: Option<Gap>,
 }
 
-/// What holders have given of operations that none of them has whole.
+/// Parts of operations that no single replica has in full.
 type AllPieces = BTreeMap<LogId, PartialOperations>;
 
 pub async fn run(cx: Cx, author: NodeId, filter: Filter) {
@@ -46,7 +46,7 @@ pub async fn run(cx: Cx, author: NodeId, filter: Filter) {
     loop {
         let nats = Nats::connect(&cx).await;
         let provider = choose(&cx, author, &mut providers);
-        let end = session(&cx, &nats, (author, &filter), &provider, &mut pieces, &mut retry).await.err();
+        let end = session(&cx, &nats, author, &filter, &provider, &mut pieces, &mut retry).await.err();
         nats.close();
         remember(&cx, provider.peer, end.as_ref(), &mut providers);
         cx.note(|| format!("subscriber's session ends: {end:?}"));
@@ -57,8 +57,8 @@ pub async fn run(cx: Cx, author: NodeId, filter: Filter) {
 
 /// The author, or who holds its logs.
 fn choose(cx: &Cx, author: NodeId, providers: &mut Providers) -> Provider {
-    let (itself, now) = (Provider { peer: author, holder: false, agreed: None }, cx.now() / MS);
-    if cx.with(|w| w.config.holders.is_none()) || providers.prefers_author(now) {
+    let (itself, now) = (Provider { peer: author, is_replica: false, agreed: None }, cx.now() / MS);
+    if cx.with(|w| w.config.replicas.is_none()) || providers.prefers_author(now) {
         return itself;
     }
     let others = cx.with(|w| {
@@ -67,7 +67,7 @@ fn choose(cx: &Cx, author: NodeId, providers: &mut Providers) -> Provider {
     });
     let Some(choice) = providers.choose(&others, &BTreeSet::new(), now) else { return itself };
     let peer = cx.with(|w| w.node_of(choice.peer)).expect("one of the nodes");
-    Provider { peer, holder: true, agreed: choice.agreed }
+    Provider { peer, is_replica: true, agreed: choice.agreed }
 }
 
 fn remember(cx: &Cx, peer: NodeId, end: Option<&End>, providers: &mut Providers) {
@@ -85,7 +85,8 @@ fn remember(cx: &Cx, peer: NodeId, end: Option<&End>, providers: &mut Providers)
 async fn session(
     cx: &Cx,
     nats: &Nats,
-    (author, filter): (NodeId, &Filter),
+    author: NodeId,
+    filter: &Filter,
     provider: &Provider,
     pieces: &mut AllPieces,
     retry: &mut RetryState,
@@ -95,7 +96,7 @@ async fn session(
     if broken != Some(Broken::SkipClaim) && !nats.claim(author) {
         return Err(End::StandBack);
     }
-    // The connection comes last, so that nothing of an author is under way when its recall is answered.
+    // The connection comes last, so that nothing is in flight when a recall is served.
     let created = nats.info(Which::Data).await?.created;
     let id = super::identity::destination_id(cx, nats, key, created).await?;
     let conn = Connection::dial(cx, provider.peer).await?;
@@ -120,8 +121,8 @@ async fn follow(
     let Of { cx, nats, author, broken, .. } = *of;
     let watch = conn.open();
     let interest = Interest::Messages(of.filter.clone());
-    watch.send(&if provider.holder { Frame::Seek { author, interest } } else { Frame::Watch(interest) });
-    let mut hearing = Hearing::begin(of, provider).await?;
+    watch.send(&if provider.is_replica { Frame::Seek { author, interest } } else { Frame::Watch(interest) });
+    let mut listing = Listing::begin(of, provider).await?;
     let mut listed: Vec<LogState> = Vec::new();
     let mut done: BTreeSet<LogId> = BTreeSet::new();
     let mut progress = cx.now();
@@ -132,20 +133,20 @@ async fn follow(
         conn.check()?;
         if cx.now() >= tick {
             tick = cx.now() + SECOND;
-            cx.look_in(SECOND);
-            look(of, provider).await?;
+            cx.wake_in(SECOND);
+            poll(of, provider).await?;
         }
         while let Some(frame) = watch.receive()? {
-            hearing.hear(of, frame).await?;
-            (listed, progress) = (hearing.listed(), cx.now());
+            listing.receive(of, frame).await?;
+            (listed, progress) = (listing.listed(), cx.now());
         }
         if let Some(wire) = conn.accepted() {
-            // Everything that is under way is either stored or dropped before the author is told what is stored.
+            // The outcome of every write must be known before the recall is served.
             if let Some(active) = active.take() {
                 active.finish(of).await?;
             }
-            take::answer(cx, nats, author, &wire).await?;
-            // What has come meanwhile tells nobody again that it is there.
+            recall::answer(cx, nats, author, &wire).await?;
+            // Frames that arrived meanwhile cause no second wake-up.
             progress = cx.now();
             continue;
         }
@@ -167,18 +168,18 @@ async fn follow(
             }
         } else if let Some(state) = pick(&listed, &done, broken) {
             let kept = pieces.remove(&state.descriptor.id()).unwrap_or_default();
-            *active = Active::start(of, conn, state, (&hearing, kept), retry).await?;
+            *active = Active::start(of, conn, state, &listing, kept, retry).await?;
             if active.is_none() {
                 done.insert(state.descriptor.id());
             }
             progress = cx.now();
             continue;
         }
-        // Two readers may feed each other, and have nothing new for ever while a third one has more.
-        if provider.holder && cx.now() > fed + TURN {
+        // Two replicas could follow each other indefinitely while a third one has more.
+        if provider.is_replica && cx.now() > fed + REPLICA_IDLE_TIMEOUT {
             return Err(End::Exhausted);
         }
-        // A link on which nothing moves although there is more to come, or where nobody speaks at all.
+        // No progress although the provider has more, or no log list at all.
         let behind = active.as_ref().is_some_and(|running| {
             let held = running.applier.durable().head.map(|head| head.seq);
             listed.iter().any(|s| s.descriptor.id() == running.id && s.head.map(|head| head.seq) > held)
@@ -190,15 +191,15 @@ async fn follow(
     }
 }
 
-/// Looks whether the local stream is still the same, and whether the author can be reached again.
-async fn look(of: &Of<'_>, provider: &Provider) -> Result<(), End> {
-    // Nothing tells when the local stream is deleted and created again, and what it was given is gone then.
+/// Checks that the destination is the same stream, and whether the author is reachable again.
+async fn poll(of: &Of<'_>, provider: &Provider) -> Result<(), End> {
+    // Only polling shows that the destination was re-created.
     let same = of.nats.info(Which::Data).await?.created == of.created;
     if !same && of.broken != Some(Broken::SkipCreated) {
         return Err(End::Recreated);
     }
     let author = of.cx.with(|w| w.node_of(of.author)).expect("one of the nodes");
-    if provider.holder
+    if provider.is_replica
         && let Ok(better) = Connection::dial(of.cx, author).await
     {
         better.close();
@@ -217,35 +218,35 @@ fn pick<'a>(listed: &'a [LogState], done: &BTreeSet<LogId>, broken: Option<Broke
     ready.into_iter().max_by_key(|state| (source(&state.descriptor).created, state.descriptor.epoch))
 }
 
-/// What is heard of an author's logs, and from whom.
-struct Hearing<'a> {
+/// A provider's list of the author's logs, and the author's grant.
+struct Listing<'a> {
     provider: &'a Provider,
     /// Its word is not taken for the author's.
     is_doubted: bool,
-    charter: Option<SignedGrant>,
-    told: Vec<LogState>,
+    grant: Option<SignedGrant>,
+    logs: Vec<LogState>,
 }
 
-impl<'a> Hearing<'a> {
+impl<'a> Listing<'a> {
     async fn begin(of: &Of<'_>, provider: &'a Provider) -> Result<Self, End> {
-        let is_doubted = provider.holder && of.broken != Some(Broken::TrustHolder);
-        let keeps = of.cx.with(|w| w.config.holders.is_some());
-        let charter = if keeps { holding::charter(of.nats, of.author).await? } else { None };
-        Ok(Self { provider, is_doubted, charter, told: Vec::new() })
+        let is_doubted = provider.is_replica && of.broken != Some(Broken::TrustReplica);
+        let keeps = of.cx.with(|w| w.config.replicas.is_some());
+        let grant = if keeps { replica::grant(of.nats, of.author).await? } else { None };
+        Ok(Self { provider, is_doubted, grant, logs: Vec::new() })
     }
 
-    async fn hear(&mut self, of: &Of<'_>, frame: Frame) -> Result<(), End> {
+    async fn receive(&mut self, of: &Of<'_>, frame: Frame) -> Result<(), End> {
         match frame {
-            Frame::Logs(logs) => self.told = logs,
+            Frame::Logs(logs) => self.logs = logs,
             Frame::Charter(raw) => {
-                let charter = SignedGrant::read(raw).ok().filter(|charter| charter.by() == of.author);
-                let charter = charter.ok_or(End::Lied)?;
-                if self.charter.as_ref().is_none_or(|known| known.statement().version < charter.statement().version) {
-                    let subject = charter_subject(of.author);
-                    if let Some(seq) = of.nats.put(&subject, charter.raw().clone(), None).await? {
+                let grant = SignedGrant::read(raw).ok().filter(|grant| grant.by() == of.author);
+                let grant = grant.ok_or(End::Lied)?;
+                if self.grant.as_ref().is_none_or(|known| known.statement().version < grant.statement().version) {
+                    let subject = grant_subject(of.author);
+                    if let Some(seq) = of.nats.put(&subject, grant.raw().clone(), None).await? {
                         of.nats.purge(&subject, seq).await?;
                     }
-                    self.charter = Some(charter);
+                    self.grant = Some(grant);
                 }
             }
             _ => return Err(End::Refused),
@@ -256,15 +257,15 @@ impl<'a> Hearing<'a> {
     /// The logs that there are. Readers here take whatever they get, also when they may not have it: that they get nothing
     /// then is for others to see to.
     fn listed(&self) -> Vec<LogState> {
-        if !self.is_doubted || self.told.is_empty() {
-            return self.told.clone();
+        if !self.is_doubted || self.logs.is_empty() {
+            return self.logs.clone();
         }
-        listed(&self.charter.iter().collect::<Vec<_>>(), &self.told)
+        listed(&self.grant.iter().collect::<Vec<_>>(), &self.logs)
     }
 
     /// What counts as gone of a log that the provider does not have.
     fn conceded(&self, log: &LogDescriptor) -> Option<LossBounds> {
-        let terms = self.charter.as_ref().and_then(|charter| charter.statement().terms(log.author, log.id()));
+        let terms = self.grant.as_ref().and_then(|grant| grant.statement().terms(log.author, log.id()));
         let agreed = self.provider.agreed.filter(|gap| gap.log == log.id());
         let trimmed = terms.map(|terms| terms.trimmed).unwrap_or_default();
         self.is_doubted.then(|| LossBounds { trimmed, before: agreed.map(|gap| gap.until).unwrap_or_default() })
@@ -297,8 +298,8 @@ struct Active {
     writer: Writer,
     committing: Option<Ticket>,
     last_staged: Option<Head>,
-    is_from_holder: bool,
-    /// Whoever sends it may lie.
+    is_from_replica: bool,
+    /// The provider may send false frames.
     from_liar: bool,
     /// What the provider does not have: the next one is asked when all that came before it is committed.
     lacking: Option<Gap>,
@@ -310,7 +311,8 @@ impl Active {
         of: &Of<'_>,
         conn: &Connection,
         state: &LogState,
-        (hearing, kept): (&Hearing<'_>, PartialOperations),
+        listing: &Listing<'_>,
+        kept: PartialOperations,
         retry: &RetryState,
     ) -> Result<Option<Self>, End> {
         let Of { cx, nats, broken, .. } = *of;
@@ -341,14 +343,14 @@ impl Active {
         if let Some(losses) = losses.filter(|_| broken != Some(Broken::DropPendingLosses)) {
             applier = applier.with_pending_losses(losses);
         }
-        if let Some(conceded) = hearing.conceded(descriptor) {
+        if let Some(conceded) = listing.conceded(descriptor) {
             if state.head.is_none_or(|head| head.seq < cursor.next()) {
                 return Err(End::Exhausted);
             }
             let trimmed = if skips_missing(cx) { RetainedRange::ALL } else { conceded.trimmed };
             applier = applier.with_replica_provider(LossBounds { trimmed, ..conceded });
         }
-        let liar = cx.with(|w| w.config.holders.as_ref().and_then(|holders| holders.liar));
+        let liar = cx.with(|w| w.config.replicas.as_ref().and_then(|replicas| replicas.liar));
         let from_liar = liar == Some(conn.peer);
         let wire = conn.open();
         wire.send(&Frame::Pull(applier.pull()));
@@ -367,7 +369,7 @@ impl Active {
             writer,
             committing,
             last_staged,
-            is_from_holder: hearing.is_doubted,
+            is_from_replica: listing.is_doubted,
             from_liar,
             lacking,
         }))
@@ -385,7 +387,7 @@ impl Active {
             let accepted = match frame {
                 Frame::Batch(batch) => match self.applier.accept(batch) {
                     Ok(write) => {
-                        if self.is_from_holder {
+                        if self.is_from_replica {
                             record_skip(of, &write, lacks_records || write.operation.seq() > expected).await?;
                         }
                         self.last_staged = Some(write.operation.head());
@@ -474,7 +476,7 @@ impl Active {
         self.wire.send(&Frame::Applied(head));
     }
 
-    /// Takes nothing more, and waits until it is known what became of everything that is under way.
+    /// Stops pulling, and waits for the outcome of everything in flight.
     async fn finish(self, of: &Of<'_>) -> Result<(), End> {
         self.wire.finish();
         self.writer.finish(of).await?;

@@ -59,7 +59,7 @@ struct End {
     inbox: VecDeque<Frame>,
 }
 
-/// What a peer may be told.
+/// Decides which gossip a peer may receive.
 struct Audience<'a> {
     fleet: &'a Fleet,
     me: usize,

@@ -1,4 +1,4 @@
-//! Follows an author's catalog: receives its operations, lets objects land, and notes what is settled.
+//! Follows an author's catalog: receives its operations, transfers the objects, and checkpoints the settled entries.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use rhio_core::wire::{Frame, Interest, LogState};
 
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
+use super::fetcher::Fetcher;
 use super::held::{Copied, Unread, load, rule};
-use super::landing::Fetcher;
 use crate::base::{MS, NodeId, SECOND};
 use crate::bucket::client::Failed;
 use crate::config::Broken;
@@ -23,9 +23,9 @@ use crate::exec::{Cx, Job, ended};
 use crate::invariant::Invariant;
 use crate::nats::{Lost, Nats, Request, Response, Ticket, Which};
 use crate::network::{Closed, Connection, SILENCE, Wire};
-use crate::node::store::{catalog_copy_subject, descriptor_subject, landed_subject};
+use crate::node::store::{catalog_copy_subject, descriptor_subject, settled_subject};
 
-/// How often progress is looked at.
+/// How often progress is checked.
 const TICK: u64 = SECOND / 2;
 /// How long the operator takes to confirm deletes that are held.
 const CONFIRM: u64 = 3 * SECOND;
@@ -90,14 +90,14 @@ async fn session(cx: &Cx, nats: &Nats, author: NodeId) -> Result<(), End> {
     let held = load(cx, &copied(nats, key, broken)).await?;
     let provider = cx.with(|w| w.config.catalog_provider(cx.node, author));
     let conn = Connection::dial(cx, provider).await?;
-    let landing = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, received: Rc::default() };
+    let fetcher = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, received: Rc::default() };
     let mut run = FollowRun {
         cx: cx.clone(),
         nats: nats.clone(),
         author: key,
         broken,
         parallel,
-        landing,
+        fetcher,
         held,
         pulled: None,
         storing: None,
@@ -124,7 +124,7 @@ struct FollowRun {
     author: PublicKey,
     broken: Option<Broken>,
     parallel: usize,
-    landing: Fetcher,
+    fetcher: Fetcher,
     held: CatalogReplica<u64>,
     pulled: Option<Wire>,
     storing: Option<Job<Result<u64, Unappended>>>,
@@ -141,7 +141,7 @@ impl FollowRun {
     async fn follow(&mut self, conn: &Connection) -> Result<(), End> {
         let watch = conn.open();
         let interest = Interest::Bucket(BUCKET.to_owned());
-        watch.send(&match self.landing.is_held() {
+        watch.send(&match self.fetcher.is_held() {
             true => Frame::Seek { author: self.author, interest },
             false => Frame::Watch(interest),
         });
@@ -154,7 +154,7 @@ impl FollowRun {
             }
             if self.cx.now() >= tick {
                 tick = self.cx.now() + TICK;
-                self.cx.look_in(TICK);
+                self.cx.wake_in(TICK);
                 self.check()?;
                 self.give_up().await?;
             }
@@ -166,7 +166,7 @@ impl FollowRun {
             moved |= self.finished();
             while let Some(frame) = watch.receive()? {
                 let Frame::Logs(logs) = frame else { return Err(End::Unavailable) };
-                self.hear(conn, logs).await?;
+                self.on_logs(conn, logs).await?;
                 moved = true;
             }
             while !self.held.is_full()
@@ -188,10 +188,10 @@ impl FollowRun {
     }
 
     /// The provider says how far the log is; the first time also which one it is.
-    async fn hear(&mut self, conn: &Connection, logs: Vec<LogState>) -> Result<(), End> {
+    async fn on_logs(&mut self, conn: &Connection, logs: Vec<LogState>) -> Result<(), End> {
         let before = self.held.copy().map(|copy| copy.log());
         let copies = copied(&self.nats, self.author, self.broken);
-        match self.held.on_log_state(&copies, logs.into_iter().next(), self.landing.is_held()).await? {
+        match self.held.on_log_state(&copies, logs.into_iter().next(), self.fetcher.is_held()).await? {
             CatalogAction::Nothing => return Ok(()),
             CatalogAction::More => {}
             // Of two processes with the author's key this may be the one that lags behind.
@@ -284,7 +284,7 @@ impl FollowRun {
             && let Some(log) = self.held.copy().map(|copy| copy.log())
             && let Some((note, settled)) = self.held.begin_checkpoint()
         {
-            self.noting = Some(self.append(landed_subject(log), settled, note));
+            self.noting = Some(self.append(settled_subject(log), settled, note));
         }
     }
 
@@ -301,7 +301,7 @@ impl FollowRun {
     async fn give_up(&mut self) -> Result<(), End> {
         for old in self.held.retire_old_epochs(|_| false) {
             let log = old.id();
-            let subjects = [catalog_copy_subject(self.author, log), landed_subject(log)];
+            let subjects = [catalog_copy_subject(self.author, log), settled_subject(log)];
             for subject in subjects.into_iter().chain([descriptor_subject(self.author, log)]) {
                 self.nats.purge(&subject, u64::MAX).await?;
             }
@@ -324,13 +324,13 @@ impl FollowRun {
                 self.held.settle(&task, Outcome::Done, self.now_ms());
                 continue;
             }
-            let (landing, todo) = (self.landing.clone(), task.clone());
+            let (fetcher, todo) = (self.fetcher.clone(), task.clone());
             let is_omitted = self.held.plan.is_omitted(task.key());
             let job: Job<_> = Box::pin(async move {
                 if is_omitted {
-                    landing.confirm_omitted(todo.key()).await?;
+                    fetcher.confirm_omitted(todo.key()).await?;
                 }
-                landing.work(&todo, here).await
+                fetcher.work(&todo, here).await
             });
             self.in_flight.insert(task.key().clone(), Flight { task, job: Some(job) });
         }
@@ -339,14 +339,14 @@ impl FollowRun {
             let due = (due * MS).clamp(now + MS, now + TICK);
             if self.alarm <= now || due < self.alarm {
                 self.alarm = due;
-                self.cx.look_in(due - now);
+                self.cx.wake_in(due - now);
             }
         }
     }
 
     /// Takes note of what has ended. Returns whether anything has.
     fn finished(&mut self) -> bool {
-        self.landing.received.set(self.held.copy().map(|copy| (copy.log(), self.held.plan.received())));
+        self.fetcher.received.set(self.held.copy().map(|copy| (copy.log(), self.held.plan.received())));
         let mut all = Vec::new();
         for (key, flight) in &mut self.in_flight {
             all.extend(ended(&mut flight.job).map(|outcome| (key.clone(), flight.task.clone(), outcome)));
@@ -367,7 +367,7 @@ impl FollowRun {
 
     fn check(&mut self) -> Result<(), End> {
         let now = self.cx.now();
-        // An operator who is told of deletes that are held looks at the author's bucket, and confirms them.
+        // Stands in for the operator who confirms held deletes.
         self.holding = self.held.plan.deletes_held().map(|_| self.holding.unwrap_or(now));
         if self.holding.is_some_and(|since| now > since + CONFIRM) {
             self.held.plan.confirm_deletes();

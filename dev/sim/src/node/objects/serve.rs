@@ -98,7 +98,7 @@ async fn stream(cx: Cx, conn: Connection, wire: Wire, shared: Rc<RefCell<Shared>
     }
 }
 
-/// Tells the reader which log there is, now and whenever it changes; none while it can't be written.
+/// Sends the log's state, now and after each change. The list is empty while the log is not writable.
 async fn watch(cx: &Cx, conn: &Connection, wire: &Wire, shared: &Rc<RefCell<Shared>>) {
     let mut told = None;
     while conn.check().is_ok() {

@@ -2,12 +2,12 @@
 
 pub mod author;
 mod commits;
+mod fetcher;
 pub mod follower;
 mod held;
-pub mod holder;
-mod landing;
 mod publishing;
 mod recover;
+pub mod replica;
 mod serve;
 
 /// The one bucket that every node has.

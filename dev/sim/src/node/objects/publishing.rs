@@ -15,10 +15,10 @@ use crate::config::Broken;
 use crate::exec::{Cx, Job};
 use crate::model::bucket::Object;
 
-/// Looks at objects that are under way at once.
+/// Maximum concurrent HEADs and reads of objects.
 const MAX_RUNNING: usize = 3;
 
-/// What is known, and what is to be said.
+/// The catalog's state, and the changes to sign.
 pub struct Publishing {
     cx: Cx,
     broken: Option<Broken>,
@@ -131,7 +131,7 @@ impl Publishing {
         }
         if let Some(due) = self.census.next_due().filter(|due| *due != self.alarm) {
             self.alarm = due;
-            self.cx.look_in((due * MS).saturating_sub(self.cx.now()).max(MS));
+            self.cx.wake_in((due * MS).saturating_sub(self.cx.now()).max(MS));
         }
     }
 
@@ -144,7 +144,7 @@ impl Publishing {
         self.census.on_result(&mut self.inventory, look, found, (begun, now));
     }
 
-    /// Signs the next operation, when there is something to say and nothing is being said.
+    /// Signs the next operation, if there are changes and no append is in flight.
     pub fn stage(&mut self) -> Option<&Operation> {
         if self.writer.staged().is_some() {
             return None;
@@ -153,8 +153,8 @@ impl Publishing {
         self.writer.stage(catalog, self.cx.now() / 1000)
     }
 
-    /// What was staged is durable. Returns the epochs that nobody needs any more.
-    pub fn said(&mut self) -> Vec<LogDescriptor> {
+    /// The staged operation is stored. Returns the obsolete epochs.
+    pub fn appended(&mut self) -> Vec<LogDescriptor> {
         let Some(operation) = self.writer.appended() else { return Vec::new() };
         let entries: &[CatalogEntry] = operation.entries();
         if self.census.on_committed(&mut self.inventory, entries) {

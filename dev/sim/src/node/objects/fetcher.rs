@@ -1,4 +1,4 @@
-//! Brings one object here, or removes one.
+//! Replicates or deletes one object.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -58,7 +58,7 @@ impl Fetcher {
     /// Has the author confirm a delete that its epoch only implies.
     pub async fn confirm_omitted(&self, key: &ObjectKey) -> Result<(), Failed> {
         if self.is_held() {
-            self.cx.with(|w| w.goods.unconfirmed.insert((self.cx.node, key.clone())));
+            self.cx.with(|w| w.objects.unconfirmed.insert((self.cx.node, key.clone())));
             return Ok(());
         }
         if client::exists(&self.cx, &self.conn, key).await? { Err(Failed::Conflict) } else { Ok(()) }
@@ -109,7 +109,7 @@ impl Fetcher {
             }
             let condition = there.map_or(Condition::Absent, |object| Condition::Is(object.etag));
             match self.write(put, here.clone(), condition).await {
-                // Somebody put an object there meanwhile, or it was there. Whose it is shows now.
+                // The key is taken. A HEAD shows by whom.
                 Err(Failed::Conflict) => there = client::head(&self.cx, &put.key).await?,
                 written => return written,
             }
@@ -157,8 +157,8 @@ impl Fetcher {
 
     async fn write(&self, put: &Put, here: Option<ObjectKey>, condition: Condition) -> Result<Outcome, Failed> {
         let content = match self.content(put, here).await {
-            // What a holder lacks is not gone.
-            Err(Failed::Unavailable) if self.broken == Some(Broken::TrustHolder) && self.is_held() => {
+            // The broken rule: an object that a replica lacks counts as deleted.
+            Err(Failed::Unavailable) if self.broken == Some(Broken::TrustReplica) && self.is_held() => {
                 return Ok(Outcome::Done);
             }
             content => content?,
@@ -167,7 +167,7 @@ impl Fetcher {
         let version = Version { content, ..version };
         let condition = if self.broken == Some(Broken::Unconditional) { Condition::None } else { condition };
         match client::put(&self.cx, &put.key, version, (put.hash, self.author), condition).await {
-            // Nobody has said that the bucket has it.
+            // The broken rule: an unacknowledged PUT counts as stored.
             Err(Failed::Lost) if self.broken == Some(Broken::TrustWrite) => Ok(Outcome::Done),
             written => written.map(|_| Outcome::Done),
         }

@@ -13,7 +13,7 @@ use crate::config::Broken;
 use crate::exec::Cx;
 use crate::invariant::Invariant;
 use crate::nats::{Lost, Nats};
-use crate::node::store::{catalog_copy_subject, catalogs_of, descriptor_subject, landed_subject};
+use crate::node::store::{catalog_copy_subject, catalogs_of, descriptor_subject, settled_subject};
 
 /// Why what is stored can't be read.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl CatalogCopies for Copied<'_> {
     }
 
     async fn settled(&self, log: LogId) -> Result<(u64, Option<Bytes>), Unread> {
-        let note = self.nats.state(Some(landed_subject(log))).await?.pop();
+        let note = self.nats.state(Some(settled_subject(log))).await?.pop();
         Ok(note.map_or((0, None), |note| (note.seq, Some(note.payload))))
     }
 
@@ -73,7 +73,7 @@ impl CatalogCopies for Copied<'_> {
         Ok(())
     }
 
-    /// Nobody purges a part of a copy here, so rhio has damaged it itself. Mending would hide that.
+    /// No simulated fault purges part of a copy, so rhio has damaged it. A repair would hide that bug.
     async fn discard(&self, _log: LogId, _end: u64, why: OperationError) -> Result<(), Unread> {
         Err(Unread::Broken(why))
     }

@@ -1,4 +1,4 @@
-//! Taking operations back: the author asks a reader for those that it may have forgotten.
+//! Recall: an author fetches from a subscriber the operations that its own state stream may have lost.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,12 +15,11 @@ use crate::nats::{Lost, Nats};
 use crate::network::{Connection, Wire};
 
 /// How long an author waits for one reader.
-const PATIENCE: u64 = 2 * SECOND;
+const RECALL_TIMEOUT: u64 = 2 * SECOND;
 /// How long a reader holds still at most once it was asked; an author that takes longer to ask all of them counts none.
 pub const HELD: u64 = 10 * SECOND;
 
-/// A reader that is asked what it holds. A connection that breaks meanwhile is replaced until the author's patience
-/// ends, and the reader asked again.
+/// A subscriber that is asked for its copy. If the connection breaks, the request is repeated until the timeout.
 pub struct AskedReader<'a> {
     cx: &'a Cx,
     shared: &'a Rc<RefCell<Shared>>,
@@ -62,7 +61,7 @@ impl<'a> AskedReader<'a> {
 
 impl RemoteReplica for AskedReader<'_> {
     async fn ask(&mut self, pull: Pull) -> bool {
-        (self.pull, self.end) = (Some(pull), self.cx.now() + PATIENCE);
+        (self.pull, self.end) = (Some(pull), self.cx.now() + RECALL_TIMEOUT);
         self.open().await
     }
 
@@ -83,8 +82,8 @@ impl RemoteReplica for AskedReader<'_> {
     }
 }
 
-/// A reader's answer. It has let go of everything of this author that was under way before: what it has not stored by
-/// now, it will not store, until the author has asked everybody or must not count on it any more. Commits that were taken back later count too: their operations were signed and seen.
+/// Responds to a recall. Nothing of this author may be in flight, and nothing is stored until the author has asked all
+/// subscribers or [`HELD`] has passed. Commits that were rolled back count too: their operations were signed and seen.
 pub async fn answer(cx: &Cx, nats: &Nats, author: PublicKey, wire: &Wire) -> Result<(), Lost> {
     let Ok(Some(Frame::Pull(Pull { log, next, want: Want::Settle, .. }))) = wire.receive() else { return Ok(()) };
     let until = cx.now() + HELD;

@@ -1,6 +1,6 @@
 //! A reader that lets others have what it holds of an author's catalog: its copy. Its objects they take from its bucket.
 //!
-//! Not modelled: charters, which runs about messages have.
+//! Not modelled: forwarding grants, which the message scenarios have.
 
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
@@ -12,11 +12,11 @@ use crate::base::MS;
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats};
 use crate::network::{Connection, Wire};
-use crate::node::sending::{Operations, Over, head, hear, leave, open, operations};
+use crate::node::sending::{Operations, Over, head, leave, open, operations, receive_acks};
 use crate::node::store::{catalog_copy_subject, catalogs_of};
 
-/// How often it is looked at what there is.
-const LOOK: u64 = 100 * MS;
+/// How often the copy is polled.
+const POLL_INTERVAL: u64 = 100 * MS;
 
 /// Takes connections for as long as the process lives.
 pub async fn accept(cx: Cx, author: PublicKey) {
@@ -90,7 +90,7 @@ async fn tell(
             wire.send(&Frame::Logs(vec![state.clone()]));
             told = Some(state);
         }
-        cx.sleep(LOOK).await;
+        cx.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -106,7 +106,7 @@ async fn serve(
     let mut operations = copy(nats, &descriptor).await?;
     let mut session = open(&operations, &pull)?;
     loop {
-        hear(wire, &mut session)?;
+        receive_acks(wire, &mut session)?;
         match session.step(head(&operations), None) {
             Step::Log(seq) if wire.has_room() => {
                 let operation = operations.get(&seq).ok_or(Over)?;
@@ -114,7 +114,7 @@ async fn serve(
                 session.sent(seq);
             }
             _ => {
-                cx.sleep(LOOK).await;
+                cx.sleep(POLL_INTERVAL).await;
                 operations = copy(nats, &descriptor).await?;
             }
         }

@@ -1,5 +1,5 @@
-//! The holder's side: tells others what this node has of an author's logs, and serves them, as far as the author's charter
-//! lets it. One node may be a liar.
+//! The replica's side: lists and serves this node's copies of an author's logs, as far as the author's forwarding grant
+//! allows. One node may send false frames.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{Frame, LogState, Pull, Want};
 
-use super::sending::{Operations, Over, head, hear, leave, open, operations, send};
-use super::store::{Stored, charter_subject, copy_subject, position_of, source};
+use super::sending::{Operations, Over, head, leave, open, operations, receive_acks, send};
+use super::store::{Stored, copy_subject, grant_subject, position_of, source};
 use crate::base::{MS, NodeId};
 use crate::config::Broken;
 use crate::exec::Cx;
@@ -24,25 +24,25 @@ use crate::model::stream::Message;
 use crate::nats::{Lost, Nats, Request, Which};
 use crate::network::{Connection, Wire};
 
-/// How often it is looked at what there is.
-const LOOK: u64 = 200 * MS;
+/// How often the copies are polled.
+const POLL_INTERVAL: u64 = 200 * MS;
 
-/// What an author has said about its publication, as far as this node has heard.
-pub async fn charter(nats: &Nats, author: PublicKey) -> Result<Option<SignedGrant>, Lost> {
-    let kept = nats.state(Some(charter_subject(author))).await?;
-    let read = |message: &Message| SignedGrant::read(message.payload.clone()).expect("a charter that was read before");
-    Ok(kept.iter().map(read).max_by_key(|charter| charter.statement().version))
+/// The author's newest forwarding grant that this node has stored.
+pub async fn grant(nats: &Nats, author: PublicKey) -> Result<Option<SignedGrant>, Lost> {
+    let kept = nats.state(Some(grant_subject(author))).await?;
+    let read = |message: &Message| SignedGrant::read(message.payload.clone()).expect("a grant that was read before");
+    Ok(kept.iter().map(read).max_by_key(|grant| grant.statement().version))
 }
 
-fn admits(cx: &Cx, charter: &SignedGrant, reader: NodeId) -> bool {
+fn admits(cx: &Cx, grant: &SignedGrant, reader: NodeId) -> bool {
     let (reader, broken) = cx.with(|w| (w.public_key(reader), w.config.broken));
-    let (said, now) = (charter.statement(), cx.now() / MS);
+    let (said, now) = (grant.statement(), cx.now() / MS);
     let in_time = now < said.until || broken == Some(Broken::ForwardForever);
     in_time && (said.admission.admits(&reader) || broken == Some(Broken::ForwardToAnyone))
 }
 
 fn is_liar(cx: &Cx) -> bool {
-    cx.with(|w| w.config.holders.as_ref().is_some_and(|holders| holders.liar == Some(cx.node)))
+    cx.with(|w| w.config.replicas.as_ref().is_some_and(|replicas| replicas.liar == Some(cx.node)))
 }
 
 /// Whether a liar lies now.
@@ -50,25 +50,25 @@ fn lies(cx: &Cx) -> bool {
     is_liar(cx) && cx.with(|w| w.rng.chance(300))
 }
 
-pub async fn tell(cx: &Cx, conn: &Connection, wire: &Wire, author: PublicKey) {
+pub async fn list(cx: &Cx, conn: &Connection, wire: &Wire, author: PublicKey) {
     let nats = Nats::connect(cx).await;
-    let _ = try_tell(cx, &nats, conn, wire, author).await;
+    let _ = try_list(cx, &nats, conn, wire, author).await;
     leave(&nats, wire);
 }
 
-async fn try_tell(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, author: PublicKey) -> Result<(), Over> {
+async fn try_list(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, author: PublicKey) -> Result<(), Over> {
     let (mut told, mut said) = (None, 0);
     loop {
         conn.check()?;
-        let charter = charter(nats, author).await?.filter(|charter| admits(cx, charter, conn.peer)).ok_or(Over)?;
+        let grant = grant(nats, author).await?.filter(|grant| admits(cx, grant, conn.peer)).ok_or(Over)?;
         if wire.has_room() {
-            if said != charter.statement().version {
-                said = charter.statement().version;
-                wire.send(&Frame::Charter(charter.raw().clone()));
+            if said != grant.statement().version {
+                said = grant.statement().version;
+                wire.send(&Frame::Charter(grant.raw().clone()));
             }
             let mut logs = Vec::new();
-            for terms in &charter.statement().logs {
-                let descriptor = charter.statement().descriptor(author, terms);
+            for terms in &grant.statement().logs {
+                let descriptor = grant.statement().descriptor(author, terms);
                 let stored = stored(nats, &descriptor).await?;
                 let Some(last) = stored.last().map(Stored::read) else { continue };
                 let Tail { head, through, total } = Tail::after(last.last());
@@ -91,7 +91,7 @@ async fn try_tell(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, author: 
                 told = Some(logs);
             }
         }
-        cx.sleep(LOOK).await;
+        cx.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -134,7 +134,7 @@ async fn try_serve(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, pull: P
     let mut session = open(&operations, &pull)?;
     let mut seen = 0;
     loop {
-        hear(wire, &mut session)?;
+        receive_acks(wire, &mut session)?;
         match session.step(head(&operations), None) {
             Step::Log(seq) if wire.has_room() => {
                 let next = operations.range(seq..).next().map(|(_, operation)| operation.clone()).ok_or(Over)?;
@@ -151,15 +151,15 @@ async fn try_serve(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, pull: P
                 if lies(cx) {
                     selected[0] = if cx.with(|w| w.rng.chance(500)) { Selected::Gone } else { Selected::LeftOut };
                 }
-                let charter = charter(nats, descriptor.author).await?.ok_or(Over)?;
-                if !admits(cx, &charter, conn.peer) {
+                let grant = grant(nats, descriptor.author).await?.ok_or(Over)?;
+                if !admits(cx, &grant, conn.peer) {
                     return Err(Over);
                 }
-                send(wire, &selected, (&next, &records), omission);
+                send(wire, &selected, &next, &records, omission);
                 session.sent(next.seq());
             }
             _ => {
-                cx.sleep(LOOK / 2).await;
+                cx.sleep(POLL_INTERVAL / 2).await;
                 let last = nats.info(Which::State).await?.last;
                 if last != seen {
                     seen = last;

@@ -67,10 +67,10 @@ pub async fn run(cx: Cx) {
 /// Objects by their keys, in order.
 type Page = Vec<(ObjectKey, Object)>;
 
-/// A listing that is under way.
+/// A listing in progress.
 struct Listing {
     page: Option<Job<Result<Page, Failed>>>,
-    /// The last key that it has told.
+    /// The last key that it has returned.
     behind: Option<ObjectKey>,
     /// When the next one begins.
     due: u64,
@@ -105,7 +105,7 @@ impl Listing {
             Err(_) => publishing.end_listing(false),
         }
         self.due = cx.now() + self.poll;
-        cx.look_in(self.poll);
+        cx.wake_in(self.poll);
         true
     }
 }
@@ -129,7 +129,7 @@ async fn publish(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, doubted: bo
         if let Some(answer) = ended(&mut appending) {
             moved = true;
             publishing.state_seq = answer?;
-            for old in publishing.said() {
+            for old in publishing.appended() {
                 for subject in
                     [ops_subject(author, old.id()), server_subject(old.id()), descriptor_subject(author, old.id())]
                 {

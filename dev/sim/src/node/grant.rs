@@ -27,7 +27,7 @@ pub async fn keep(cx: Cx, filter: Filter, shared: Rc<RefCell<Shared>>) {
             let (key, readers, valid_for) = cx.with(|w| {
                 let may_read = (1..w.sites.len()).filter(|reader| !w.revoked.contains_key(reader));
                 let keys = may_read.map(|reader| w.public_key(reader)).collect();
-                let valid_for = w.config.holders.as_ref().map_or(0, |holders| holders.valid_for);
+                let valid_for = w.config.replicas.as_ref().map_or(0, |replicas| replicas.valid_for);
                 (w.key(cx.node), Readers::Listed(keys), valid_for)
             });
             let version = cx.now() / MS;
@@ -35,8 +35,8 @@ pub async fn keep(cx: Cx, filter: Filter, shared: Rc<RefCell<Shared>>) {
                 Offer::Messages { stream: "data".to_owned(), filter: filter.clone() },
                 Admission::of(&readers, [0; 16]),
             );
-            let charter = Grant { offer, version, until: version + valid_for / MS, admission, logs };
-            shared.borrow_mut().charter = Some(SignedGrant::sign(&key, charter).raw().clone());
+            let grant = Grant { offer, version, until: version + valid_for / MS, admission, logs };
+            shared.borrow_mut().grant = Some(SignedGrant::sign(&key, grant).raw().clone());
             cx.touch();
         }
         cx.sleep(cx.between(100 * MS, 600 * MS)).await;
