@@ -1,4 +1,4 @@
-//! A private key, of a node or of an app, and the file that holds it.
+//! A private key, of a node or of an app, and the file that holds it. The `tls` feature adds certificate pinning.
 
 #![forbid(unsafe_code)]
 
@@ -6,6 +6,8 @@ pub mod encoding;
 pub mod home;
 pub mod memory;
 pub mod redact;
+#[cfg(feature = "tls")]
+pub mod trust;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};

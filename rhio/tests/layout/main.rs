@@ -52,7 +52,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rhio-client", &["rhio-core", "rhio-key", "rhio-nats"]),
-    ("rhio-operator", &["rhio-client", "rhio-config", "rhio-core", "rhio-process"]),
+    ("rhio-operator", &["rhio-config", "rhio-core", "rhio-key", "rhio-process"]),
 ];
 
 /// Who may use a library.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use reqwest::{Client, ClientBuilder, RequestBuilder, StatusCode};
-use rhio_client::datasets::Trust;
+use rhio_key::trust;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -70,8 +70,8 @@ fn builder() -> ClientBuilder {
 async fn fetch_verified(url: &str, keyring: &Keyring) -> anyhow::Result<Vec<u8>> {
     let mut failure = anyhow!("the pod's certificate is unknown");
     for (certificate, token) in keyring.attempts() {
-        let trust = Trust::from_pem(certificate)?;
-        let mut request = builder().tls_backend_preconfigured(trust.client_config()).build()?.get(url);
+        let tls = trust::client_config(certificate)?;
+        let mut request = builder().tls_backend_preconfigured(tls).build()?.get(url);
         if let Some(token) = token {
             request = request.bearer_auth(token);
         }
