@@ -1,4 +1,13 @@
-//! The facade that the daemon uses.
+//! [`Router`], the facade that the daemon uses. It builds the contexts of the layers and starts the background tasks.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `commands` | runs operators' commands and uploads |
+//! | `queries` | reports status, and reads catalogs, objects, proofs and receipts |
+//! | `serve` | serves the streams that peers open |
+//! | `membership` | invites, joins and gossip |
+//! | `reconcile` | starts and stops workers to match the configuration and the `roster` of joined peers |
+//! | `notices` | exchanges warnings about publications with peers |
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -34,61 +43,37 @@ use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
 use crate::{messages, objects, replication};
 
-mod advertised_logs;
-mod audits;
-mod author_queries;
-mod blocked;
-mod catalog;
 mod commands;
-mod destination_probes;
-mod dispatch;
-mod gossip;
-mod job_commands;
-mod job_report;
-mod jobs;
 mod layers;
 mod membership;
-mod names;
 mod notices;
-mod object_listing;
-mod peer_requests;
-mod pin_commands;
-mod proofs;
-mod pull;
-mod put;
-mod read;
-mod readahead;
-mod receipts;
+mod queries;
 mod reconcile;
-mod reconciler;
-mod replica_watch;
 mod reply;
 mod roster;
-mod roster_store;
-mod snapshot;
-mod startup;
-mod subscription_commands;
+mod serve;
 mod tasks;
-mod validation;
-mod waits;
 
-use advertised_logs::AdvertisedLogs;
-pub use catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
 pub use commands::Command;
-pub use jobs::JobKind;
+pub use commands::jobs::JobKind;
+use commands::jobs::Jobs;
 use layers::Layers;
-use membership::Membership;
-pub use object_listing::{ObjectInfo, ObjectPage, is_object_cursor};
-pub use peer_requests::{PeerHandler, PeerRequests};
-pub use proofs::ProofRequest;
-pub use receipts::ReaderReceipts;
-use reconciler::Reconciler;
+use membership::advertised_logs::AdvertisedLogs;
+use membership::{Membership, gossip};
+pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
+pub use queries::objects::{ObjectInfo, ObjectPage, is_object_cursor};
+pub use queries::proofs::ProofRequest;
+use queries::readahead::Readahead;
+pub use queries::receipts::ReaderReceipts;
+pub use queries::status::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
+pub use queries::validation::CandidateCursor;
+use queries::waits::Waits;
+pub use queries::waits::{AuditState, NodeAudit, WaitPart, WaitProgress, WaitRequest};
+use reconcile::Reconciler;
+use reconcile::gate::Gate;
 pub use reply::Reply;
-pub use snapshot::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
-use startup::Gate;
+pub use serve::peer_requests::{PeerHandler, PeerRequests};
 use tasks::Tasks;
-pub use validation::CandidateCursor;
-pub use waits::{AuditState, NodeAudit, WaitPart, WaitProgress, WaitRequest};
 
 /// Peers' streams that wait for the dispatcher.
 const STREAM_BACKLOG: usize = 64;
@@ -125,9 +110,9 @@ pub struct Router {
     reconciler: Arc<Reconciler>,
     membership: Arc<Membership>,
     reads: objects::reader::Reads,
-    readahead: readahead::Readahead,
-    waits: waits::Waits,
-    jobs: jobs::Jobs,
+    readahead: Readahead,
+    waits: Waits,
+    jobs: Jobs,
     peer_requests: PeerRequests,
 }
 
@@ -221,7 +206,7 @@ impl Router {
         router.reconcile(desired);
         router.spawn_background(connections, gate);
         let (layers, services) = (router.layers.clone(), router.peer_requests());
-        router.tasks.spawn(|stop| dispatch::serve(layers, services, incoming, stop, router.tasks.tracker.clone()));
+        router.tasks.spawn(|stop| serve::run(layers, services, incoming, stop, router.tasks.tracker.clone()));
         router
     }
 
@@ -246,7 +231,7 @@ impl Router {
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
         tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
         tasks.spawn_cancellable(notices::run(self.layers.clone()));
-        tasks.spawn_cancellable(receipts::keep(self.layers.clone()));
+        tasks.spawn_cancellable(serve::receipts::maintain(self.layers.clone()));
         tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.layers.messages))));
         tasks.spawn_cancellable(crate::objects::state_monitor::run(Arc::clone(objects)));
         tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));
@@ -269,12 +254,13 @@ impl Router {
 
     /// The part of [`status`](Self::status) that is cheap enough to sample: the counters and lag of every entry.
     pub fn progress(&self) -> Status {
-        self.reconciler.with_view(|view| snapshot::take(&self.layers, view, snapshot::Detail::Progress))
+        self.reconciler.with_view(|view| queries::status::take(&self.layers, view, queries::status::Detail::Progress))
     }
 
     /// The state of every entry and peer. It does no IO.
     pub fn status(&self) -> Status {
-        let mut status = self.reconciler.with_view(|view| snapshot::take(&self.layers, view, snapshot::Detail::Full));
+        let mut status =
+            self.reconciler.with_view(|view| queries::status::take(&self.layers, view, queries::status::Detail::Full));
         let invite = |(name, expires): (&str, u64)| (name.to_owned(), UNIX_EPOCH + Duration::from_millis(expires));
         status.invites = self.reconciler.with_roster(|roster| roster.open_invites(now_millis()).map(invite).collect());
         status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));
@@ -292,12 +278,12 @@ impl Router {
     /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or while a subscription does
     /// not reply.
     pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
-        object_listing::page(&self.layers.objects, bucket, cursor, max).await
+        queries::objects::page(&self.layers.objects, bucket, cursor, max).await
     }
 
     /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
     pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<ObjectFailure>> {
-        object_listing::failures(&self.layers.objects, id, after, max)
+        queries::objects::failures(&self.layers.objects, id, after, max)
     }
 
     /// Requests to and from the services of peers.

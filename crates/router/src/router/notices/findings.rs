@@ -16,7 +16,6 @@ use crate::replication::notices::format::{self, Scope, Skipped};
 use crate::replication::notices::store::{Published, Received};
 use crate::replication::readership::Readership;
 use crate::router::layers::Layers;
-use crate::router::subscription_commands::Target;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Subscribers that a publication's status names.
@@ -162,11 +161,12 @@ fn finding(layers: &Layers, skipped: &[Skipped], subscriber: &str, since: System
 }
 
 /// Adds the notices about a subscription to its verification, which compares only what the author publishes.
-pub async fn annotate(layers: &Layers, target: &Target, mut verification: Verification) -> Verification {
-    let (author, scope) = match target {
-        Target::Stream(entry) => (entry.author, stream_scope(entry)),
-        Target::Bucket(entry) => (entry.author, bucket_scope(entry)),
-    };
+pub async fn annotate(
+    layers: &Layers,
+    author: PublicKey,
+    scope: Scope,
+    mut verification: Verification,
+) -> Verification {
     let mut findings = Findings::new(layers).downstream(author, &scope);
     match fetch(layers, author).await {
         Ok(notices) => {

@@ -1,0 +1,95 @@
+//! The `confirm-deletes` command: releases a mass delete that a publication, a subscription or a KV prune holds back.
+
+use rhio_api::{CommandError, ErrorKind};
+use rhio_core::shell;
+
+use crate::router::layers::Layers;
+use crate::router::reply::counted;
+
+/// Confirms the held deletes of one publication or subscription.
+pub fn confirm(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    confirm_object_deletes(layers, name).or_else(|error| confirm_prune(layers, name).unwrap_or(Err(error)))
+}
+
+/// Lets the next `resync --prune` remove the keys that the last one held. `None` if `name` selects no KV bucket.
+fn confirm_prune(layers: &Layers, name: &str) -> Option<Result<String, CommandError>> {
+    let mut found = layers.messages.registry.subscriptions();
+    found.retain(|entry| {
+        let is_named =
+            entry.stream == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name);
+        is_named && entry.stream.starts_with("KV_")
+    });
+    let stream = found.first()?.stream.clone();
+    found.retain(|entry| entry.prune_guard.lock().is_holding());
+    match &found[..] {
+        [] => Some(Err(CommandError::conflict(format!("no prune is held for stream '{stream}'")))),
+        [only] => {
+            let keys = counted(only.prune_guard.lock().confirm(), "key");
+            let command = shell::command("rhio resync", name, "--prune");
+            Some(Ok(format!("confirmed the removal of {keys} from stream '{stream}'; to remove them, run: {command}")))
+        }
+        several => {
+            let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.status.id())).collect();
+            let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
+            Some(Err(CommandError::conflict(reason)))
+        }
+    }
+}
+
+fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let publication = layers.objects.registry.publications().into_iter().find(|entry| {
+        entry.bucket.name() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
+    });
+    let Some(publication) = publication else { return confirm_subscription_deletes(layers, name) };
+    if !publication.folder.holds_deletes() {
+        return confirm_subscription_deletes(layers, name).map_err(|error| match error.kind {
+            ErrorKind::NotFound => CommandError::conflict(format!("no deletes are held for bucket '{name}'")),
+            _ => error,
+        });
+    }
+    let subscriptions = layers.objects.registry.subscriptions();
+    if let Some(other) = subscriptions.iter().find(|entry| entry.bucket.name() == name && entry.holds_deletes()) {
+        return Err(CommandError::conflict(format!(
+            "a publication and a subscription hold deletes; give '{}' or '{}'",
+            publication.status.id(),
+            other.status.id()
+        )));
+    }
+    publication.folder.confirm();
+    publication.look();
+    Ok(format!("publishing the held deletes of bucket '{}'", publication.bucket.name()))
+}
+
+/// A bucket's name wins over a subscription's.
+fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let mut found = layers.objects.registry.subscriptions();
+    if found.iter().any(|entry| entry.bucket.name() == name) {
+        found.retain(|entry| entry.bucket.name() == name);
+    } else {
+        found.retain(|entry| {
+            entry.destination() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
+        });
+    }
+    let bucket = match &found[..] {
+        [] => {
+            let reason =
+                format!("no subscription writes to bucket '{name}'; give the name of a local destination bucket");
+            return Err(CommandError::not_found(reason));
+        }
+        [only] => only.destination(),
+        _ => name.to_owned(),
+    };
+    found.retain(|entry| entry.holds_deletes());
+    match &found[..] {
+        [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
+        [only] => {
+            only.confirmed.notify_one();
+            Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
+        }
+        several => {
+            let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.destination())).collect();
+            let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
+            Err(CommandError::conflict(reason))
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The final state and the text of a job. No IO.
+
+use rhio_api::model::{
+    Comparison, ConsumerRole, Difference, DifferenceKind, Job, JobState, Move, MovedConsumer, Pruned, Verification,
+};
+use rhio_core::text::visible;
+
+use super::JobKind;
+use crate::router::reply::counted;
+
+/// Sets `state` and `message` from the results. The message ends with one line for each error.
+pub fn conclude(kind: &JobKind, job: Job) -> Job {
+    let has_succeeded = job.errors.is_empty()
+        && job.verifications.iter().all(|one| one.result == Comparison::Equal)
+        && !job.moves.iter().any(|one| fails_readiness_check(kind, one) || promotes_nothing(kind, one));
+    let mut lines: Vec<String> = job.moves.iter().flat_map(|one| move_lines(kind, one)).collect();
+    lines.extend(job.verifications.iter().flat_map(verification_lines));
+    lines.extend(job.pruned.iter().flat_map(prune_lines));
+    lines.extend(job.errors.iter().map(|error| format!("error: {error}")));
+    // A key with a line break must not forge a line.
+    let message = lines.iter().map(|line| visible(line.as_bytes())).collect::<Vec<_>>().join("\n");
+    Job { state: if has_succeeded { JobState::Succeeded } else { JobState::Failed }, message, ..job }
+}
+
+fn fails_readiness_check(kind: &JobKind, moved: &Move) -> bool {
+    matches!(kind, JobKind::Promote { dry_run: true, force: false, .. }) && !moved.ready
+}
+
+fn promotes_nothing(kind: &JobKind, moved: &Move) -> bool {
+    let is_unsupported = |consumer: &MovedConsumer| consumer.role == ConsumerRole::Unsupported;
+    matches!(kind, JobKind::Promote { force: true, .. })
+        && !moved.consumers.is_empty()
+        && moved.consumers.iter().all(is_unsupported)
+}
+
+fn notes(notes: &[String]) -> impl Iterator<Item = String> {
+    notes.iter().map(|note| format!("  note: {note}"))
+}
+
+fn unlisted(total: u64, listed: usize) -> Option<String> {
+    let more = total.saturating_sub(listed as u64);
+    (more > 0).then(|| format!("  and {more} more"))
+}
+
+fn is_moved(consumer: &MovedConsumer) -> bool {
+    matches!(consumer.role, ConsumerRole::Following | ConsumerRole::Promoted)
+}
+
+fn move_lines(kind: &JobKind, moved: &Move) -> Vec<String> {
+    let verb = match kind {
+        JobKind::Demote { .. } => "demoted",
+        _ if moved.dry_run => "would promote",
+        _ => "promoted",
+    };
+    let count = counted(moved.consumers.iter().filter(|one| is_moved(one)).count() as u64, "consumer");
+    let Move { subscription, stream, .. } = moved;
+    let mut lines = vec![if fails_readiness_check(kind, moved) {
+        format!("{subscription}: the standby is not ready to take over stream '{stream}'")
+    } else {
+        format!("{subscription}: {verb} {count} of stream '{stream}'")
+    }];
+    lines.extend(moved.consumers.iter().map(|consumer| consumer_line(kind, consumer)));
+    lines.extend(notes(&moved.notes));
+    lines
+}
+
+fn consumer_line(kind: &JobKind, consumer: &MovedConsumer) -> String {
+    let is_demotion = matches!(kind, JobKind::Demote { .. });
+    let position = match consumer.next_sequence {
+        _ if !is_moved(consumer) => format!("not moved ({})", consumer.role.as_str()),
+        Some(sequence) if is_demotion => format!("paused at sequence {sequence}"),
+        Some(sequence) => format!("continues at sequence {sequence}"),
+        None => consumer.role.as_str().to_owned(),
+    };
+    let replayed = consumer.replayed.map(|count| match (count, consumer.age_seconds) {
+        (0, _) => "none replayed".to_owned(),
+        (_, Some(age)) => format!("up to {count} replayed (position is {age}s old)"),
+        (_, None) => format!("up to {count} replayed"),
+    });
+    let skipped = match consumer.skipped {
+        _ if is_demotion => None,
+        Some(0) => Some("none skipped".to_owned()),
+        Some(count) => Some(format!("{count} skipped")),
+        None => (is_moved(consumer) && replayed.is_some()).then(|| "skipped count unknown".to_owned()),
+    };
+    let pending = consumer.pending.map(|count| format!("{count} pending"));
+    let counts: Vec<_> = [pending, replayed, skipped].into_iter().flatten().collect();
+    let mut facts = vec![position, counts.join(", "), consumer.reason.clone().unwrap_or_default()];
+    facts.retain(|fact| !fact.is_empty());
+    format!("  {}: {}", consumer.name, facts.join("; "))
+}
+
+/// The counts that are not zero, each with its label.
+fn tally(counts: &[(u64, &str)]) -> Vec<String> {
+    counts.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}")).collect()
+}
+
+fn verification_lines(found: &Verification) -> Vec<String> {
+    let Verification { subscription, compared, reason, .. } = found;
+    let kinds = [
+        (found.missing, "missing"),
+        (found.extra, "extra"),
+        (found.altered, "altered"),
+        (found.out_of_order, "out of order"),
+    ];
+    let mut lines = vec![match found.result {
+        Comparison::Equal => format!("{subscription}: equal ({compared} compared)"),
+        Comparison::Unknown => format!("{subscription}: unknown: {}", reason.as_deref().unwrap_or_default()),
+        Comparison::Different => {
+            format!("{subscription}: different ({compared} compared): {}", tally(&kinds).join(", "))
+        }
+    }];
+    lines.extend(found.differences.iter().map(difference_line));
+    lines.extend(unlisted(found.difference_count(), found.differences.len()));
+    if let (Comparison::Different, Some(reason)) = (found.result, reason) {
+        lines.push(format!("  note: the comparison is incomplete: {reason}"));
+    }
+    let allowed =
+        tally(&[(found.in_flight, "in flight"), (found.excused, "explained by retention, filters or other writers")]);
+    lines.extend(notes(&allowed).chain(notes(&found.notes)));
+    lines
+}
+
+fn difference_line(difference: &Difference) -> String {
+    let kind = match difference.kind {
+        DifferenceKind::Missing => "missing",
+        DifferenceKind::Extra => "extra",
+        DifferenceKind::Altered => "altered",
+        DifferenceKind::OutOfOrder => "out of order",
+    };
+    let facts = [
+        difference.name.clone(),
+        difference.source_sequence.map(|sequence| format!("source sequence {sequence}")),
+        difference.local_sequence.map(|sequence| format!("local sequence {sequence}")),
+    ];
+    format!("  {kind}  {}", facts.into_iter().flatten().collect::<Vec<_>>().join("  "))
+}
+
+fn prune_lines(pruned: &Pruned) -> Vec<String> {
+    let removed = counted(pruned.removed, "key");
+    let kept = if pruned.kept > 0 { format!("; kept {}", pruned.kept) } else { String::new() };
+    let mut lines = vec![format!("{}: removed {removed} that the source no longer has{kept}", pruned.subscription)];
+    lines.extend(pruned.keys.iter().map(|key| format!("  {key}")));
+    lines.extend(unlisted(pruned.removed, pruned.keys.len()));
+    lines.extend(notes(&pruned.notes));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn promotion(dry_run: bool, force: bool) -> JobKind {
+        JobKind::Promote { consumer: None, dry_run, force, timeout: Duration::ZERO }
+    }
+
+    #[test]
+    fn a_dry_run_fails_unless_the_standby_is_ready() {
+        for (force, ready, state, headline) in [
+            (false, false, JobState::Failed, "orders: the standby is not ready to take over stream 'S'"),
+            (false, true, JobState::Succeeded, "orders: would promote 1 consumer of stream 'S'"),
+            (true, false, JobState::Succeeded, "orders: would promote 1 consumer of stream 'S'"),
+        ] {
+            let moved = Move {
+                subscription: "orders".to_owned(),
+                stream: "S".to_owned(),
+                dry_run: true,
+                drained: !ready,
+                ready,
+                consumers: vec![MovedConsumer::default()],
+                notes: Vec::new(),
+            };
+            let job = conclude(&promotion(true, force), Job { moves: vec![moved], ..Job::default() });
+            assert_eq!((job.state, job.message.lines().next()), (state, Some(headline)));
+        }
+    }
+
+    #[test]
+    fn a_promotion_reports_what_it_skips() {
+        let line = |kind: &JobKind, replayed, skipped| {
+            let consumer = MovedConsumer {
+                name: "billing".to_owned(),
+                next_sequence: Some(4),
+                pending: Some(17),
+                replayed,
+                skipped,
+                ..MovedConsumer::default()
+            };
+            consumer_line(kind, &consumer)
+        };
+        for (replayed, skipped, counts) in [
+            (Some(0), Some(0), "17 pending, none replayed, none skipped"),
+            (Some(2), Some(3), "17 pending, up to 2 replayed, 3 skipped"),
+            (Some(2), None, "17 pending, up to 2 replayed, skipped count unknown"),
+            (None, None, "17 pending"),
+        ] {
+            let expected = format!("  billing: continues at sequence 4; {counts}");
+            assert_eq!(line(&promotion(false, true), replayed, skipped), expected);
+        }
+        let demoted = line(&JobKind::Demote { consumer: None }, None, Some(0));
+        assert_eq!(demoted, "  billing: paused at sequence 4; 17 pending");
+    }
+
+    #[test]
+    fn differences_are_bounded_and_cannot_forge_a_line() {
+        let mut found = Verification::new("docs".to_owned(), false);
+        for _ in 0..30 {
+            found.record(Difference { name: Some("a\ndocs: equal".to_owned()), ..Difference::default() });
+        }
+        let job = conclude(
+            &JobKind::Verify { deep: false },
+            Job { verifications: vec![found.finish(None)], ..Job::default() },
+        );
+        let lines: Vec<_> = job.message.lines().collect();
+        assert_eq!((job.state, lines.len()), (JobState::Failed, 27));
+        assert_eq!((lines[0], lines[26]), ("docs: different (0 compared): 30 missing", "  and 5 more"));
+    }
+}

@@ -1,0 +1,202 @@
+//! Runs promote, demote, verify and prune as jobs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use rhio_api::CommandError;
+use rhio_api::model::{Job, Move, Pruned, Verification};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::report::conclude;
+use super::{Admission, Entry, JobKind, Jobs, Part};
+use crate::messages::consumers::{self, PromoteOptions};
+use crate::messages::subscription::{ResyncReport, Subscription};
+use crate::router::commands::resync::{left_out, request_resync, resync_result};
+use crate::router::commands::subscriptions::{Target, find};
+use crate::router::layers::Layers;
+use crate::router::notices;
+use crate::router::reply::counted;
+use crate::router::tasks::Tasks;
+use crate::runtime::progress::Progress;
+use crate::status::State;
+use crate::{messages, objects};
+
+/// How long a prune waits for its resync.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long the subscription may be blocked meanwhile.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Starts or joins a job, and returns its id.
+pub fn start(layers: &Layers, tasks: &Tasks, jobs: &Jobs, name: &str, kind: JobKind) -> Result<String, CommandError> {
+    let targets = targets(layers, name, &kind)?;
+    let entry = match jobs.admit(kind, targets.iter().map(part).collect())? {
+        Admission::New(entry) => entry,
+        Admission::Joined(id) => return Ok(id),
+    };
+    let id = entry.id.clone();
+    tasks.spawn(|stop| Runner { layers: layers.clone(), scans: Arc::clone(&jobs.scans), entry, stop }.run(targets));
+    Ok(id)
+}
+
+/// The subscriptions that `name` selects and to which the job applies.
+fn targets(layers: &Layers, name: &str, kind: &JobKind) -> Result<Vec<Target>, CommandError> {
+    let mut targets: Vec<Target> = if name == "*" && !kind.is_scan() {
+        layers.messages.registry.subscriptions().into_iter().map(Target::Stream).collect()
+    } else {
+        find(layers, name)?
+    };
+    targets.retain(|target| match (kind, target) {
+        (JobKind::Verify { .. }, _) => true,
+        (_, Target::Bucket(_)) => false,
+        (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
+        (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
+    });
+    if targets.is_empty() {
+        return Err(inapplicable(kind));
+    }
+    let Some(consumer) = kind.consumer() else { return Ok(targets) };
+    targets.retain(|target| matches!(target, Target::Stream(entry) if entry.consumers().matches(consumer)));
+    if targets.is_empty() {
+        return Err(CommandError::conflict(format!(
+            "no selected subscription has 'consumers' that match '{consumer}'"
+        )));
+    }
+    Ok(targets)
+}
+
+fn inapplicable(kind: &JobKind) -> CommandError {
+    match kind {
+        JobKind::Prune => CommandError::invalid("only a KV bucket can be pruned"),
+        _ => CommandError::conflict(
+            "no selected subscription has 'consumers'; set subscribe.nats_subjects[].consumers (docs/operations/site-failover.md)",
+        ),
+    }
+}
+
+fn part(target: &Target) -> Part {
+    let (status, ..) = target.parts();
+    let id = status.id().to_owned();
+    Part { title: status.label().unwrap_or_else(|| id.clone()), id, progress: Progress::default() }
+}
+
+/// The result for one subscription.
+enum Output {
+    Moved(Move),
+    Verified(Verification),
+    Pruned(Pruned),
+}
+
+struct Runner {
+    layers: Layers,
+    scans: Arc<Semaphore>,
+    entry: Arc<Entry>,
+    stop: CancellationToken,
+}
+
+impl Runner {
+    async fn run(self, targets: Vec<Target>) {
+        let mut running: Vec<BoxFuture<'_, Result<Output, String>>> = Vec::new();
+        for (target, part) in targets.iter().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(target, part)));
+        }
+        let mut job = Job::default();
+        for result in join_all(running).await {
+            match result {
+                Ok(Output::Moved(moved)) => job.moves.push(moved),
+                Ok(Output::Verified(verification)) => job.verifications.push(verification),
+                Ok(Output::Pruned(pruned)) => job.pruned.push(pruned),
+                Err(error) => job.errors.push(error),
+            }
+        }
+        self.entry.finish(conclude(&self.entry.kind, job));
+    }
+
+    async fn run_part(&self, target: &Target, part: &Part) -> Result<Output, String> {
+        let result = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err("the node is stopping or failing over; repeat the command".to_owned()),
+            reason = self.entry.cancelled() => Err(reason.to_owned()),
+            result = self.execute(target, &part.progress) => result.map_err(|error| error.reason),
+        };
+        part.progress.phase("", None);
+        result.map_err(|reason| format!("{}: {reason}", part.title))
+    }
+
+    async fn execute(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
+        let cx = &*self.layers.messages;
+        match (&self.entry.kind, target) {
+            (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {
+                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout };
+                Box::pin(consumers::promote(cx, entry, options, progress)).await.map(Output::Moved)
+            }
+            (JobKind::Demote { consumer }, Target::Stream(entry)) => {
+                Box::pin(consumers::demote(cx, entry, consumer.as_deref())).await.map(Output::Moved)
+            }
+            (&JobKind::Verify { deep }, Target::Stream(entry)) => {
+                let _permit = self.scan_permit(progress).await;
+                let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
+                let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
+                let scope = notices::stream_scope(entry);
+                Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, entry.author, scope, verification)).await))
+            }
+            (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
+                let _permit = self.scan_permit(progress).await;
+                let verification = Box::pin(objects::verify::run(&self.layers.objects, entry, deep, progress)).await;
+                let scope = notices::bucket_scope(entry);
+                Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, entry.author, scope, verification)).await))
+            }
+            (JobKind::Prune, Target::Stream(entry)) => {
+                progress.phase("restoring missing messages", None);
+                let report = resync(&self.layers, entry).await?;
+                let _permit = self.scan_permit(progress).await;
+                let mut pruned = Box::pin(messages::verify::prune(cx, entry, progress)).await?;
+                if report.restored > 0 {
+                    pruned.notes.push(format!("restored {}", counted(report.restored, "missing message")));
+                }
+                pruned.notes.extend(left_out(report));
+                Ok(Output::Pruned(pruned))
+            }
+            (kind, Target::Bucket(_)) => Err(inapplicable(kind)),
+        }
+    }
+
+    async fn scan_permit(&self, progress: &Progress) -> Option<SemaphorePermit<'_>> {
+        progress.phase("waiting for another verify or prune", None);
+        // The semaphore is never closed.
+        let permit = self.scans.acquire().await.ok();
+        progress.phase("starting", None);
+        permit
+    }
+}
+
+/// Runs a resync to its end.
+async fn resync(layers: &Layers, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
+    let refuse = |reason: &str| CommandError::conflict(format!("nothing was pruned: {reason}"));
+    if subscription.control.is_paused() {
+        return Err(refuse("the subscription is paused"));
+    }
+    let require_author = || match layers.replication.links.get(&subscription.author) {
+        Some(_) => Ok(()),
+        None => Err(refuse("pruning needs a direct connection to the author, which is not connected")),
+    };
+    require_author()?;
+    let id = request_resync(layers, subscription).await?;
+    let (started, mut unblocked) = (Instant::now(), Instant::now());
+    while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {
+        if let Some(result) = resync_result(subscription, id).await {
+            return result.map_err(|failure| refuse(&format!("the resync failed: {failure}")));
+        }
+        require_author()?;
+        match subscription.status.report().state {
+            State::Waiting(cause) if unblocked.elapsed() >= BLOCKED_TIMEOUT => {
+                return Err(refuse(&format!("the resync is queued but blocked: {cause}")));
+            }
+            State::Waiting(_) => {}
+            _ => unblocked = Instant::now(),
+        }
+    }
+    Err(refuse("the resync is paused or still running; repeat the command later"))
+}

@@ -1,0 +1,111 @@
+//! Operators' commands.
+
+use std::time::Duration;
+
+use rhio_api::CommandError;
+use rhio_core::id::PublicKey;
+use rhio_core::settings::net::NodeEndpoint;
+
+use super::Router;
+use super::reply::Reply;
+use crate::objects::import::file::{self, FileImport};
+
+mod deletes;
+pub mod jobs;
+mod pins;
+mod put;
+mod resync;
+mod subscriptions;
+
+use jobs::{JobKind, runner};
+
+/// Callers wait 20 s for a reply.
+const TIMEOUT: Duration = Duration::from_secs(19);
+
+/// What an operator or an application can ask of a running node.
+///
+/// Neither this nor [`Reply`] is `Debug`, because both can hold a token.
+#[non_exhaustive]
+pub enum Command {
+    /// Stores a file in a published bucket. The reply is its hash.
+    Import(FileImport),
+    /// Pauses the subscriptions with this name, id, or destination stream or bucket.
+    Pause(String),
+    /// Resumes them.
+    Resume(String),
+    /// Re-fetches what their destination lacks.
+    Resync(String),
+    /// Starts a job, or joins an identical one that is running.
+    StartJob {
+        /// The subscriptions, as for `Pause`. To promote or demote, `*` means all that have `consumers`.
+        name: String,
+        /// What it does.
+        kind: JobKind,
+        /// How long to wait for its end.
+        wait: Duration,
+    },
+    /// Reads a job.
+    PollJob {
+        /// Its id.
+        id: String,
+        /// How long to wait for its end.
+        wait: Duration,
+    },
+    /// Applies the deletes that are held for this local bucket, `bucket/prefix`, or entry name or id.
+    ConfirmDeletes(String),
+    /// Keeps `NODE/BUCKET/PREFIX` of an on-demand subscription replicated.
+    Pin(String),
+    /// Removes such a pin. It deletes no object.
+    Unpin(String),
+    /// Creates a single-use token with which another node joins this one.
+    Invite {
+        /// The local name of the node that will join.
+        name: String,
+        /// How long the token is valid. Default 15 minutes.
+        ttl: Option<Duration>,
+        /// Where that node reaches this one. Default: `network.addresses`, else this host's addresses.
+        endpoints: Vec<NodeEndpoint>,
+    },
+    /// Redeems another node's token.
+    Join {
+        /// The token.
+        token: String,
+        /// The local name of the inviter.
+        name: String,
+    },
+    /// Removes the joined peer with this name or public key, or else revokes the open invite with this name.
+    RemovePeer(String),
+    /// Copies the joined peers that the state stream holds under this node's previous public key.
+    InheritPeers(PublicKey),
+}
+
+pub async fn run(router: &Router, command: Command) -> Result<Reply, CommandError> {
+    let Router { layers, settings, membership, tasks, jobs, .. } = router;
+    match command {
+        // It takes as long as the file is large.
+        Command::Import(request) => {
+            Ok(Reply::Text(file::import(&layers.objects, &settings.import, request).await?.hash.to_string()))
+        }
+        Command::Pause(name) => in_time(subscriptions::pause(layers, &name)).await.map(Reply::Text),
+        Command::Resume(name) => in_time(subscriptions::resume(layers, &name)).await.map(Reply::Text),
+        Command::Resync(name) => in_time(resync::run(layers, &name)).await.map(Reply::Text),
+        Command::StartJob { name, kind, wait } => {
+            let id = runner::start(layers, tasks, jobs, &name, kind)?;
+            jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
+        }
+        Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
+        Command::ConfirmDeletes(name) => deletes::confirm(layers, &name).map(Reply::Text),
+        Command::Pin(path) => in_time(pins::pin(router, &path)).await.map(Reply::Text),
+        Command::Unpin(path) => in_time(pins::unpin(router, &path)).await.map(Reply::Text),
+        Command::Invite { name, ttl, endpoints } => in_time(membership.invite(&name, ttl, endpoints)).await,
+        Command::Join { token, name } => in_time(membership.join(&token, &name)).await,
+        Command::RemovePeer(target) => in_time(membership.remove(&target)).await,
+        Command::InheritPeers(previous) => in_time(membership.inherit(previous)).await,
+    }
+}
+
+async fn in_time<T>(command: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
+    let late =
+        |_| Err(CommandError::unavailable("the command timed out and may have taken effect; it is safe to repeat"));
+    tokio::time::timeout(TIMEOUT, command).await.unwrap_or_else(late)
+}

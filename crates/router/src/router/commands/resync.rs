@@ -1,0 +1,138 @@
+//! The `resync` command: re-fetches what a subscription's destination lacks, and describes the outcome.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use rhio_api::CommandError;
+use rhio_nats::survey::{Retention, Survey};
+use tokio::time::timeout;
+
+use super::subscriptions::{Target, find, not_stored};
+use crate::messages::subscription::{ResyncReport, Subscription};
+use crate::objects::subscription::BucketSubscription;
+use crate::router::layers::Layers;
+use crate::router::reply::counted;
+use crate::runtime::clock::now_nanos;
+use crate::status::State;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// How long a resync is awaited for its result. It continues after that.
+const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a bucket's resync waits for the audit that follows it.
+const AUDIT_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub async fn run(layers: &Layers, name: &str) -> Result<String, CommandError> {
+    let resync = async |target: Target| match &target {
+        Target::Stream(subscription) => resync_stream(layers, subscription, &target.title()).await,
+        Target::Bucket(subscription) => Ok(resync_bucket(subscription).await),
+    };
+    Ok(try_join_all(find(layers, name)?.into_iter().map(resync)).await?.join("\n"))
+}
+
+/// Stores a request to resync a stream, and returns its id.
+pub async fn request_resync(layers: &Layers, subscription: &Subscription) -> Result<u64, CommandError> {
+    let Subscription { stream, control, .. } = subscription;
+    let facts = Survey::new(&layers.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
+    if facts.is_ok_and(|facts| facts.retention != Retention::Limits) {
+        let reason = format!(
+            "cannot resync stream '{stream}': it deletes consumed messages, so they would be delivered again; to replay \
+             the source into it, delete and re-create it"
+        );
+        return Err(CommandError::conflict(reason));
+    }
+    let id = now_nanos();
+    control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(not_stored)?;
+    Ok(id)
+}
+
+/// The outcome of a resync; `None` if it has not ended in time.
+pub async fn resync_result(subscription: &Subscription, id: u64) -> Option<Result<ResyncReport, Diagnostic>> {
+    let mut results = subscription.resynced.subscribe();
+    let result = results.wait_for(|result| result.as_ref().is_some_and(|(ended, _)| *ended >= id));
+    let (_, outcome) = timeout(RESYNC_REPLY_TIMEOUT, result).await.ok()?.ok()?.clone()?;
+    Some(outcome)
+}
+
+async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
+    let is_recreating = subscription.create().is_some()
+        && matches!(subscription.status.report().state, State::Waiting(why) if why.cause() == ErrorCode::StreamDeleted);
+    let id = request_resync(layers, subscription).await?;
+    let control = &subscription.control;
+    if control.is_paused() {
+        return Ok(format!("resync of {title} is queued; it starts{}", control.starts_when()));
+    }
+    if is_recreating {
+        return Ok(format!("re-creating stream '{}' and replicating it from the start", subscription.stream));
+    }
+    match resync_result(subscription, id).await {
+        None if layers.replication.links.get(&subscription.author).is_none() => Ok(format!(
+            "resync of {title} is queued; it waits for a direct connection to the author, because a replica cannot serve it"
+        )),
+        None => Ok(format!("resync of {title} is running; the log event stream_resynced reports its end")),
+        Some(Ok(ResyncReport { has_compared: false, .. })) => Ok(format!(
+            "resync of {title} compared nothing: the source is a queue, or this subscription has not written anything"
+        )),
+        Some(Ok(ResyncReport { restored: 0, outdated: 0, over_limit: 0, .. })) => {
+            Ok(format!("{title} is up to date; no messages are missing"))
+        }
+        Some(Ok(report)) => {
+            let mut lines = vec![format!("restored {} of {title}", counted(report.restored, "missing message"))];
+            lines.extend(left_out(report));
+            Ok(lines.join("\n"))
+        }
+        Some(Err(failure)) => Err(CommandError::unavailable(format!("resync of {title} failed: {failure}"))),
+    }
+}
+
+/// What a resync could not restore, with the remedies.
+pub fn left_out(report: ResyncReport) -> Vec<String> {
+    let outdated = "would follow a newer one on the same subject; purge the subjects that `rhio verify` names at the \
+                    destination, and resync again (docs/guides/verify.md#restore-a-subject)";
+    let over_limit = "would exceed the destination's limits; raise them and resync again";
+    [(report.outdated, outdated), (report.over_limit, over_limit)]
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, reason)| format!("left out {} that {reason}", counted(count, "missing message")))
+        .collect()
+}
+
+async fn resync_bucket(subscription: &BucketSubscription) -> String {
+    if !subscription.has_bucket() {
+        return format!("{} has no local bucket, so nothing is missing", subscription.status.name());
+    }
+    let bucket = subscription.destination();
+    let when = subscription.control.starts_when();
+    match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
+        Some(0) => audit_bucket(subscription).await,
+        Some(1) => format!(
+            "1 object is missing from bucket '{bucket}' or differs; re-fetching it{when}, unless another writer's object has the key"
+        ),
+        Some(missing) => format!(
+            "{missing} objects are missing from bucket '{bucket}' or differ; re-fetching them{when}, except where another writer's object has the key"
+        ),
+        None => format!("resync of bucket '{bucket}' is queued; missing objects will be re-fetched{when}"),
+    }
+}
+
+/// The reply to a resync whose listing has every object. A listing does not show every overwrite, so an audit follows.
+async fn audit_bucket(subscription: &BucketSubscription) -> String {
+    let bucket = subscription.destination();
+    if subscription.here().messages == 0 {
+        return format!("bucket '{bucket}' has no replicated objects, and the subscription selects none");
+    }
+    let outcome = subscription.losses.audits.push(&subscription.keys.prefix);
+    subscription.losses.changed.notify_one();
+    match timeout(AUDIT_REPLY_TIMEOUT, outcome).await {
+        Ok(Ok(Ok(0))) => format!("bucket '{bucket}' is up to date; no objects are missing"),
+        Ok(Ok(Ok(changed))) => format!(
+            "bucket '{bucket}' has {}; delete what `rhio verify` names, and resync again",
+            counted(changed, "altered object")
+        ),
+        Ok(Ok(Err(error))) => {
+            format!("no objects are missing from bucket '{bucket}', but checking them failed: {error}")
+        }
+        Ok(Err(_)) | Err(_) => {
+            format!("no objects are missing from bucket '{bucket}'; `rhio verify` finds altered ones")
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Starts the gossip topics and the peer discovery that the settings enable.
+
+use std::sync::Arc;
+
+use p2panda_core::SigningKey;
+use rhio_core::settings::router::Settings;
+use rhio_nats::state::StateStore;
+use rhio_net::advertiser::{AdvertisedLogs, Advertiser};
+use rhio_net::discovery::Discovery;
+use rhio_net::gossip::{Gossip, Topics};
+use rhio_net::introducer::Introducer;
+use rhio_net::links::Links;
+use rhio_net::mdns;
+use rhio_net::place::Place;
+
+use crate::replication::peer_records;
+use crate::router::reconcile::gate::Gate;
+use crate::router::tasks::Tasks;
+
+pub fn start(
+    settings: &Settings,
+    key: &SigningKey,
+    links: &Links,
+    state: &Arc<StateStore>,
+    logs: Arc<dyn AdvertisedLogs>,
+    tasks: &Tasks,
+    gate: &Gate,
+) -> Arc<Gossip> {
+    let place = Arc::new(Place::new(links.clone(), settings.addresses.clone()));
+    let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
+    let advertiser = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
+    let introducer = || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
+    let topics = Topics {
+        discovery: settings.discovery.then(discovery),
+        advertiser: settings.gossip.then(advertiser),
+        // An introduction to a replica is useless without its advertisements.
+        introducer: settings.gossip.then(introducer),
+    };
+    let gossip = Arc::new(Gossip::new(links.clone(), place, topics.clone()));
+    tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
+    if let Some(discovery) = topics.discovery {
+        let (gate, records) =
+            (gate.clone(), peer_records::keep(Arc::clone(state), Arc::clone(&discovery), tasks.stop.clone()));
+        tasks.spawn_cancellable(async move {
+            // It drops the stored addresses of nodes that are not in the directory.
+            gate.loaded(None).await;
+            records.await;
+        });
+        tasks.spawn(|stop| async move { discovery.run(stop).await });
+    }
+    if let Some(advertiser) = topics.advertiser {
+        tasks.spawn(|stop| async move { advertiser.run(stop).await });
+    }
+    if let Some(introducer) = topics.introducer {
+        tasks.spawn(|stop| async move { introducer.run(stop).await });
+    }
+    if settings.mdns {
+        let (me, network_id, links) = (key.verifying_key().into(), settings.network_id.clone(), links.clone());
+        tasks.spawn(|stop| async move { mdns::run(me, &network_id, links, stop).await });
+    }
+    gossip
+}

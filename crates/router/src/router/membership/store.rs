@@ -1,0 +1,123 @@
+//! Keeps the roster in the state stream. A change takes effect once it is durable.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rhio_core::settings::router::Node;
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{SharedRecord, StateError, StateStore};
+use tokio::sync::Notify;
+use tracing::{debug, warn};
+
+use crate::router::reconcile::Reconciler;
+use crate::router::roster::Roster;
+use crate::runtime::clock::now_millis;
+use crate::runtime::supervisor::backoff;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// How often a roster that is in use is compared with the stored one.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+/// Syncs that fail in a row before health is degraded.
+const TOLERATED_FAILURES: u32 = 5;
+
+pub struct RosterStore {
+    state: Arc<StateStore>,
+    reconciler: Arc<Reconciler>,
+    record: SharedRecord<Roster>,
+    /// A write has begun. Its outcome may be unknown.
+    written: Notify,
+    failure: Mutex<Option<Diagnostic>>,
+}
+
+impl RosterStore {
+    pub fn new(state: Arc<StateStore>, reconciler: Arc<Reconciler>) -> Self {
+        let record = SharedRecord::new(StateSubject::Peers);
+        Self { state, reconciler, record, written: Notify::new(), failure: Mutex::default() }
+    }
+
+    /// Why the roster is not in sync with the state stream.
+    pub fn failure(&self) -> Option<Diagnostic> {
+        self.failure.lock().clone()
+    }
+
+    /// Applies `change`, which also gets the entries of `nodes`, to the latest roster. Nothing is stored when it refuses.
+    pub async fn update<T, E>(
+        &self,
+        change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,
+    ) -> Result<Result<T, E>, StateError> {
+        let (mut record, stored) = self.record.lock(&self.state).await?;
+        let stored = stored.unwrap_or_default();
+        let known = self.reconciler.with_roster(Roster::clone);
+        let is_lost = stored.version < known.version;
+        let mut roster = if is_lost { known } else { stored.clone() };
+        // The peers are in effect even if the write below fails, for example on a full stream.
+        self.reconciler.set_roster(roster.clone());
+
+        let configured = self.reconciler.configured();
+        roster.tidy(&configured, now_millis());
+        let outcome = change(&mut roster, &configured);
+        roster.tidy(&configured, now_millis());
+        if outcome.is_ok() && roster != stored {
+            roster.version = roster.version.saturating_add(1);
+            self.written.notify_one();
+            record.write(&roster).await?;
+            self.reconciler.set_roster(roster);
+            if is_lost {
+                warn!(
+                    code = "peers_restored",
+                    "the state stream lost the joined peers; stored them again from memory, no action needed"
+                );
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// Loads the roster and keeps it in sync. A node that never had one sends no further requests.
+    pub async fn run(&self) {
+        let mut backoff = backoff();
+        let mut failures = 0;
+        loop {
+            let outcome = self.sync().await;
+            failures = if outcome.is_ok() { 0 } else { failures + 1 };
+            self.report(outcome.err().as_ref(), failures);
+            if failures > 0 {
+                // The stream may have been deleted. The next sync reports what still fails.
+                let _ = self.state.ensure().await;
+                tokio::time::sleep(backoff.next_delay()).await;
+                continue;
+            }
+            backoff.reset();
+            if self.reconciler.with_roster(|roster| roster.version == 0) {
+                self.written.notified().await;
+            }
+            tokio::time::sleep(SYNC_INTERVAL).await;
+        }
+    }
+
+    async fn sync(&self) -> Result<(), StateError> {
+        self.update(|_, _| Ok::<(), ()>(())).await.map(drop)
+    }
+
+    fn report(&self, error: Option<&StateError>, failures: u32) {
+        let failure = error.map(|error| Diagnostic::new(ErrorCode::from(error), error.to_string()));
+        if let Some(failure) = &failure {
+            debug!(error = %failure, "failed to sync the joined peers with the state stream; retrying");
+            if failure.cause() == ErrorCode::StateDamaged {
+                // No retry repairs it, and the configured peers are still served.
+                self.reconciler.set_roster(self.reconciler.with_roster(Roster::clone));
+            } else {
+                self.reconciler.set_load_failure(failure.clone());
+            }
+        }
+        // The health checks report an unreachable NATS.
+        let is_ours = matches!(error, Some(StateError::Damaged { .. }))
+            || failure.as_ref().is_some_and(|failure| failure.cause() == ErrorCode::StateFull);
+        let failure = failure.filter(|_| is_ours && failures >= TOLERATED_FAILURES);
+        let mut shown = self.failure.lock();
+        if let (None, Some(failure)) = (&*shown, &failure) {
+            warn!(code = failure.code(), remedy = failure.remedy(), "cannot sync the joined peers: {failure}");
+        }
+        *shown = failure;
+    }
+}

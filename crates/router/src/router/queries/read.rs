@@ -1,0 +1,86 @@
+//! Reads an object's content for a user.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use rhio_api::{CommandError, ErrorKind};
+
+use super::catalog::CatalogObject;
+use crate::objects::reader::{CacheStats, Wanted};
+use crate::router::Router;
+use crate::runtime::timeouts::RESPONSE_TIMEOUT;
+
+impl Router {
+    /// Streams a range of an object from the local bucket or from peers, verified against its hash. Returns once the first
+    /// bytes are verified, which includes the time that a provider needs to rehash the object. Dropping the stream
+    /// cancels the read.
+    ///
+    /// # Errors
+    /// When the range exceeds the object, or no provider delivers it.
+    pub async fn read(
+        &self,
+        object: &CatalogObject,
+        range: Range<u64>,
+    ) -> Result<BoxStream<'static, Result<Bytes, CommandError>>, CommandError> {
+        self.reads.open(&self.layers.objects, wanted(object, &range)?, range).await
+    }
+
+    /// Like [`read`](Self::read), with the block cache and readahead for objects that are not local.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn read_cached(
+        self: &Arc<Self>,
+        object: &CatalogObject,
+        range: Range<u64>,
+    ) -> Result<BoxStream<'static, Result<Bytes, CommandError>>, CommandError> {
+        if object.is_local {
+            return self.read(object, range).await;
+        }
+        let wanted = wanted(object, &range)?;
+        self.read_ahead(&wanted, &range);
+        self.reads.open_cached(&self.layers.objects, wanted, range).await
+    }
+
+    /// Whether the object's author is this node or a connected peer.
+    pub fn is_author_online(&self, object: &CatalogObject) -> bool {
+        let cx = &self.layers.objects;
+        object.author == cx.me || cx.replication.links.get(&object.author).is_some()
+    }
+
+    /// The size and the counters of the block cache.
+    pub fn cache_stats(&self) -> CacheStats {
+        self.reads.cache_stats()
+    }
+
+    /// Whether this node publishes the object, and a HEAD request confirms that the bucket still has this version.
+    pub async fn is_in_bucket(&self, object: &CatalogObject) -> bool {
+        let cx = &self.layers.objects;
+        let publication = cx.registry.publication(&object.bucket).filter(|_| object.author == cx.me);
+        let Some(publication) = publication else { return false };
+        let head = tokio::time::timeout(RESPONSE_TIMEOUT, publication.bucket.head(&object.key)).await;
+        let Ok(Ok(Some(stored))) = head else { return false };
+        let inventory = publication.inventory();
+        let listed = inventory.get(&object.key).filter(|listed| object.hash == Some(listed.hash()));
+        listed.is_some_and(|listed| listed.is_version_at_any_time(stored.size, &stored.etag.0))
+    }
+}
+
+/// Checks that the object has content, and that the range is within it.
+pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<Wanted, CommandError> {
+    let (key, size) = (object.key.clone(), object.size);
+    let Some(hash) = object.hash else {
+        let reason = format!("the author cannot read '{key}'; run 'rhio status' on the author");
+        return Err(CommandError::unavailable(reason));
+    };
+    if range.start > range.end || range.end > size {
+        return Err(CommandError::new(
+            ErrorKind::InvalidRange,
+            format!("the range is outside '{key}', which has {size} bytes"),
+        ));
+    }
+    let (author, bucket, is_local) = (object.author, object.bucket.clone(), object.is_local);
+    Ok(Wanted { author, bucket, key, hash, size, is_local })
+}

@@ -1,0 +1,104 @@
+//! Connects a validator: sets the source of verdicts, and lists the objects that need one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_api::CommandError;
+use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::{CatalogEntry, Put};
+use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
+use tokio::sync::broadcast;
+
+use crate::objects::validation::{Candidate, Verdicts};
+use crate::router::Router;
+
+/// How long a subscription may take to respond. One that is loading reports a change when it has finished.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A position among all candidates. The default is the start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CandidateCursor {
+    /// The id of a publication or subscription.
+    entry: String,
+    slot: usize,
+}
+
+impl Router {
+    /// Sets where subscriptions with `require: valid` look up verdicts. Without a source they hold back everything.
+    pub fn set_verdicts(&self, verdicts: Option<Arc<dyn Verdicts>>) {
+        self.layers.objects.validation.verdicts.send_replace(verdicts);
+    }
+
+    /// Objects as they are published, stored or held back; some repeat. After `None` or a lag, only
+    /// [`Router::candidates`] has them all.
+    pub fn candidate_changes(&self) -> broadcast::Receiver<Option<Arc<Candidate>>> {
+        self.layers.objects.validation.candidates.subscribe()
+    }
+
+    /// An object with this content that this node publishes, or else has stored, or else holds back.
+    ///
+    /// # Errors
+    /// When there is none so far, and a subscription's catalog is still loading.
+    pub async fn candidate(&self, hash: BlobHash) -> Result<Option<Candidate>, CommandError> {
+        let cx = &self.layers.objects;
+        for publication in cx.registry.publications() {
+            let put = publication.inventory().find(&hash).next().map(|(key, known)| known.put(key.clone()));
+            if let Some(put) = put {
+                return Ok(publication.candidate(cx.me, &CatalogEntry::Put(put)));
+            }
+        }
+        let mut found = Ok(None);
+        for subscription in cx.registry.subscriptions() {
+            let locate = subscription.queries.read(move |plan| plan.locate_selected(&hash).and_then(stored_put));
+            match tokio::time::timeout(QUERY_TIMEOUT, locate).await.ok().flatten() {
+                Some(Some((put, true))) => return Ok(Some(subscription.candidate(&put, true))),
+                Some(Some((put, false))) if subscription.requires_valid => {
+                    found = Ok(Some(subscription.candidate(&put, false)));
+                }
+                None if matches!(found, Ok(None)) => {
+                    found =
+                        Err(CommandError::unavailable(format!("the catalog of '{}' is loading", subscription.remote)));
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+
+    /// At most `max` objects that this node publishes, has stored or holds back, and the next page's cursor. A page before the
+    /// last may be empty.
+    pub async fn candidates(&self, cursor: &CandidateCursor, max: usize) -> (Vec<Candidate>, Option<CandidateCursor>) {
+        let cx = &self.layers.objects;
+        let (publications, subscriptions) = (cx.registry.publications(), cx.registry.subscriptions());
+        let ids = publications.iter().map(|entry| entry.status.id());
+        let ids = ids.chain(subscriptions.iter().map(|entry| entry.status.id()));
+        let Some(id) = ids.clone().filter(|id| **id >= *cursor.entry).min() else { return (Vec::new(), None) };
+        let from = if id == cursor.entry { cursor.slot } else { 0 };
+        let (candidates, slot) = if let Some(publication) = publications.iter().find(|entry| entry.status.id() == id) {
+            let (entries, slot) = publication.inventory().page(from, max);
+            (entries.iter().filter_map(|entry| publication.candidate(cx.me, entry)).collect(), slot)
+        } else if let Some(subscription) = subscriptions.iter().find(|entry| entry.status.id() == id) {
+            let page = subscription.queries.read(move |plan| page(plan, from, max));
+            let (puts, slot) = tokio::time::timeout(QUERY_TIMEOUT, page).await.ok().flatten().unwrap_or_default();
+            let puts = puts.iter().filter(|(_, is_stored)| *is_stored || subscription.requires_valid);
+            (puts.map(|(put, is_stored)| subscription.candidate(put, *is_stored)).collect(), slot)
+        } else {
+            Default::default()
+        };
+        let next = match slot {
+            Some(slot) => Some((id, slot)),
+            None => ids.filter(|other| *other > id).min().map(|other| (other, 0)),
+        };
+        (candidates, next.map(|(entry, slot)| CandidateCursor { entry: entry.to_owned(), slot }))
+    }
+}
+
+/// The selected objects of one page, and whether each is stored.
+fn page(plan: &TransferPlan, from: usize, max: usize) -> (Vec<(Put, bool)>, Option<usize>) {
+    let (listed, next) = plan.page(from, max);
+    (listed.iter().filter_map(|object| stored_put(plan.live_object(&object.key)?)).collect(), next)
+}
+
+fn stored_put(object: LiveObject) -> Option<(Put, bool)> {
+    Some((object.known?.put(object.key.clone()), object.is_stored))
+}

@@ -1,0 +1,421 @@
+//! Waits until nodes have signed for what a stream or bucket held at the call.
+//!
+//! Each wait is a task that its caller polls with a token. The token also carries the stream's snapshot, so another process
+//! can resume the wait; a bucket is listed again there.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rhio_api::{CommandError, ErrorKind};
+use rhio_core::id::PublicKey;
+use rhio_core::receipts::missing::{Missing, Tally};
+use rhio_core::receipts::objects::MAX_NODES;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::receipts::{self, ReaderReceipts, is_unsupported};
+use crate::messages::publication::Publication;
+use crate::messages::receipts::wait::{Snapshot, StreamWait};
+use crate::objects::receipts::wait::{BucketWait, MAX_OBJECTS};
+use crate::replication::receipts::audit::{self, Auditor, Audits, Progress};
+use crate::router::layers::Layers;
+use crate::router::{Kind, Router};
+use crate::runtime::clock::now_millis;
+
+const MAX_WAITS: usize = 256;
+/// A wait that nobody polls for this long is dropped.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time between two evaluations: at least, and at most while no receipt changes.
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+/// How long after the start joined peers may still be unknown.
+const STARTUP_MILLIS: u64 = 10_000;
+/// How long after the start a node that is not connected may just be reconnecting.
+const RECONNECT_MILLIS: u64 = 5_000;
+/// A wait that would succeed on an audit older than this repeats its audits, once.
+const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
+
+/// One poll of a wait.
+#[derive(Clone, Debug)]
+pub struct WaitRequest {
+    /// `BUCKET`, `BUCKET/PREFIX` or `STREAM`.
+    pub target: String,
+    /// The nodes that have to sign.
+    pub nodes: Vec<String>,
+    /// How many of them have to sign for each object; `None` for all.
+    pub copies: Option<usize>,
+    /// From the previous response; `None` starts a wait.
+    pub token: Option<String>,
+    /// How long to wait for a verdict.
+    pub timeout: Duration,
+}
+
+/// How a wait stands.
+#[derive(Clone, Debug, Default)]
+pub struct WaitProgress {
+    /// For the next poll.
+    pub token: String,
+    /// The nodes, with their names. [`Missing::node`] is an index into them.
+    pub nodes: Vec<(PublicKey, Option<String>)>,
+    /// Whether every node has signed for everything; `None` while that may still happen.
+    pub verdict: Option<bool>,
+    /// One for the stream or bucket; two if a stream and a bucket have the target's name.
+    pub parts: Vec<WaitPart>,
+    /// One for each node, once the target is listed.
+    pub audits: Vec<NodeAudit>,
+    /// Why the last evaluation failed. It is retried.
+    pub error: Option<String>,
+}
+
+/// Whether a node has checked its destination for a wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AuditState {
+    /// Not yet. None of its receipts count.
+    #[default]
+    Pending,
+    /// The check has failed and is retried. None of its receipts count.
+    Failed,
+    /// It is not connected. Its stored receipts count.
+    Offline,
+    /// It has. Its receipts count from then on.
+    Audited,
+}
+
+/// One node's audit.
+#[derive(Clone, Debug, Default)]
+pub struct NodeAudit {
+    /// How it stands.
+    pub state: AuditState,
+    /// Why it has failed.
+    pub error: Option<String>,
+    /// How many replicated objects it has found missing or changed.
+    pub lost: u64,
+    /// Whether the node deletes its copies when this node does; `None` without an audit.
+    pub follows_deletes: Option<bool>,
+    /// The age of an offline node's latest receipt for the target.
+    pub receipt_age: Option<Duration>,
+}
+
+/// The stream or the bucket of a wait.
+#[derive(Clone, Debug)]
+pub struct WaitPart {
+    /// Which of them.
+    pub kind: Kind,
+    /// How many messages or objects are waited for.
+    pub total: u64,
+    /// How many more are other authors', and are not waited for.
+    pub foreign: u64,
+    /// What is missing.
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Target {
+    stream: Option<String>,
+    /// With the prefix.
+    bucket: Option<(String, String)>,
+    nodes: Vec<PublicKey>,
+    copies: usize,
+}
+
+#[derive(Clone, Default)]
+struct State {
+    snapshot: Option<Snapshot>,
+    progress: WaitProgress,
+    refusal: Option<CommandError>,
+}
+
+type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
+
+/// The running waits.
+pub struct Waits {
+    running: Running,
+    objects: Arc<Semaphore>,
+    /// Reports run one at a time.
+    report: tokio::sync::Mutex<()>,
+}
+
+impl Default for Waits {
+    fn default() -> Self {
+        Self { running: Arc::default(), objects: Arc::new(Semaphore::new(MAX_OBJECTS)), report: Default::default() }
+    }
+}
+
+impl Router {
+    /// For each publication and reader: what the reader has not signed for.
+    pub async fn receipts(&self) -> Vec<ReaderReceipts> {
+        let _turn = self.waits.report.lock().await;
+        receipts::report(&self.layers).await
+    }
+
+    /// Starts or polls a wait.
+    ///
+    /// # Errors
+    /// When the target or a node is unknown, a node cannot sign for the target, or a limit is reached.
+    pub async fn wait(&self, request: WaitRequest) -> Result<WaitProgress, CommandError> {
+        let is_starting = now_millis().saturating_sub(self.layers.objects.started) < STARTUP_MILLIS;
+        let target = self.wait_target(&request).map_err(|error| match error.kind {
+            ErrorKind::NotFound if is_starting && request.token.is_some() => CommandError::unavailable(error.reason),
+            _ => error,
+        })?;
+        let (id, snapshot) = match &request.token {
+            Some(token) => {
+                let decoded = hex::decode(token).ok().and_then(|json| serde_json::from_slice(&json).ok());
+                decoded.ok_or_else(|| CommandError::invalid("the token is not one that a wait returned"))?
+            }
+            None => (fastrand::u64(..), None),
+        };
+        let mut state = self.attach(id, &target, snapshot)?;
+        let is_over = |state: &State| state.progress.verdict.is_some() || state.refusal.is_some();
+        let _ = timeout(request.timeout, state.wait_for(is_over)).await;
+        let State { snapshot, progress, refusal } = state.borrow().clone();
+        if let Some(error) = refusal {
+            return Err(error);
+        }
+        let nodes = target.nodes.iter().map(|node| (*node, self.layers.replication.links.name(node))).collect();
+        Ok(WaitProgress {
+            token: hex::encode(serde_json::to_vec(&(id, snapshot)).unwrap_or_default()),
+            nodes,
+            ..progress
+        })
+    }
+
+    fn attach(
+        &self,
+        id: u64,
+        target: &Target,
+        snapshot: Option<Snapshot>,
+    ) -> Result<watch::Receiver<State>, CommandError> {
+        let mut running = self.waits.running.lock();
+        if let Some((known, state)) = running.get(&id) {
+            let mismatch = || CommandError::invalid("the token belongs to a wait for another target or other nodes");
+            return (known == target).then(|| state.subscribe()).ok_or_else(mismatch);
+        }
+        if running.len() >= MAX_WAITS {
+            return Err(CommandError::unavailable(format!("{MAX_WAITS} waits are running; try again")));
+        }
+        let (sender, state) = watch::channel(State { snapshot, ..State::default() });
+        running.insert(id, (target.clone(), sender.clone()));
+        let (cx, target, budget) = (self.layers.clone(), target.clone(), Arc::clone(&self.waits.objects));
+        let running = Arc::clone(&self.waits.running);
+        self.tasks.spawn_cancellable(async move {
+            tokio::select! {
+                () = run(&cx, &target, &budget, &sender) => {}
+                () = abandoned(&sender) => {}
+            }
+            running.lock().remove(&id);
+        });
+        Ok(state)
+    }
+
+    fn wait_target(&self, request: &WaitRequest) -> Result<Target, CommandError> {
+        let Layers { replication, messages, objects } = &self.layers;
+        let (name, prefix) = request.target.split_once('/').unwrap_or((&request.target, ""));
+        let mut streams = messages.registry.publications();
+        streams.retain(|publication| publication.stream == request.target);
+        let bucket = objects.registry.publication(name);
+        if streams.is_empty() && bucket.is_none() {
+            return Err(CommandError::not_found(format!("this node publishes no bucket or stream '{name:.200}'")));
+        }
+        if let Some(published) = bucket.as_ref().map(|publication| &publication.filter.prefix) {
+            if !prefix.starts_with(published) && !published.starts_with(prefix) {
+                return Err(CommandError::not_found(format!("bucket '{name}' is published only under '{published}'")));
+            }
+            objects.store.buckets().find_in(name, prefix).map_err(|error| CommandError::invalid(error.to_string()))?;
+        }
+        if !(1..=MAX_NODES).contains(&request.nodes.len()) {
+            return Err(CommandError::invalid(format!("a wait needs 1 to {MAX_NODES} nodes")));
+        }
+        let mut nodes = Vec::new();
+        for name in &request.nodes {
+            let node = self.resolve_node(name)?;
+            let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
+            let mut readerships = streams.iter().map(|of| &of.readership).chain(bucket.iter().map(|of| &of.readership));
+            let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
+                || replication.links.known().contains(&node)
+                || replication.links.get(&node).is_some()
+                || replication.receipts.has_signer(&node);
+            if node == replication.me {
+                return refuse(ErrorKind::InvalidRequest, "is this node; name a subscriber");
+            }
+            if !is_known {
+                return refuse(ErrorKind::NotFound, "is unknown");
+            }
+            if !streams.is_empty() && !streams.iter().any(|of| of.readership.admits(&node))
+                || bucket.as_ref().is_some_and(|of| !of.readership.admits(&node))
+            {
+                return refuse(ErrorKind::NotFound, "is not allowed to read this target");
+            }
+            if is_unsupported(&self.layers, &node) {
+                return refuse(ErrorKind::Conflict, "runs an older release: receipts not supported");
+            }
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        let copies = request.copies.unwrap_or(nodes.len());
+        if !(1..=nodes.len()).contains(&copies) {
+            return Err(CommandError::invalid(format!(
+                "copies must be 1 to {}, the number of different nodes",
+                nodes.len()
+            )));
+        }
+        if copies < nodes.len() && !streams.is_empty() {
+            return Err(CommandError::invalid("copies applies only to buckets"));
+        }
+        let stream = (!streams.is_empty()).then(|| request.target.clone());
+        Ok(Target { stream, bucket: bucket.map(|_| (name.to_owned(), prefix.to_owned())), nodes, copies })
+    }
+}
+
+/// Resolves once nobody has polled for a while.
+async fn abandoned(state: &watch::Sender<State>) {
+    let mut polled = Instant::now();
+    while polled.elapsed() < IDLE_TIMEOUT {
+        sleep(MIN_INTERVAL).await;
+        if state.receiver_count() > 0 {
+            polled = Instant::now();
+        }
+    }
+}
+
+/// Evaluates until a caller has taken the verdict. One that is not taken at once is evaluated again, so it is never stale.
+async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
+    let (mut stream, mut bucket) = (None, None);
+    let mut receipts = cx.replication.receipts.changes();
+    let (mut auditor, mut has_repeated) = (start_audits(cx, target), false);
+    loop {
+        let (started, mut audits) = (Instant::now(), Audits::default());
+        let evaluating = async {
+            if let Some(name) = target.stream.as_ref().filter(|_| stream.is_none()) {
+                let resumed = state.borrow().snapshot;
+                let wait = StreamWait::begin(&cx.messages, name, target.nodes.len(), resumed).await?;
+                state.send_modify(|state| state.snapshot = Some(wait.snapshot));
+                stream = Some(wait);
+            }
+            if let Some((name, prefix)) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
+                match BucketWait::begin(&cx.objects, (name, prefix), budget).await? {
+                    Ok(wait) => bucket = Some(wait),
+                    Err(refusal) => return Ok(Err(refusal)),
+                }
+            }
+            audits = auditor.audits.borrow_and_update().clone();
+            evaluate(cx, target, &audits, stream.as_mut(), bucket.as_mut()).await.map(Ok)
+        };
+        let outcome: anyhow::Result<Result<Vec<WaitPart>, CommandError>> = evaluating.await;
+        let is_complete = matches!(&outcome, Ok(Ok(parts)) if parts.iter().all(|part| part.missing.is_empty()));
+        if is_complete && !has_repeated && audits.any_older_than(MAX_AUDIT_AGE) {
+            (auditor, has_repeated) = (start_audits(cx, target), true);
+            continue;
+        }
+        state.send_modify(|State { progress, refusal, .. }| match outcome {
+            Ok(Ok(mut parts)) => {
+                let mut missing = parts.iter().flat_map(|part| &part.missing).peekable();
+                progress.verdict = match missing.peek() {
+                    None => Some(true),
+                    Some(_) => missing.any(|missing| missing.reason.is_final()).then_some(false),
+                };
+                progress.audits = target.nodes.iter().map(|node| node_audit(cx, target, node, &audits)).collect();
+                if progress.verdict == Some(false) {
+                    // Nothing is known about a node whose audit the failure has cut short.
+                    let is_pending =
+                        |node: usize| progress.audits.get(node).is_some_and(|of| of.state == AuditState::Pending);
+                    let is_known = |of: &Missing| of.reason.is_final() || !of.node.is_some_and(is_pending);
+                    parts.iter_mut().for_each(|part| part.missing.retain(is_known));
+                }
+                (progress.parts, progress.error) = (parts, None);
+            }
+            Ok(Err(error)) => *refusal = Some(error),
+            Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
+        });
+        let is_over = state.borrow().progress.verdict.is_some() || state.borrow().refusal.is_some();
+        if is_over && state.receiver_count() > 0 {
+            return;
+        }
+        sleep(MIN_INTERVAL.max(started.elapsed().min(MAX_INTERVAL))).await;
+        tokio::select! {
+            _ = receipts.changed() => {}
+            _ = auditor.audits.changed() => {}
+            () = sleep(MAX_INTERVAL) => {}
+        }
+    }
+}
+
+fn stream_publications(cx: &Layers, target: &Target) -> Vec<Arc<Publication>> {
+    let mut publications = cx.messages.registry.publications();
+    publications.retain(|publication| Some(&publication.stream) == target.stream.as_ref());
+    publications
+}
+
+fn start_audits(cx: &Layers, target: &Target) -> Auditor {
+    let (bucket, prefix) = target.bucket.clone().unzip();
+    let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
+    let identify = target.nodes.len() > 1;
+    let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects, identify, probe: None };
+    let grace = Duration::from_millis(
+        (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS),
+    );
+    Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + grace)
+}
+
+fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -> NodeAudit {
+    let none = NodeAudit::default();
+    match audits.0.get(node) {
+        None | Some(Progress::Pending) => none,
+        Some(Progress::Failed(reason)) => NodeAudit { state: AuditState::Failed, error: Some(reason.clone()), ..none },
+        Some(Progress::Offline) => {
+            NodeAudit { state: AuditState::Offline, receipt_age: receipt_age(cx, target, node), ..none }
+        }
+        Some(Progress::Audited(found, _)) => NodeAudit {
+            state: AuditState::Audited,
+            lost: found.lost,
+            follows_deletes: Some(found.follows_deletes),
+            ..none
+        },
+    }
+}
+
+fn receipt_age(cx: &Layers, target: &Target, node: &PublicKey) -> Option<Duration> {
+    let bucket = target.bucket.as_ref().and_then(|(name, _)| cx.objects.registry.publication(name));
+    let mut logs = Vec::from_iter(bucket.and_then(|of| of.view().borrow().as_ref().map(|view| view.log)));
+    for publication in stream_publications(cx, target) {
+        let of = publication.logs().borrow().clone();
+        logs.extend(of.closed.iter().map(|log| log.descriptor.id()).chain(of.live.map(|live| live.log)));
+    }
+    let receipts = logs.into_iter().flat_map(|log| cx.replication.receipts.of(log));
+    let signed = receipts.filter(|receipt| receipt.signer() == *node).map(|receipt| receipt.claim().time).max()?;
+    Some(Duration::from_millis(now_millis().saturating_sub(signed)))
+}
+
+async fn evaluate(
+    cx: &Layers,
+    Target { nodes, copies, .. }: &Target,
+    audits: &Audits,
+    stream: Option<&mut StreamWait>,
+    bucket: Option<&mut BucketWait>,
+) -> anyhow::Result<Vec<WaitPart>> {
+    let mut parts = Vec::new();
+    if let Some(wait) = stream {
+        let Tally(missing) = wait.evaluate(&cx.messages, nodes, audits).await?;
+        let foreign = wait.barrier.foreign();
+        parts.push(WaitPart {
+            kind: Kind::Messages,
+            total: wait.snapshot.messages.saturating_sub(foreign),
+            foreign,
+            missing,
+        });
+    }
+    if let Some(wait) = bucket {
+        let Tally(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
+        let rejected: u64 = wait.barrier.rejected.0.iter().map(|missing| missing.count).sum();
+        parts.push(WaitPart {
+            kind: Kind::Objects,
+            total: wait.barrier.total() + rejected,
+            foreign: wait.barrier.foreign(),
+            missing,
+        });
+    }
+    Ok(parts)
+}

@@ -1,0 +1,128 @@
+//! Holds the configuration and the roster, and reconciles the workers whenever either changes.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use rhio_core::id::PublicKey;
+use rhio_core::settings::router::{Desired, Node, Settings};
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::layers::Layers;
+use super::roster::Roster;
+use super::tasks::Tasks;
+use crate::status::diagnostic::Diagnostic;
+
+pub mod gate;
+pub mod names;
+pub mod placeholder;
+mod workers;
+
+use gate::{Gate, Load};
+use names::Resolved;
+use placeholder::Placeholder;
+
+pub struct Reconciler {
+    layers: Layers,
+    settings: Settings,
+    tasks: Tasks,
+    gate: Gate,
+    /// Held during a whole reconciliation, so that a reload and a join cannot interleave.
+    state: Mutex<State>,
+    /// The configured and the joined peers.
+    pub nodes: watch::Sender<Vec<Node>>,
+}
+
+#[derive(Default)]
+struct State {
+    configured: Desired,
+    roster: Roster,
+    view: View,
+}
+
+/// What status shows beyond the workers.
+#[derive(Clone, Default)]
+pub struct View {
+    /// The peers that `nodes` does not list.
+    pub joined: BTreeSet<PublicKey>,
+    pub placeholders: Vec<Placeholder>,
+    pub conditions: Vec<(String, Diagnostic)>,
+}
+
+impl Reconciler {
+    pub fn new(layers: Layers, settings: Settings, tasks: Tasks, gate: Gate) -> Self {
+        Self { layers, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
+    }
+
+    /// The entries of `nodes`.
+    pub fn configured(&self) -> Vec<Node> {
+        self.state.lock().configured.nodes.clone()
+    }
+
+    /// Reads the configuration.
+    pub fn with_configured<T>(&self, read: impl FnOnce(&Desired) -> T) -> T {
+        read(&self.state.lock().configured)
+    }
+
+    /// Reads the roster that is in effect.
+    pub fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> T {
+        read(&self.state.lock().roster)
+    }
+
+    /// Runs `read` while no reconciliation does, so that an entry is seen either as a placeholder or as a worker.
+    pub fn with_view<T>(&self, read: impl FnOnce(&View) -> T) -> T {
+        read(&self.state.lock().view)
+    }
+
+    pub fn set_configured(&self, configured: &Desired) {
+        let mut state = self.state.lock();
+        state.configured = configured.clone();
+        self.apply(&mut state, &self.gate.load());
+    }
+
+    /// Puts a stored roster into effect, and lets publishers start.
+    pub fn set_roster(&self, roster: Roster) {
+        let mut state = self.state.lock();
+        if state.roster != roster || self.gate.load() != Load::Done {
+            state.roster = roster;
+            self.apply(&mut state, &Load::Done);
+        }
+    }
+
+    /// Shows why the roster cannot be read, unless one is in effect.
+    pub fn set_load_failure(&self, failure: Diagnostic) {
+        let mut state = self.state.lock();
+        let failed = Load::Failed(failure);
+        if ![&Load::Done, &failed].contains(&&self.gate.load()) {
+            self.apply(&mut state, &failed);
+        }
+    }
+
+    fn apply(&self, state: &mut State, load: &Load) {
+        let Resolved { desired, blocked, mut conditions } =
+            names::resolve(&state.configured, &state.roster, self.layers.replication.me);
+        self.nodes.send_if_modified(|nodes| std::mem::replace(nodes, desired.nodes.clone()) != *nodes);
+        workers::apply(&self.layers, &self.settings, &self.tasks, &self.gate, &desired, &state.configured);
+        self.gate.set(load.clone());
+
+        if *load != Load::Done {
+            conditions.clear();
+        }
+        for (what, condition) in conditions.iter().filter(|condition| !state.view.conditions.contains(condition)) {
+            warn!(code = condition.code(), remedy = condition.remedy(), "{what}: {condition}");
+        }
+        let placeholder = |(entry, reason)| {
+            let before = state.view.placeholders.iter().find(|before| before.entry == entry).cloned();
+            let placeholder = before.unwrap_or_else(|| Placeholder::new(entry));
+            match load {
+                Load::Pending => {}
+                Load::Failed(failure) => placeholder.status.waiting(failure.clone()),
+                Load::Done => placeholder.status.waiting(reason),
+            }
+            placeholder
+        };
+        let placeholders = blocked.into_iter().map(placeholder).collect();
+        let joined = desired.nodes.iter().skip(state.configured.nodes.len()).map(|node| node.public_key).collect();
+        state.view = View { joined, placeholders, conditions };
+    }
+}

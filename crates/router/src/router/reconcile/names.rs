@@ -1,0 +1,94 @@
+//! Resolves the names in the configuration against the configured and joined peers. No IO.
+
+use rhio_core::id::PublicKey;
+use rhio_core::settings::router::{Desired, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
+
+use crate::router::roster::Roster;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// What can run now, and what cannot.
+#[derive(Debug, Default)]
+pub struct Resolved {
+    /// With joined peers in `nodes`, and only the subscriptions that can start.
+    pub desired: Desired,
+    /// The other subscriptions, each with the reason.
+    pub blocked: Vec<(Blocked, Diagnostic)>,
+    /// What degrades health besides those, each with what it is about.
+    pub conditions: Vec<(String, Diagnostic)>,
+}
+
+/// A subscription that has no worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    Subject(SubscribeSubject),
+    Bucket(SubscribeBucket),
+}
+
+fn not_joined(peer: &PeerRef) -> Diagnostic {
+    Diagnostic::new(ErrorCode::PeerNotJoined, format!("peer '{peer}' has not joined and is not named in 'nodes'"))
+}
+
+/// Whether a name that no peer has means this node.
+pub fn is_own_name(configured: &Desired, name: &str) -> bool {
+    name == "self" || configured.name.as_deref() == Some(name)
+}
+
+pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved {
+    let mut desired = Desired { nodes: roster.nodes(&configured.nodes), ..configured.clone() };
+    let (nodes, mut blocked) = (&desired.nodes, Vec::new());
+
+    // The configuration check cannot see that a name and a key are one joined author. The key wins: it may be running already.
+    let subjects = &configured.subscribe.nats_subjects;
+    let overlapped = |entry: &SubscribeSubject, author: PublicKey| {
+        subjects.iter().find(|other| {
+            (other.author == PeerRef::Key(author) && other.author != entry.author)
+                && other.stream == entry.stream
+                && other.conflict(entry).is_some()
+        })
+    };
+    desired.subscribe.nats_subjects.retain(|entry| {
+        let reason = match entry.author.resolve(nodes).map(|author| overlapped(entry, author)) {
+            Some(None) => return true,
+            Some(Some(other)) => Diagnostic::new(
+                ErrorCode::SubscriptionOverlaps,
+                format!(
+                    "'{}' overlaps '{}' from the same author into stream '{}'",
+                    entry.subject, other.subject, entry.stream
+                ),
+            ),
+            None => not_joined(&entry.author),
+        };
+        let reason = reason.of_collection(configured.repaired_streams.contains(&entry.stream));
+        blocked.push((Blocked::Subject(entry.clone()), reason));
+        false
+    });
+    desired.subscribe.s3_buckets.retain_mut(|entry| {
+        if let Fetch::Shard { among, .. } = &mut entry.fetch {
+            for member in among {
+                let is_me = matches!(&*member, PeerRef::Name(name) if is_own_name(configured, name));
+                *member = member.resolve(nodes).or(is_me.then_some(me)).map_or(member.clone(), PeerRef::Key);
+            }
+        }
+        // Without all of its members, a shard would assign other owners than they do.
+        let unknown =
+            [&entry.author].into_iter().chain(entry.fetch.members()).find(|peer| peer.resolve(nodes).is_none());
+        blocked.extend(unknown.map(|peer| (Blocked::Bucket(entry.clone()), not_joined(peer))));
+        unknown.is_none()
+    });
+
+    let mut conditions = Vec::new();
+    // A collection reports its own unresolved members.
+    let subjects =
+        desired.publish.nats_subjects.iter().filter(|entry| !desired.repaired_streams.contains(&entry.stream));
+    let subjects = subjects.map(|entry| (entry.subject.as_str(), &entry.allow));
+    let buckets = desired.publish.s3_buckets.iter().map(|entry| (entry.bucket.as_str(), &entry.allow));
+    for (source, allow) in subjects.chain(buckets) {
+        let unknown = allow.iter().flatten().filter(|peer| peer.resolve(nodes).is_none());
+        conditions.extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer))));
+    }
+    for (name, key) in roster.shadowed(&configured.nodes) {
+        let words = format!("joined peer {key} is ignored because 'nodes' gives its name '{name}' to another key");
+        conditions.push((format!("peer '{name}'"), Diagnostic::new(ErrorCode::PeerNameConflict, words)));
+    }
+    Resolved { desired, blocked, conditions }
+}

@@ -1,0 +1,232 @@
+//! Starts and stops workers to match the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rhio_core::id::PublicKey;
+use rhio_core::messages::subscriber::overlap::{self, Scope};
+use rhio_core::peers::access::Readers;
+use rhio_core::peers::grant::Offer;
+use rhio_core::settings::router::{
+    Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
+};
+use rhio_net::links::Directory;
+
+use super::gate::Gate;
+use crate::messages::publication::Publication;
+use crate::messages::subscription::Subscription;
+use crate::objects::publication::BucketPublication;
+use crate::objects::subscription::BucketSubscription;
+use crate::objects::subscription::no_bucket::NoBucket;
+use crate::replication::grant_issuer;
+use crate::router::layers::Layers;
+use crate::router::tasks::Tasks;
+use crate::runtime::supervisor::{Job, Supervised, reconcile};
+use crate::status::EntryStatus;
+use crate::{messages, objects};
+
+/// `desired` is `configured` with its names resolved.
+pub fn apply(
+    layers: &Layers,
+    settings: &Settings,
+    tasks: &Tasks,
+    gate: &Gate,
+    desired: &Desired,
+    configured: &Desired,
+) {
+    layers.replication.links.set_directory(directory(desired, settings, layers.replication.me));
+    reconcile_messages(&layers.messages, tasks, gate, desired);
+    // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not mistaken for
+    // local ones.
+    let destinations = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
+    layers.objects.store.set_destinations(destinations.collect());
+    let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
+    layers.objects.store.set_backups(backups.collect());
+    reconcile_objects(&layers.objects, tasks, gate, desired);
+    end_unsubscribed(layers);
+    tasks.spawn_cancellable(end_unpublished(layers.clone()));
+}
+
+/// The peers to accept and to dial.
+fn directory(desired: &Desired, settings: &Settings, me: PublicKey) -> Directory {
+    let Desired { nodes, publish, subscribe, .. } = desired;
+    let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
+    let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
+    let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
+    let members = subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
+    Directory {
+        nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
+        names: nodes.iter().filter_map(|node| Some((node.public_key, node.name.clone()?))).collect(),
+        open: desired.is_open,
+        allowed: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
+        wanted: authors
+            .chain(subscribe.s3_buckets.iter().map(|entry| &entry.author))
+            .chain(members.filter(|member| **member != PeerRef::Key(me)))
+            .filter_map(|peer| peer.resolve(nodes))
+            .collect(),
+        keeps_company: settings.discovery,
+        max_rate: desired.max_rate,
+        max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
+    }
+}
+
+/// Starts a publication's worker and grant issuer once the joined peers are loaded.
+fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, worker: Job, issuer: Job) {
+    let (gate, tracker) = (gate.clone(), tasks.tracker.clone());
+    let (status, stop) = (publication.status().clone(), publication.stop().clone());
+    tasks.tracker.spawn(stop.run_until_cancelled_owned(async move {
+        gate.loaded(Some(&status)).await;
+        tracker.spawn(worker);
+        tracker.spawn(issuer);
+    }));
+}
+
+/// Adds the author's name to a subscription's log events.
+fn name_author(status: &EntryStatus, desired: &Desired, author: PublicKey) {
+    let node = desired.nodes.iter().find(|node| node.public_key == author);
+    status.span().record("peer_name", node.and_then(|node| node.name.as_deref()));
+}
+
+/// A name that does not resolve admits nobody.
+fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
+    let allow: Option<Vec<PublicKey>> =
+        allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(&desired.nodes)).collect());
+    Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
+}
+
+/// The message subscriptions in their configured order, each with its author and the subjects that it writes.
+fn with_scopes(desired: &Desired) -> Vec<(&SubscribeSubject, PublicKey, Scope)> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (index, entry) in desired.subscribe.nats_subjects.iter().enumerate() {
+        if let Some(author) = entry.author.resolve(&desired.nodes) {
+            groups.entry((author, &entry.stream)).or_default().push((index, entry));
+        }
+    }
+    let mut all = BTreeMap::new();
+    for ((author, _), group) in groups {
+        let scopes = overlap::scopes(&group.iter().map(|(_, entry)| entry.overlap_entry()).collect::<Vec<_>>());
+        all.extend(group.into_iter().zip(scopes).map(|((index, entry), scope)| (index, (entry, author, scope))));
+    }
+    all.into_values().collect()
+}
+
+fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
+    cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
+    let update = |running: &Publication, entry: &PublishSubject| {
+        running.set_max_direct(entry.max_direct);
+        running.set_readers(readers(desired, entry.allow.as_deref()));
+        running.demand(entry.signatures);
+        running.set_consumers(entry.consumers.clone());
+        running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
+        running.status.set_label(entry.name.clone());
+    };
+    cx.registry.set_publications(reconcile(
+        &cx.registry.publications(),
+        &desired.publish.nats_subjects,
+        |running, entry| running.filter == entry.subject && running.stream == entry.stream,
+        update,
+        |entry| {
+            let (filter, stream, stop) = (entry.subject.clone(), entry.stream.clone(), tasks.stop.child_token());
+            let publication =
+                Arc::new(Publication::new(filter, stream, readers(desired, entry.allow.as_deref()), stop));
+            update(&publication, entry);
+            let worker = messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication));
+            let issuer = messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            spawn_publisher(tasks, gate, &*publication, worker, issuer);
+            Some(publication)
+        },
+    ));
+    cx.registry.set_subscriptions(reconcile(
+        &cx.registry.subscriptions(),
+        &with_scopes(desired),
+        |running, (entry, author, scope)| running.author == *author && running.is(entry, scope),
+        |running, (entry, ..)| {
+            running.update(entry);
+            running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
+            name_author(&running.status, desired, running.author);
+        },
+        |&(entry, author, ref scope)| {
+            let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
+            subscription.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
+            name_author(&subscription.status, desired, author);
+            tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
+            tasks.tracker.spawn(messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));
+            let unmatched = messages::subscriber::unmatched::run(Arc::clone(cx), Arc::clone(&subscription));
+            tasks.tracker.spawn(subscription.stop.clone().run_until_cancelled_owned(unmatched));
+            Some(subscription)
+        },
+    ));
+}
+
+fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
+    let (published, subscribed) = (&desired.publish.s3_buckets, &desired.subscribe.s3_buckets);
+    let update = |running: &BucketPublication, entry: &PublishBucket| {
+        running.status.set_label(entry.name.clone());
+        running.set_max_direct(entry.max_direct);
+        running.set_readers(readers(desired, entry.allow.as_deref()));
+    };
+    cx.registry.set_publications(reconcile(
+        &cx.registry.publications(),
+        published,
+        |running, entry| {
+            running.bucket.name() == entry.bucket
+                && running.filter == entry.filter
+                && running.commit_markers == entry.commit_markers
+        },
+        update,
+        |entry| {
+            let bucket = cx.store.bucket_in(&entry.bucket, &entry.filter.prefix)?;
+            let readers = readers(desired, entry.allow.as_deref());
+            let (mut publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
+            (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
+            update(&publication, entry);
+            let publication = Arc::new(publication);
+            let worker = objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
+            let issuer = objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            spawn_publisher(tasks, gate, &*publication, worker, issuer);
+            Some(publication)
+        },
+    ));
+    let update = |running: &BucketSubscription, entry: &SubscribeBucket| {
+        running.status.set_label(entry.name.clone());
+        running.control.set_paused_by_config(entry.paused);
+        name_author(&running.status, desired, running.author);
+    };
+    cx.registry.set_subscriptions(reconcile(
+        &cx.registry.subscriptions(),
+        subscribed,
+        |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
+        update,
+        |entry| {
+            let bucket = match entry.destination() {
+                Some((bucket, scope)) => cx.store.bucket_in(&bucket, &scope)?,
+                None => Arc::new(NoBucket),
+            };
+            let author = entry.author.resolve(&desired.nodes)?;
+            let subscription =
+                Arc::new(BucketSubscription::new(entry, bucket, (author, cx.me), tasks.stop.child_token()));
+            update(&subscription, entry);
+            tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
+            tasks.tracker.spawn(objects::receipts::statements::run(cx, Arc::clone(&subscription)));
+            Some(subscription)
+        },
+    ));
+}
+
+/// Withdraws the receipts of subscriptions that were removed.
+fn end_unsubscribed(layers: &Layers) {
+    let streams = layers.messages.registry.subscriptions();
+    let buckets = layers.objects.registry.subscriptions();
+    let ids = streams.iter().map(|of| of.status.id()).chain(buckets.iter().map(|of| of.status.id()));
+    layers.replication.receipts.board.retain(ids);
+}
+
+/// Revokes the forwarding grants of publications that were removed.
+async fn end_unpublished(Layers { replication, messages, objects }: Layers) {
+    replication.grants.loaded().await;
+    let subjects = messages.registry.publications().into_iter();
+    let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });
+    let buckets = objects.registry.publications().into_iter().map(|of| Offer::Bucket(of.bucket.name().to_owned()));
+    let offered: BTreeSet<String> = subjects.chain(buckets).map(|offer| offer.name()).collect();
+    grant_issuer::end_unpublished(&replication, &offered);
+}

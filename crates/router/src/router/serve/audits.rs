@@ -1,0 +1,85 @@
+//! Serves an author's request to check the destinations of this node's subscriptions to it.
+
+use rhio_core::id::PublicKey;
+use rhio_core::settings::router::Deletes;
+use rhio_core::subject::Filter;
+use rhio_core::wire::CloseCode;
+use rhio_net::links::Incoming;
+use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, MAX_AUDIT_LEN};
+use rhio_net::stream::StreamError;
+use tokio::time::timeout;
+
+use super::destination_probes;
+use crate::replication::receipts::audit::{AUDIT_TIMEOUT, Findings, Request, Response};
+use crate::replication::session_error::SessionError;
+use crate::router::layers::Layers;
+use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
+
+pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), SessionError> {
+    let Incoming { peer, mut reader, mut writer, .. } = incoming;
+    let is_author = cx.replication.receipts.board.providers().contains_key(&peer);
+    let Some(_share) = cx.replication.receipts.audits.try_take(peer) else {
+        writer.reset(CloseCode::Unavailable);
+        return Ok(());
+    };
+    let response = if is_author {
+        let reading = reader.next_extension(AUDIT_REQUEST, MAX_AUDIT_LEN);
+        let payload = within::<_, SessionError>(RESPONSE_TIMEOUT, reading).await?.unwrap_or_default();
+        let request: Request = serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)?;
+        if let Some(probe) = request.probe {
+            return Box::pin(destination_probes::serve(cx, peer, probe, reader, writer)).await;
+        }
+        tokio::select! {
+            outcome = timeout(AUDIT_TIMEOUT, audit(cx, peer, &request)) => {
+                outcome.unwrap_or_else(|_| Err("timed out".to_owned())).map_or_else(Response::Failed, Response::Audited)
+            }
+            _ = reader.next_extension(AUDIT_REQUEST, 0) => return Ok(()),
+        }
+    } else {
+        Response::Failed(NOT_SUBSCRIBED.to_owned())
+    };
+    let payload = serde_json::to_vec(&response).unwrap_or_default();
+    within::<_, SessionError>(RESPONSE_TIMEOUT, writer.send_extension(AUDIT_RESPONSE, &payload)).await?;
+    writer.finish().await;
+    Ok(())
+}
+
+const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
+
+async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Findings, String> {
+    let filters: Vec<_> = request.subjects.iter().filter_map(|filter| Filter::parse(filter).ok()).collect();
+    let (mut outcomes, mut follows_deletes) = (Vec::new(), false);
+    let mut destinations = Vec::new();
+    for subscription in cx.messages.registry.subscriptions() {
+        if subscription.author == author && filters.iter().any(|filter| filter.overlaps(&subscription.filter)) {
+            outcomes.push((subscription.journal.audits.push(""), subscription.stop.clone()));
+            subscription.journal.changed.notify_one();
+            if request.identify {
+                destinations.push(Box::pin(destination_probes::describe_stream(cx, &subscription)).await?);
+            }
+        }
+    }
+    for subscription in cx.objects.registry.subscriptions() {
+        let (own, asked) = (&subscription.keys.prefix, &request.prefix);
+        if subscription.author == author
+            && request.bucket.as_ref() == Some(&subscription.remote)
+            && (own.starts_with(asked) || asked.starts_with(own))
+        {
+            outcomes.push((subscription.losses.audits.push(own.max(asked)), subscription.stop.clone()));
+            subscription.losses.changed.notify_one();
+            follows_deletes |= subscription.deletes == Deletes::Follow;
+            if request.identify && subscription.has_bucket() {
+                destinations.push(destination_probes::describe_bucket(cx, &subscription).await);
+            }
+        }
+    }
+    if outcomes.is_empty() {
+        return Err(NOT_SUBSCRIBED.to_owned());
+    }
+    let mut lost = 0;
+    for (outcome, stop) in outcomes {
+        lost +=
+            stop.run_until_cancelled(outcome).await.and_then(Result::ok).ok_or("its subscription has stopped")??;
+    }
+    Ok(Findings::sign(&cx.replication, author, lost, follows_deletes, destinations))
+}

@@ -1,0 +1,72 @@
+//! Answers queries about this node's logs, and relays those about the logs that it forwards.
+
+use bytes::Bytes;
+use rhio_core::id::{LogId, OpSeq, PublicKey};
+use rhio_core::log::operation::Head;
+use rhio_core::log::query::{Heartbeat, Query, QueryKind, SignedHeartbeat};
+use tokio::time::timeout;
+
+use crate::messages::omissions;
+use crate::replication::upstream::{QUERY_TIMEOUT, Upstream};
+use crate::router::layers::Layers;
+use crate::runtime::clock::now_millis;
+
+/// Serves one query. A refusal looks like any other failure, so it does not reveal which logs this node has.
+pub async fn serve(cx: &Layers, peer: PublicKey, body: Bytes) -> Option<Bytes> {
+    let query = Query::decode(body).ok()?;
+    if cx.replication.grants.admits_to(&peer, &cx.replication.me, query.log, now_millis()) {
+        timeout(QUERY_TIMEOUT, Box::pin(answer(cx, peer, query))).await.ok()?
+    } else {
+        relay(cx, peer, query).await
+    }
+}
+
+async fn answer(cx: &Layers, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
+    let publication = cx.messages.registry.publisher_of(log).filter(|found| found.readership.admits(&peer));
+    match (kind, publication) {
+        (QueryKind::Heartbeat(nonce), Some(publication)) if !publication.status.is_waiting() => {
+            let live = publication.logs().borrow().live.clone().filter(|live| live.log == log)?;
+            let head = live.progress().borrow().tail.head;
+            Some(heartbeat(cx, log, nonce, head))
+        }
+        (QueryKind::Heartbeat(nonce), None) => {
+            let bucket = cx.objects.registry.publisher_of(log)?;
+            let head = bucket.view().borrow().as_ref().filter(|view| view.log == log)?.head;
+            (bucket.readership.admits(&peer) && !bucket.status.is_waiting()).then(|| heartbeat(cx, log, nonce, head))
+        }
+        (QueryKind::Omissions { filter, operations }, Some(publication)) => {
+            omissions::sign(&cx.messages, &publication, log, filter, operations).await
+        }
+        (QueryKind::RefreshGrant, Some(_)) => {
+            cx.replication.grants.request_refresh(log);
+            Some(Bytes::new())
+        }
+        _ => None,
+    }
+}
+
+fn heartbeat(cx: &Layers, log: LogId, nonce: [u8; 32], head: Option<Head>) -> Bytes {
+    let next = head.map_or(OpSeq(0), |head| head.seq.next());
+    SignedHeartbeat::sign(&cx.replication.key, Heartbeat { log, nonce, next }).raw().clone()
+}
+
+async fn relay(cx: &Layers, peer: PublicKey, query: Query) -> Option<Bytes> {
+    let (replication, upstream) = (&cx.replication, route(cx, query.log, peer)?);
+    if !replication.forwarding.enabled
+        || !replication.grants.admits_to(&peer, &upstream.author, query.log, now_millis())
+    {
+        return None;
+    }
+    let query = Query { hops: query.hops.checked_sub(1)?, ..query };
+    upstream.send(replication, &query).await
+}
+
+/// The route to a log's author that does not lead back to `peer`.
+fn route(cx: &Layers, log: LogId, peer: PublicKey) -> Option<Upstream> {
+    let streams = cx.messages.registry.replicas_of(log).into_iter().map(|(of, _)| (of.author, of.provider()));
+    let bucket = cx.objects.registry.replica_of(log).map(|(of, _)| (of.author, of.provider()));
+    streams
+        .chain(bucket)
+        .map(|(author, provider)| Upstream { author, provider: provider.filter(|provider| *provider != peer) })
+        .max_by_key(|upstream| upstream.provider.is_some())
+}

@@ -1,0 +1,181 @@
+//! Serves the streams that peers open, each by what its first frame is about.
+
+use std::time::Duration;
+
+use rhio_core::wire::{CloseCode, Frame, Interest};
+use rhio_net::links::Incoming;
+use rhio_net::protocol::{content, join};
+use rhio_net::stream::{self, StreamError};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, warn};
+
+use super::layers::Layers;
+use crate::messages::publisher::watch;
+use crate::objects::publisher::content_server::{self, BlobError, RequestOptions};
+use crate::objects::publisher::{redirect, watch as bucket_watch};
+use crate::objects::shards;
+use crate::replication::session_error::SessionError;
+use crate::runtime::quotas::Quotas;
+use crate::runtime::supervisor::Job;
+
+mod audits;
+mod author_queries;
+mod destination_probes;
+pub mod peer_requests;
+mod pull;
+pub mod receipts;
+mod replica_watch;
+
+use peer_requests::PeerRequests;
+
+/// How long a peer's stream may take to say what it is about.
+const FIRST_FRAME: Duration = Duration::from_secs(10);
+/// Streams that peers may have open in all, and each of them: as many as two connections, for one that takes another's place.
+const MAX_STREAMS: (usize, usize) = (8192, 2048);
+
+/// Serves the streams that peers open.
+pub fn run(
+    cx: Layers,
+    services: PeerRequests,
+    mut incoming: mpsc::Receiver<Incoming>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+) -> Job {
+    Box::pin(async move {
+        let shares = Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1);
+        loop {
+            let opened = tokio::select! {
+                () = stop.cancelled() => return,
+                opened = incoming.recv() => opened,
+            };
+            let Some(opened) = opened else { return };
+            // Waiting here would hold up everybody.
+            let Some(share) = shares.try_take(opened.peer) else {
+                turn_away(&cx, opened);
+                continue;
+            };
+            let (cx, services, stop) = (cx.clone(), services.clone(), stop.clone());
+            tasks.spawn(async move {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = serve_stream(&cx, &services, opened) => {}
+                }
+                drop(share);
+            });
+        }
+    })
+}
+
+/// There are as many streams as there may be.
+fn turn_away(cx: &Layers, mut incoming: Incoming) {
+    let peer = incoming.peer;
+    if cx.replication.log_throttle.should_log(peer, "streams") {
+        let (all, each) = MAX_STREAMS;
+        warn!(
+            code = "peer_stream_limit",
+            peer = %peer,
+            peer_name = cx.replication.links.name(&peer),
+            max_per_peer = each,
+            max_total = all,
+            "refused a peer's request: too many QUIC streams are open; if this persists, reduce that peer's \
+             subscriptions"
+        );
+    }
+    incoming.reader.stop(CloseCode::Unavailable);
+    incoming.writer.reset(CloseCode::Unavailable);
+}
+
+async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incoming) {
+    let peer = incoming.peer;
+    let connection = incoming.connection.clone();
+    let deadline = Instant::now() + FIRST_FRAME;
+    let outcome = match timeout_at(deadline, incoming.extension_kind()).await {
+        Ok(Ok(Some(join::REQUEST))) => cx.replication.links.serve_join(incoming).await.map_err(Into::into),
+        Ok(Ok(Some(kind @ (content::REQUEST | content::ZSTD_REQUEST)))) => {
+            match content_server::read_options(&mut incoming, kind).await {
+                Ok(options) => serve_content(cx, incoming, options).await,
+                Err(error) => Err(error.into()),
+            }
+        }
+        Ok(Ok(Some(rhio_net::protocol::delta::REQUEST))) => {
+            Box::pin(crate::objects::publisher::hash_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
+        }
+        Ok(Ok(Some(rhio_net::protocol::exists::REQUEST))) => {
+            Box::pin(crate::objects::publisher::exists_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
+        }
+        Ok(Ok(Some(rhio_net::protocol::shard::REQUEST))) => shards::server::serve(&cx.objects, incoming).await,
+        Ok(Ok(Some(rhio_net::protocol::partial::NOTICE))) => {
+            cx.objects.registry.partial_readers.serve(incoming).await.map_err(Into::into)
+        }
+        Ok(Ok(Some(rhio_net::protocol::notices::REQUEST))) => Box::pin(super::notices::serve(cx, incoming)).await,
+        Ok(Ok(Some(rhio_net::protocol::receipts::REQUEST))) => Box::pin(receipts::serve(cx, incoming)).await,
+        Ok(Ok(Some(rhio_net::protocol::receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
+        Ok(Ok(Some(rhio_net::protocol::service::REQUEST))) => Box::pin(services.serve(incoming)).await,
+        Ok(Ok(_)) => serve_request(cx, incoming, deadline).await,
+        Ok(Err(error)) => Err(error.into()),
+        Err(_) => Err(StreamError::Timeout.into()),
+    };
+    match outcome {
+        Ok(()) => {}
+        Err(SessionError::Stream(error)) if error.is_violation() => {
+            warn!(
+                code = "peer_protocol_violation",
+                peer = %peer,
+                peer_name = cx.replication.links.name(&peer),
+                %error,
+                "peer violated the protocol; closed the connection; check that peer's version"
+            );
+            stream::close(&connection, error.code());
+        }
+        Err(error) => debug!(peer = %peer, %error, "peer request ended"),
+    }
+}
+
+async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
+    match timeout_at(deadline, incoming.request()).await {
+        Ok(Ok(Some(Frame::Watch(Interest::Messages(filter))))) => watch::serve(&cx.messages, incoming, filter).await,
+        Ok(Ok(Some(Frame::Watch(Interest::Bucket(bucket))))) => {
+            bucket_watch::serve(&cx.objects, incoming, &bucket).await
+        }
+        Ok(Ok(Some(Frame::Seek { author, interest: Interest::Messages(filter) }))) if author == cx.replication.me => {
+            watch::tell(&cx.messages, incoming, filter).await
+        }
+        Ok(Ok(Some(Frame::Seek { author, interest: Interest::Bucket(bucket) }))) if author == cx.replication.me => {
+            redirect::fall_back(&cx.objects, incoming, &bucket).await;
+            Ok(())
+        }
+        Ok(Ok(Some(Frame::Seek { author, interest }))) => replica_watch::serve(cx, incoming, author, &interest).await,
+        Ok(Ok(Some(Frame::Hello { seen_at }))) => {
+            cx.replication.gossip.answer(incoming, seen_at).await.map_err(Into::into)
+        }
+        Ok(Ok(Some(Frame::Pull(pull)))) => Box::pin(pull::serve(cx, incoming, pull)).await,
+        Ok(Ok(Some(Frame::Blob))) => serve_content(cx, incoming, RequestOptions::PLAIN).await,
+        Ok(Ok(Some(_))) => Err(StreamError::Unexpected.into()),
+        Ok(Ok(None)) => Ok(()),
+        Ok(Err(error)) => Err(error.into()),
+        Err(_) => Err(StreamError::Timeout.into()),
+    }
+}
+
+async fn serve_content(cx: &Layers, incoming: Incoming, options: RequestOptions) -> Result<(), SessionError> {
+    let (peer, connection) = (incoming.peer, incoming.connection.clone());
+    match content_server::serve(&cx.objects, incoming, options).await {
+        Err(BlobError::Stream(error)) => Err(error.into()),
+        Err(error) if error.is_violation() => {
+            warn!(
+                code = "peer_blob_request_invalid",
+                peer = %peer,
+                peer_name = cx.replication.links.name(&peer),
+                %error,
+                "rejected an invalid object request and closed the connection; check that peer's version"
+            );
+            stream::close(&connection, CloseCode::Protocol);
+            Ok(())
+        }
+        // Said where it happened.
+        Ok(()) | Err(_) => Ok(()),
+    }
+}

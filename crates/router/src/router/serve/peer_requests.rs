@@ -1,0 +1,122 @@
+//! Bounded requests between the services of two nodes, on the connections that replication uses.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rhio_core::id::PublicKey;
+use rhio_core::wire::CloseCode;
+use rhio_net::links::Incoming;
+use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN, REQUEST, RESPONSE};
+use rhio_net::stream::StreamError;
+use tokio::time::timeout;
+
+use super::author_queries;
+use crate::messages::{consumers, describe, verify};
+use crate::objects::writer::omitted;
+use crate::replication::services::{self, PeerRequestError, while_active};
+use crate::replication::session_error::SessionError;
+use crate::router::layers::Layers;
+use crate::runtime::quotas::Quotas;
+use crate::runtime::timeouts::{FRAME_TIMEOUT, within};
+use crate::status::Report;
+
+/// Requests that are served at once: in total, and for one peer.
+const MAX_CONCURRENT: (usize, usize) = (32, 8);
+/// How long a request may wait for its turn, and then for its handler.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Responds to a peer, which the connection has authenticated. Any admitted peer can call it, so it checks access itself.
+/// `None` means that the service is unavailable.
+pub type PeerHandler = Arc<dyn Fn(PublicKey, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+
+type Builtin = for<'a> fn(&'a Layers, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
+
+/// Sends requests to peers' services and serves this node's. Cheap to clone.
+#[derive(Clone)]
+pub struct PeerRequests {
+    layers: Layers,
+    handlers: Arc<Mutex<HashMap<&'static str, PeerHandler>>>,
+    quotas: Arc<Quotas>,
+}
+
+impl PeerRequests {
+    pub(crate) fn new(layers: Layers) -> Self {
+        Self { layers, handlers: Arc::default(), quotas: Arc::new(Quotas::new(MAX_CONCURRENT.0, MAX_CONCURRENT.1)) }
+    }
+
+    /// Serves `service` for as long as the router runs. The handler must not own this value.
+    pub fn register(&self, service: &'static str, handler: PeerHandler) {
+        self.handlers.lock().insert(service, handler);
+    }
+
+    /// Registers the router's own services.
+    pub(crate) fn register_builtin(&self) {
+        let services: [(&'static str, Builtin); 7] = [
+            (service::DESCRIBE, |layers, peer, body| Box::pin(describe::serve(&layers.messages, peer, body))),
+            (service::INSTANCE, |layers, _, _| {
+                Box::pin(async move { Some(Bytes::copy_from_slice(&layers.replication.instances.own)) })
+            }),
+            (service::LOCATE, |layers, peer, body| Box::pin(consumers::locate::serve(&layers.messages, peer, body))),
+            (service::BACKLOG, |layers, peer, body| Box::pin(consumers::backlog::serve(&layers.messages, peer, body))),
+            (service::DIGESTS, |layers, peer, body| Box::pin(verify::server::serve(&layers.messages, peer, body))),
+            (service::CONFIRM_DELETE, |layers, peer, body| Box::pin(omitted::serve(&layers.objects, peer, body))),
+            (service::OMISSIONS, |layers, peer, body| Box::pin(author_queries::serve(layers, peer, body))),
+        ];
+        for (name, serve) in services {
+            let layers = self.layers.clone();
+            let handler: PeerHandler = Arc::new(move |peer, body| {
+                let layers = layers.clone();
+                Box::pin(async move { serve(&layers, peer, body).await })
+            });
+            self.register(name, handler);
+        }
+    }
+
+    /// Whether there is a connection with a peer.
+    pub fn is_connected(&self, peer: &PublicKey) -> bool {
+        self.layers.replication.links.get(peer).is_some()
+    }
+
+    /// The report of the subscription that replicates an author's messages into a stream.
+    pub fn subscription(&self, stream: &str, author: &PublicKey) -> Option<Report> {
+        let subscriptions = self.layers.messages.registry.subscriptions();
+        subscriptions.iter().find(|one| one.stream == stream && one.author == *author).map(|one| one.status.report())
+    }
+
+    /// Sends one request to a connected peer. It does not dial.
+    ///
+    /// # Errors
+    /// When the peer is not connected, is too old, fails or does not respond in time.
+    pub async fn request(&self, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
+        services::send(&self.layers.replication, peer, CAPABILITY, service, body).await
+    }
+
+    /// Serves one request.
+    pub(super) async fn serve(&self, mut incoming: Incoming) -> Result<(), SessionError> {
+        let outcome = self.respond(&mut incoming).await;
+        match &outcome {
+            Ok(()) => incoming.writer.finish().await,
+            Err(error) => {
+                incoming.reader.stop(error.code());
+                incoming.writer.reset(error.code());
+            }
+        }
+        outcome
+    }
+
+    async fn respond(&self, incoming: &mut Incoming) -> Result<(), SessionError> {
+        let unavailable = || SessionError::Refused(CloseCode::Unavailable);
+        let _share = timeout(HANDLER_TIMEOUT, self.quotas.take(incoming.peer)).await.map_err(|_| unavailable())?;
+        let reading = incoming.reader.next_extension(REQUEST, MAX_LEN);
+        let payload = while_active(&incoming.connection, reading).await?.unwrap_or_default();
+        let (service, body) = service::split(&payload).ok_or(StreamError::Unexpected)?;
+        let handler = self.handlers.lock().get(service).cloned();
+        let response = timeout(HANDLER_TIMEOUT, handler.ok_or_else(unavailable)?(incoming.peer, body)).await;
+        let response = response.ok().flatten().filter(|body| body.len() <= MAX_LEN).ok_or_else(unavailable)?;
+        within(FRAME_TIMEOUT, incoming.writer.send_extension(RESPONSE, &response)).await
+    }
+}

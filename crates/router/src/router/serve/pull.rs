@@ -1,0 +1,81 @@
+//! Hands a pull to whoever serves what it asks for.
+
+use rhio_core::wire::{CloseCode, Pull, Want};
+use rhio_net::links::Incoming;
+use tokio::time::Instant;
+
+use crate::messages::forwarder;
+use crate::messages::publisher::served_log::ServedMessages;
+use crate::objects::forwarder::catalog;
+use crate::objects::publisher::served_log::ServedCatalog;
+use crate::replication::recovery;
+use crate::replication::server::{self, LogRequest};
+use crate::replication::session_error::SessionError;
+use crate::router::layers::Layers;
+
+/// Serves a pull until the peer leaves, or everything is sent.
+///
+/// # Errors
+/// When the stream breaks, or the pull is not served.
+pub async fn serve(cx: &Layers, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
+    let asked = Instant::now();
+    // Nothing may be stored, or handed on, until the author has asked everybody.
+    let quiet = match pull.want {
+        Want::Settle => Some(recovery::hold(&cx.replication, incoming.peer).await),
+        Want::Messages { .. } | Want::Bucket => None,
+    };
+    let outcome = match &quiet {
+        Some(None) => Err(SessionError::Refused(CloseCode::Unavailable)),
+        _ => find_and_serve(cx, &mut incoming, pull).await,
+    };
+    match &outcome {
+        Ok(()) if quiet.is_some() => {
+            recovery::wait(&mut incoming, asked).await;
+            incoming.writer.finish().await;
+        }
+        Ok(()) => {}
+        Err(error) => {
+            incoming.reader.stop(error.code());
+            incoming.writer.reset(error.code());
+        }
+    }
+    outcome
+}
+
+async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Result<(), SessionError> {
+    let Pull { log, next, held, want } = pull;
+    let (peer, asked) = (incoming.peer, LogRequest { log, next, held });
+    if want == Want::Settle {
+        // Who settles asks for its own log, and for all that was ever stored of it: also for subscriptions that are gone.
+        let copies = cx.replication.state.copies(peer, log).await?;
+        return recovery::serve(&cx.replication, incoming, &copies, next).await;
+    }
+    let Layers { replication, messages, objects } = cx;
+    let (forwards, unavailable) = (replication.forwarding.enabled, SessionError::Refused(CloseCode::Unavailable));
+    if let Want::Messages { filter, floors } = want {
+        return match messages.registry.publisher_of(log) {
+            Some(publication) if publication.readership.admits(&peer) => {
+                let source = ServedMessages::open(
+                    messages,
+                    publication,
+                    (peer, &incoming.connection),
+                    (log, next),
+                    (filter, floors),
+                )
+                .await?;
+                server::serve(replication, incoming, &asked, &source).await
+            }
+            None if forwards => {
+                forwarder::serve(messages, incoming, &asked, messages.registry.replicas_of(log), (filter, floors)).await
+            }
+            _ => Err(unavailable),
+        };
+    }
+    match (objects.registry.publisher_of(log), objects.registry.replica_of(log)) {
+        (Some(publication), _) if publication.readership.admits(&peer) => {
+            server::serve(replication, incoming, &asked, &ServedCatalog::of(objects, publication, log)).await
+        }
+        (None, Some(replica)) if forwards => catalog::serve(objects, incoming, &asked, replica).await,
+        _ => Err(unavailable),
+    }
+}
