@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rhio_api::model::{
-    Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
+    Blocker, Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
 };
 use rhio_collections::store::deltas_stream;
 use rhio_core::log::fork::{Contradiction, Fork};
@@ -78,15 +78,13 @@ pub fn judge(evidence: &Evidence) -> Health {
                 || broken(entry.bucket.as_ref(), &buckets);
             let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
             let what = format!("subscription{label} to '{}' of {}", entry.name, entry.author_title());
-            problems
-                .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
+            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !told));
         }
         for entry in evidence.publications {
             let told = broken(entry.stream.as_ref(), &streams) || broken(entry.bucket.as_ref(), &buckets);
             let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
             let what = format!("publication{label} of '{}'", entry.name);
-            problems
-                .extend(waiting(what, entry.state, (&entry.waits_for, &entry.code, &entry.remedy)).filter(|_| !told));
+            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !told));
         }
     }
     problems.extend(evidence.conditions.iter().map(degrading));
@@ -220,12 +218,10 @@ fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
     }
 }
 
-type Reason<'a> = (&'a Option<String>, &'a Option<String>, &'a Option<String>);
-
-fn waiting(what: String, state: EntryState, (reason, code, remedy): Reason) -> Option<Problem> {
-    let problem = reason.clone().filter(|_| state == EntryState::Waiting)?;
-    let cause = cause(code.as_ref());
-    let remedy = remedy.clone().unwrap_or_else(|| cause.remedy().to_owned());
+fn waiting(what: String, state: EntryState, blocker: &Blocker) -> Option<Problem> {
+    let problem = blocker.waits_for.clone().filter(|_| state == EntryState::Waiting)?;
+    let cause = cause(blocker.code.as_ref());
+    let remedy = blocker.remedy.clone().unwrap_or_else(|| cause.remedy().to_owned());
     Some(Problem { what, problem, code: cause.code().to_owned(), remedy, blocks_readiness: false })
 }
 

@@ -206,7 +206,7 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
             pending.with_label_values(&labels).set(waiting as f64);
         }
         let with = |code| [labels[0], labels[1], labels[2], code];
-        for (code, count) in met(&publication.troubles) {
+        for (code, count) in met(&publication.errors.troubles) {
             troubles.with_label_values(&with(code)).inc_by(count);
         }
         readers.with_label_values(&labels).set(publication.readers.len() as f64);
@@ -358,7 +358,7 @@ fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus:
             let count = subscription.refused_by_reason.get(reason).copied().unwrap_or_default();
             refused.with_label_values(&with(labels, reason)).inc_by(count);
         }
-        for (code, count) in met(&subscription.troubles) {
+        for (code, count) in met(&subscription.errors.troubles) {
             troubles.with_label_values(&with(labels, code)).inc_by(count);
         }
     }

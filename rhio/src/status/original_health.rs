@@ -14,7 +14,7 @@ pub fn translate(health: &Health, publications: &[Publication], subscriptions: &
     let (mut streams, mut stores) = (OriginalStreams::default(), OriginalStores::default());
     for entry in publications {
         let local = entry.stream.as_ref().or(entry.bucket.as_ref()).cloned().unwrap_or_default();
-        let state = state(entry.state, entry.waits_for.as_deref(), check(health, entry.kind, &local));
+        let state = state(entry.state, entry.blocker.waits_for.as_deref(), check(health, entry.kind, &local));
         match entry.kind {
             Kind::Subject if is_delta_stream(&local) => {}
             Kind::Subject => {
@@ -25,7 +25,7 @@ pub fn translate(health: &Health, publications: &[Publication], subscriptions: &
     }
     for entry in subscriptions {
         let local = entry.stream.as_ref().or(entry.bucket.as_ref()).cloned().unwrap_or_default();
-        let state = state(entry.state, entry.waits_for.as_deref(), check(health, entry.kind, &local));
+        let state = state(entry.state, entry.blocker.waits_for.as_deref(), check(health, entry.kind, &local));
         let (source, name) = (entry.author.clone(), entry.name.clone());
         match entry.kind {
             Kind::Subject if is_delta_stream(&local) => {}

@@ -119,6 +119,39 @@ pub struct HandoverReason {
     pub remedy: String,
 }
 
+/// The error that blocks a publication or subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Blocker {
+    /// The blocking error; `null` unless the state is `waiting`.
+    pub waits_for: Option<String>,
+    /// Stable error code.
+    pub code: Option<String>,
+    /// Suggested fix.
+    pub remedy: Option<String>,
+}
+
+/// The past errors and the failed objects of a publication or subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EntryErrors {
+    /// Message of the last error.
+    pub last_error: Option<String>,
+    /// Stable code of the last error.
+    pub last_error_code: Option<String>,
+    /// Suggested fix if the error persists.
+    pub last_error_remedy: Option<String>,
+    /// Time of the last error.
+    pub last_error_at: Option<String>,
+    /// Error counts by code. A persistent error counts once; zero counts are omitted.
+    #[serde(default)]
+    pub troubles: BTreeMap<String, u64>,
+    /// Number of objects that fail to replicate, capped at 10,000.
+    #[serde(default)]
+    pub obstacle_count: u64,
+    /// The first 100 of them, by name; `/api/v1/obstacles` has all.
+    #[serde(default)]
+    pub obstacles: Vec<Obstacle>,
+}
+
 /// A subject or bucket that this node publishes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Publication {
@@ -143,12 +176,9 @@ pub struct Publication {
     pub exclude: Vec<String>,
     /// Its state.
     pub state: EntryState,
-    /// The blocking error; `null` unless the state is `waiting`.
-    pub waits_for: Option<String>,
-    /// Stable error code.
-    pub code: Option<String>,
-    /// Suggested fix.
-    pub remedy: Option<String>,
+    /// Why it is waiting.
+    #[serde(flatten)]
+    pub blocker: Blocker,
     /// Where its log ends; `null` while that is not known.
     pub position: Option<LogPosition>,
     /// Backlog that is not signed yet.
@@ -176,23 +206,9 @@ pub struct Publication {
     pub notices: Vec<Obstacle>,
     /// Time of the last signed operation.
     pub last_progress: Option<String>,
-    /// Message of the last error.
-    pub last_error: Option<String>,
-    /// Stable code of the last error.
-    pub last_error_code: Option<String>,
-    /// Suggested fix if the error persists.
-    pub last_error_remedy: Option<String>,
-    /// Time of the last error.
-    pub last_error_at: Option<String>,
-    /// Error counts by code. A persistent error counts once; zero counts are omitted.
-    #[serde(default)]
-    pub troubles: BTreeMap<String, u64>,
-    /// Number of objects that fail to replicate, capped at 10,000.
-    #[serde(default)]
-    pub obstacle_count: u64,
-    /// The first 100 of them, by name; `/api/v1/obstacles` has all.
-    #[serde(default)]
-    pub obstacles: Vec<Obstacle>,
+    /// Its past errors and failed objects.
+    #[serde(flatten)]
+    pub errors: EntryErrors,
 }
 
 /// Messages lost since the process started, by reason. A count is `null` if the source stream also has other subjects, so
@@ -279,12 +295,9 @@ pub struct Subscription {
     /// Whether the state is `paused`.
     #[serde(default)]
     pub paused: bool,
-    /// The blocking error; `null` unless the state is `waiting`.
-    pub waits_for: Option<String>,
-    /// Stable error code.
-    pub code: Option<String>,
-    /// Suggested fix.
-    pub remedy: Option<String>,
+    /// Why it is waiting.
+    #[serde(flatten)]
+    pub blocker: Blocker,
     /// Checkpoint in the author's newest log; `null` if unknown.
     pub position: Option<LogPosition>,
     /// Lag between the author and the data verified and stored here.
@@ -330,23 +343,9 @@ pub struct Subscription {
     pub held_back: Option<HeldBack>,
     /// Time of the last write.
     pub last_progress: Option<String>,
-    /// Message of the last error.
-    pub last_error: Option<String>,
-    /// Stable code of the last error.
-    pub last_error_code: Option<String>,
-    /// Suggested fix if the error persists.
-    pub last_error_remedy: Option<String>,
-    /// Time of the last error.
-    pub last_error_at: Option<String>,
-    /// Error counts by code. A persistent error counts once; zero counts are omitted.
-    #[serde(default)]
-    pub troubles: BTreeMap<String, u64>,
-    /// Number of objects that fail to replicate, capped at 10,000.
-    #[serde(default)]
-    pub obstacle_count: u64,
-    /// The first 100 of them, by name; `/api/v1/obstacles` has all.
-    #[serde(default)]
-    pub obstacles: Vec<Obstacle>,
+    /// Its past errors and failed objects.
+    #[serde(flatten)]
+    pub errors: EntryErrors,
 }
 
 /// Objects that a subscription does not store for lack of a `valid` verdict.

@@ -25,8 +25,8 @@ pub use collection_status::{CollectionMember, CollectionState, CollectionStatus}
 pub use commands::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer, Outcome, Ttl};
 pub use consumers::{ActiveSite, ConsumerRole, FollowedConsumer, Move, MovedConsumer};
 pub use content::{Blob, BlobTotals, Direction, Transfer};
+pub use entries::{Blocker, EntryErrors, Handover, HandoverReason, HeldBack};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
-pub use entries::{Handover, HandoverReason, HeldBack};
 pub use jobs::{Job, JobProgress, JobState};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
 pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, SavedBytes, Side, Way, title};

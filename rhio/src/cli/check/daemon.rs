@@ -39,6 +39,6 @@ fn stops_replication(status: &NodeStatus, problem: &Problem) -> bool {
     let waits = |stream: Option<&str>, waits_for: Option<&str>| {
         waits_for == Some(problem.problem.as_str()) && !stream.is_some_and(is_delta_stream)
     };
-    status.publications.iter().any(|entry| waits(entry.stream.as_deref(), entry.waits_for.as_deref()))
-        || status.subscriptions.iter().any(|entry| waits(entry.stream.as_deref(), entry.waits_for.as_deref()))
+    status.publications.iter().any(|entry| waits(entry.stream.as_deref(), entry.blocker.waits_for.as_deref()))
+        || status.subscriptions.iter().any(|entry| waits(entry.stream.as_deref(), entry.blocker.waits_for.as_deref()))
 }

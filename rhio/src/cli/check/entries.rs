@@ -1,5 +1,6 @@
 //! Publications and subscriptions that a running daemon reports as blocked. Only it knows what their peers reply.
 
+use rhio_api::model::Blocker;
 use rhio_router::ErrorCode;
 
 use super::world::World;
@@ -9,11 +10,11 @@ pub(super) async fn waiting(world: &World) -> Vec<(Item, CheckResult)> {
     let Some(status) = world.daemon().await else { return Vec::new() };
     let publications = status.publications.iter().filter_map(|entry| {
         let name = entry.label.as_ref().unwrap_or(&entry.name);
-        finding("publication", name, entry.code.as_deref()?, entry.waits_for.as_deref()?, entry.remedy.as_deref())
+        finding("publication", name, &entry.blocker)
     });
     let subscriptions = status.subscriptions.iter().filter_map(|entry| {
         let name = entry.label.as_ref().unwrap_or(&entry.name);
-        finding("subscription", name, entry.code.as_deref()?, entry.waits_for.as_deref()?, entry.remedy.as_deref())
+        finding("subscription", name, &entry.blocker)
     });
     let notices = status.subscriptions.iter().flat_map(|entry| {
         let item = || Item::named("subscription", "subscription", entry.label.as_ref().unwrap_or(&entry.name));
@@ -28,15 +29,11 @@ pub(super) async fn waiting(world: &World) -> Vec<(Item, CheckResult)> {
     publications.chain(subscriptions).chain(notices).collect()
 }
 
-fn finding(
-    kind: &'static str,
-    name: &str,
-    code: &str,
-    cause: &str,
-    remedy: Option<&str>,
-) -> Option<(Item, CheckResult)> {
-    let (known, detail) = (ErrorCode::find(code), format!("the daemon is waiting: {cause}"));
-    let remedy = remedy.or(known.map(ErrorCode::remedy)).unwrap_or("see `rhio status`");
+fn finding(kind: &'static str, name: &str, blocker: &Blocker) -> Option<(Item, CheckResult)> {
+    let code = blocker.code.as_deref()?;
+    let detail = format!("the daemon is waiting: {}", blocker.waits_for.as_deref()?);
+    let known = ErrorCode::find(code);
+    let remedy = blocker.remedy.as_deref().or(known.map(ErrorCode::remedy)).unwrap_or("see `rhio status`");
     let result = match known {
         // The peer's own finding has it.
         _ if code.starts_with("peer-") => return None,

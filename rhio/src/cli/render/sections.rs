@@ -1,8 +1,8 @@
 //! The tables of a status.
 
 use rhio_api::model::{
-    CheckState, Direction, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer, Publication, Side,
-    Subscription, Totals, Transfer, Way, title,
+    Blocker, CheckState, Direction, EntryErrors, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer,
+    Publication, Side, Subscription, Totals, Transfer, Way, title,
 };
 
 use super::View;
@@ -13,6 +13,8 @@ use crate::status::health::about_node;
 
 /// Transfers that are shown one by one.
 const MAX_TRANSFERS: usize = 10;
+/// Failed objects that are shown with their errors.
+const MAX_FAILED_OBJECTS: usize = 5;
 /// Characters of a transfer's bar.
 const BAR: usize = 12;
 /// An error that is older is not shown under an entry that works.
@@ -77,43 +79,36 @@ fn is_explained(status: &NodeStatus, code: Option<&String>, local: Option<&Strin
         || code.starts_with("peer-") && status.peers.iter().any(is_offline)
 }
 
-/// Why an entry waits, unless the verdict has said so already; else its last trouble, if that was lately.
-fn trouble(
-    status: &NodeStatus,
-    waits_for: Option<&str>,
-    remedy: Option<&str>,
-    last_error: Option<&str>,
-    last_error_at: Option<&str>,
-) -> Vec<(Tone, String)> {
-    if let Some(reason) = waits_for {
-        if status.health.problems.iter().any(|problem| problem.problem == reason) {
+/// Why an entry is waiting, or else its last error if that is recent. Omits what the problems or the failed objects show.
+fn error_notes(status: &NodeStatus, blocker: &Blocker, errors: &EntryErrors) -> Vec<(Tone, String)> {
+    let problems = &status.health.problems;
+    if let Some(reason) = &blocker.waits_for {
+        if problems.iter().any(|problem| problem.problem == *reason) {
             return Vec::new();
         }
-        // One problem may hold up many entries.
-        let told = |remedy: &&str| status.health.problems.iter().any(|problem| problem.remedy == **remedy);
-        let remedy = remedy.filter(|remedy| !told(remedy)).map(|remedy| (Tone::Plain, format!("→ {remedy}")));
+        // One problem may block many entries, so its remedy is printed once.
+        let remedy =
+            blocker.remedy.as_ref().filter(|remedy| !problems.iter().any(|problem| problem.remedy == **remedy));
+        let remedy = remedy.map(|remedy| (Tone::Plain, format!("→ {remedy}")));
         return [(Tone::Odd, format!("waiting: {reason}"))].into_iter().chain(remedy).collect();
     }
-    let age = last_error_at.and_then(|at| seconds_between(at, &status.time)).filter(|age| *age < OLD_ERROR);
-    let last = last_error.zip(age);
-    let last = last.filter(|(error, _)| !status.health.problems.iter().any(|problem| problem.problem == *error));
-    last.map(|(error, age)| (Tone::Dim, format!("{} ago: {error}", duration(age)))).into_iter().collect()
+    let age = errors.last_error_at.as_deref().and_then(|at| seconds_between(at, &status.time));
+    let last = errors.last_error.as_deref().zip(age.filter(|age| *age < OLD_ERROR));
+    last.filter(|(error, _)| !problems.iter().any(|problem| problem.problem == *error))
+        .map(|(error, age)| format!("{} ago: {error}", duration(age)))
+        .filter(|note| !errors.obstacles.iter().any(|one| note.ends_with(&one.problem)))
+        .map(|note| (Tone::Dim, note))
+        .into_iter()
+        .collect()
 }
 
-/// Objects that are shown with the reason why they do not come.
-const FEW_OBSTACLES: usize = 5;
-
-/// Leaves out a last trouble that is told of as an object that does not come.
-fn without_told(notes: &mut Vec<(Tone, String)>, obstacles: &[Obstacle]) {
-    notes.retain(|(tone, note)| *tone != Tone::Dim || !obstacles.iter().any(|one| note.ends_with(&one.problem)));
-}
-
-/// Objects that do not come: the first few, each with its reason.
-fn obstacles(count: u64, first: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
-    notes.extend(first.iter().take(FEW_OBSTACLES).map(|one| (Tone::Odd, one.problem.clone())));
-    let shown = first.len().min(FEW_OBSTACLES) as u64;
-    if count > shown {
-        let place = if count > first.len() as u64 { "/api/v1/obstacles" } else { "`rhio status --json`" };
+/// The errors of the first failed objects, and how many more there are.
+fn failed_objects(errors: &EntryErrors, notes: &mut Vec<(Tone, String)>) {
+    let EntryErrors { obstacle_count: count, obstacles: first, .. } = errors;
+    notes.extend(first.iter().take(MAX_FAILED_OBJECTS).map(|one| (Tone::Odd, one.problem.clone())));
+    let shown = first.len().min(MAX_FAILED_OBJECTS) as u64;
+    if *count > shown {
+        let place = if *count > first.len() as u64 { "/api/v1/obstacles" } else { "`rhio status --json`" };
         notes.push((Tone::Dim, format!("and {} more; see {place}", count - shown)));
     }
 }
@@ -204,19 +199,10 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             (None, _) if entry.fetch.is_some() => "catalog only".to_owned(),
             (None, stream) => format!("stream {}", stream.as_deref().unwrap_or("?")),
         };
-        let mut notes = trouble(
-            status,
-            entry.waits_for.as_deref(),
-            entry.remedy.as_deref(),
-            entry.last_error.as_deref(),
-            entry.last_error_at.as_deref(),
-        );
-        let (code, local) =
-            (entry.code.as_ref().or(entry.last_error_code.as_ref()), entry.stream.as_ref().or(entry.bucket.as_ref()));
-        if is_explained(status, code, local, Some(&entry.author)) {
-            notes.clear();
-        }
-        without_told(&mut notes, &entry.obstacles);
+        let local = entry.stream.as_ref().or(entry.bucket.as_ref());
+        let code = entry.blocker.code.as_ref().or(entry.errors.last_error_code.as_ref());
+        let is_explained = is_explained(status, code, local, Some(&entry.author));
+        let mut notes = if is_explained { Vec::new() } else { error_notes(status, &entry.blocker, &entry.errors) };
         notes.extend(source(entry));
         notes.extend(selection(entry));
         notes.extend(progress(entry));
@@ -228,7 +214,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             let (undecided, invalid) = (count(held.undecided), count(held.invalid));
             notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
-        obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
+        failed_objects(&entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
             notes.push((Tone::Odd, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
@@ -279,19 +265,10 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             }
             (None, Kind::Subject) => "stream ?".to_owned(),
         };
-        let mut notes = trouble(
-            status,
-            entry.waits_for.as_deref(),
-            entry.remedy.as_deref(),
-            entry.last_error.as_deref(),
-            entry.last_error_at.as_deref(),
-        );
-        let (code, local) =
-            (entry.code.as_ref().or(entry.last_error_code.as_ref()), entry.stream.as_ref().or(entry.bucket.as_ref()));
-        if is_explained(status, code, local, None) {
-            notes.clear();
-        }
-        without_told(&mut notes, &entry.obstacles);
+        let local = entry.stream.as_ref().or(entry.bucket.as_ref());
+        let code = entry.blocker.code.as_ref().or(entry.errors.last_error_code.as_ref());
+        let is_explained = is_explained(status, code, local, None);
+        let mut notes = if is_explained { Vec::new() } else { error_notes(status, &entry.blocker, &entry.errors) };
         notes.extend(entry.label.as_ref().map(|_| (Tone::Dim, format!("publishes {}", entry.name))));
         let readers: Vec<_> = entry.readers.iter().filter_map(|reader| reader.name.as_deref()).collect();
         notes.extend((!readers.is_empty()).then(|| (Tone::Dim, format!("read by {}", readers.join(", ")))));
@@ -304,7 +281,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             notes.push((Tone::Odd, format!("{what} discarded before signing; raise the stream's limits")));
         }
         notes.extend(unclear(entry.losses, "the stream discarded"));
-        obstacles(entry.obstacle_count, &entry.obstacles, &mut notes);
+        failed_objects(&entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         let left = time_left(status, entry.forwardable_until.as_deref());
         notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));

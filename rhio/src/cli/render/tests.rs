@@ -1,6 +1,6 @@
 use rhio_api::model::{
-    BlobTotals, Direction, EntryState, Kind, Lag, Losses, OperationCount, Peer, Publication, Reader, Side,
-    Subscription, Totals, Transfer, Way,
+    BlobTotals, Blocker, Direction, EntryErrors, EntryState, Kind, Lag, Losses, OperationCount, Peer, Publication,
+    Reader, Side, Subscription, Totals, Transfer, Way,
 };
 
 use super::*;
@@ -37,9 +37,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
         readers: Vec::new(),
         forwardable_until: None,
         state: EntryState::Active,
-        waits_for: None,
-        code: None,
-        remedy: None,
+        blocker: Blocker::default(),
         position: None,
         lag: Lag { messages: Some(0), bytes: Some(0), seconds: Some(0.0), objects: None },
         verified: Totals::default(),
@@ -57,13 +55,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
         handover: None,
         held_back: None,
         last_progress: None,
-        last_error: None,
-        last_error_code: None,
-        last_error_remedy: None,
-        last_error_at: None,
-        troubles: Default::default(),
-        obstacle_count: 0,
-        obstacles: Vec::new(),
+        errors: EntryErrors::default(),
     }
 }
 
@@ -78,9 +70,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
         prefix: None,
         exclude: Vec::new(),
         state: EntryState::Active,
-        waits_for: None,
-        code: None,
-        remedy: None,
+        blocker: Blocker::default(),
         position: None,
         lag: Lag::default(),
         sealed: Totals { messages: 12_345, bytes: 58_720_256 },
@@ -92,13 +82,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
         readers: vec![Reader { public_key: AUTHOR.into(), name: None, since: String::new(), applied_operation: None }],
         forwardable_until: None,
         last_progress: None,
-        last_error: None,
-        last_error_code: None,
-        last_error_remedy: None,
-        last_error_at: None,
-        troubles: Default::default(),
-        obstacle_count: 0,
-        obstacles: Vec::new(),
+        errors: EntryErrors::default(),
         notices: Vec::new(),
     }
 }
@@ -209,15 +193,21 @@ fn busy() -> NodeStatus {
         },
         Subscription {
             state: EntryState::Waiting,
-            waits_for: Some("does not exist".into()),
-            remedy: Some("never shown twice".into()),
+            blocker: Blocker {
+                waits_for: Some("does not exist".into()),
+                remedy: Some("never shown twice".into()),
+                ..Blocker::default()
+            },
             lag: Lag::default(),
             ..subscription("b", Kind::Subject, "workload.*.of.a.very.long.name.indeed", "workload")
         },
         Subscription {
             state: EntryState::Waiting,
-            waits_for: Some("bucket 'in-1' refuses access: AccessDenied (403): the key may not write".into()),
-            remedy: Some("give the key s3:PutObject on the bucket".into()),
+            blocker: Blocker {
+                waits_for: Some("bucket 'in-1' refuses access: AccessDenied (403): the key may not write".into()),
+                remedy: Some("give the key s3:PutObject on the bucket".into()),
+                ..Blocker::default()
+            },
             lag: Lag { objects: Some(1), bytes: Some(10), ..Lag::default() },
             held_deletes: true,
             ..subscription("c", Kind::Bucket, "bucket-out-1", "in-1")
@@ -277,8 +267,11 @@ fn names_replace_keys_and_an_offline_peer_is_one_fault() {
     status.subscriptions = vec![
         Subscription {
             state: EntryState::Waiting,
-            waits_for: Some("the author is not connected".into()),
-            code: Some("peer-not-connected".into()),
+            blocker: Blocker {
+                waits_for: Some("the author is not connected".into()),
+                code: Some("peer-not-connected".into()),
+                ..Blocker::default()
+            },
             ..named.clone()
         },
         Subscription {
@@ -388,12 +381,12 @@ fn no_name_steers_the_terminal() {
     }
     for entry in &mut status.subscriptions {
         (entry.name, entry.author) = (evil.into(), evil.into());
-        (entry.waits_for, entry.remedy) = (Some(format!("{evil}!")), Some(evil.into()));
+        (entry.blocker.waits_for, entry.blocker.remedy) = (Some(format!("{evil}!")), Some(evil.into()));
         entry.bucket = Some(evil.into());
     }
     for entry in &mut status.publications {
         entry.name = evil.into();
-        (entry.last_error, entry.last_error_at) = (Some(evil.into()), Some(status.time.clone()));
+        (entry.errors.last_error, entry.errors.last_error_at) = (Some(evil.into()), Some(status.time.clone()));
     }
     for transfer in &mut status.transfers {
         (transfer.bucket, transfer.key) = (evil.into(), evil.into());

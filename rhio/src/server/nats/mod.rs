@@ -186,8 +186,8 @@ async fn reply_status(request: &Request, overview: &Overview) {
     if reply_json(request, &status).await {
         return;
     }
-    status.publications.iter_mut().for_each(|entry| entry.obstacles.clear());
-    status.subscriptions.iter_mut().for_each(|entry| entry.obstacles.clear());
+    status.publications.iter_mut().for_each(|entry| entry.errors.obstacles.clear());
+    status.subscriptions.iter_mut().for_each(|entry| entry.errors.obstacles.clear());
     if !reply_json(request, &status).await {
         let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
         reply_text(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
