@@ -10,5 +10,6 @@ pub mod limits;
 pub mod model;
 pub mod openapi;
 pub mod operations;
+pub mod times;
 
 pub use error::{CommandError, ErrorKind};

@@ -19,26 +19,18 @@ mod router;
 mod runtime;
 mod status;
 
-pub use objects::failures::ObjectFailure;
 pub use objects::import::file::FileImport;
 pub use objects::import::put::{PutRequest, Stored};
 pub use objects::reader::CacheStats;
 pub use objects::store::ObjectStore;
 pub use objects::store::buckets::{BucketUse, Buckets, server as s3_server};
-pub use objects::subscription::handover::HandoverStatus;
-pub use objects::transfers::{Direction, Transfer};
-pub use objects::validation::{Candidate, HeldBack, Verdict, Verdicts};
-pub use replication::readership::Reader;
+pub use objects::validation::{Candidate, Verdict, Verdicts};
 pub use replication::services::PeerRequestError;
-pub use rhio_core::receipts::missing::{Missing, Reason as MissingReason};
-pub use router::CandidateCursor;
-pub use router::{AuditState, NodeAudit, ReaderReceipts, WaitPart, WaitProgress, WaitRequest};
-pub use router::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
 pub use router::{
-    Command, Kind, ObjectInfo, ObjectPage, PeerStatus, ProofRequest, PublicationStatus, Reply, Resources, Router,
-    Status, SubscriptionStatus, is_object_cursor,
+    BucketPage, BucketQuery, BucketStats, CandidateCursor, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery,
+    Command, JobKind, ObjectPage, ObjectRef, PeerHandler, PeerRequests, ProofRequest, Reply, Resources, Router, Status,
+    WaitRequest, is_object_cursor,
 };
-pub use router::{JobKind, PeerHandler, PeerRequests};
 pub use runtime::supervisor::backoff;
 pub use status::diagnostic::{Diagnostic, ErrorCode};
-pub use status::{Count, Lag, LastError, LogEnd, Rejection, Report, State, metrics::Metrics, traces};
+pub use status::{LastError, Rejection, Report, State, metrics::Metrics, traces};

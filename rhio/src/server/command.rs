@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::{CommandResult, Invite, JoinedPeer, Outcome};
+use rhio_api::times::rfc3339;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_key::redact::REDACTED;
 use rhio_router::{Command, Reply, Router};
@@ -12,7 +13,6 @@ use tracing::{debug, info};
 use super::request::{Request, target};
 use crate::status::overview::{MAX_COMMANDS, Overview};
 use crate::status::running::Running;
-use crate::status::times::rfc3339;
 
 /// How long a command may run. The router's own timeouts are shorter.
 pub const TIMEOUT: Duration = Duration::from_secs(30);

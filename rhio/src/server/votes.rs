@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use rhio_api::model::{self, ContentVerdict, VoteRequest, VoteVerdict};
+use rhio_api::times::rfc3339;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_collections::votes::{Ballot, Origin, Tally, Verdict, Votes};
 use rhio_core::id::BlobHash;
@@ -14,7 +15,6 @@ use tracing::{debug, info};
 use super::command;
 use super::request::MAX_REQUEST_LEN;
 use crate::status::overview::Overview;
-use crate::status::times::rfc3339;
 
 /// How long a listing waits for verdicts before it goes without them.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 use rhio_api::model::{Check, CheckState};
+use rhio_api::times::rfc3339;
 use rhio_core::objects::publisher::polling;
 use rhio_nats::client::Client;
 use rhio_nats::idle::idle_interval;
@@ -19,7 +20,6 @@ use rhio_router::LastError;
 use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode};
 
 use super::s3_retries::RetryTracker;
-use super::times::rfc3339;
 
 /// Time between two looks.
 const PERIOD: Duration = Duration::from_secs(3);

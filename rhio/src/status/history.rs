@@ -5,8 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rhio_api::model::{History, Series};
-
-use super::times::epoch_seconds;
+use rhio_api::times::epoch_seconds;
 
 /// Time between two samples.
 pub const INTERVAL: Duration = Duration::from_secs(2);

@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 
 use prometheus::core::Collector;
 use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
-use rhio_api::model::{self, ActiveSite, CheckState, CollectionState, ConsumerRole, EntryState, Kind, Verdict};
-use rhio_router::ErrorCode;
-use rhio_router::Rejection;
+use rhio_api::model::{
+    self, ActiveSite, CheckState, CollectionState, ConsumerRole, Direction, EntryState, Kind, Verdict,
+};
+use rhio_api::times::{epoch_millis, epoch_seconds};
+use rhio_router::{ErrorCode, Rejection, Status};
 
 use super::health::is_reached_via_replica;
 use super::original_metrics;
 use super::overview::Overview;
 use super::role::{Role, RoleState};
-use super::times::{epoch_millis, epoch_seconds};
 use crate::telemetry::logging;
 
 /// The content type of the answer.
@@ -58,9 +59,9 @@ impl Page {
 /// When two of them have one name.
 pub fn render(overview: &Overview) -> prometheus::Result<String> {
     let page = Page { registry: Registry::new() };
-    let (publications, mut subscriptions) = (overview.publications(), overview.subscriptions());
-    let (known, state) = (overview.peers(), overview.role.get());
-    node(&page, overview, &overview.judge(&publications, &subscriptions, &known))?;
+    let status = overview.snapshot();
+    let state = overview.role.get();
+    node(&page, overview, &overview.health_of(&status))?;
     role(&page, &state)?;
     process(&page)?;
     s3_gateway(&page, overview)?;
@@ -68,8 +69,11 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     if state.role == Role::Standby {
         return TextEncoder::new().encode_to_string(&page.registry.gather());
     }
-    let forks = overview.told_forks().len() as f64;
+    let forks = status.recent_forks.len() as f64;
     page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", Some(forks))?;
+    objects(&page, &status)?;
+    let original = original_metrics::gather(&status)?;
+    let Status { publications, mut subscriptions, peers: known, .. } = status;
     // Subscriptions can share a bucket, so their `local` label includes the prefix.
     // One without a bucket has only the prefix.
     subscriptions.iter_mut().for_each(|entry| entry.bucket = entry.bucket_path().or_else(|| entry.prefix.clone()));
@@ -80,14 +84,12 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     lost(&page, &publications, &subscriptions)?;
     peers(&page, &known, &subscriptions)?;
     names(&page, &publications, &subscriptions, &known)?;
-    let snapshot = overview.snapshot();
-    objects(&page, &snapshot)?;
     s3(&page, overview)?;
     collections(&page, &overview.collections())?;
     overview.validation().map_or(Ok(()), |status| validation(&page, &status))?;
     let mut families = page.registry.gather();
     families.extend(overview.metrics.registry.gather());
-    families.extend(original_metrics::gather(&snapshot)?);
+    families.extend(original);
     families.sort_by(|a, b| a.name().cmp(b.name()));
     TextEncoder::new().encode_to_string(&families)
 }
@@ -480,20 +482,19 @@ fn names(
     Ok(())
 }
 
-fn objects(page: &Page, status: &rhio_router::Status) -> prometheus::Result<()> {
+fn objects(page: &Page, status: &Status) -> prometheus::Result<()> {
     let objects = page.gauge("rhio_bucket_objects", "Objects of a published bucket with a known hash", &["local"])?;
     let bytes = page.gauge("rhio_bucket_bytes", "Total size of a published bucket's hashed objects", &["local"])?;
     let running = page.gauge("rhio_transfers_running", "Object transfers in progress", &["direction"])?;
-    for direction in ["import", "send", "receive"] {
-        running.with_label_values(&[direction]).set(0.0);
+    for (direction, name) in [(Direction::Import, "import"), (Direction::Send, "send"), (Direction::Receive, "receive")]
+    {
+        let count = status.transfers.iter().filter(|transfer| transfer.direction == direction).count();
+        running.with_label_values(&[name]).set(count as f64);
     }
-    for publication in status.publications.iter().filter(|entry| entry.kind == rhio_router::Kind::Objects) {
-        let name = &publication.local;
-        objects.with_label_values(&[name]).set(publication.objects.messages as f64);
-        bytes.with_label_values(&[name]).set(publication.objects.bytes as f64);
-    }
-    for transfer in &status.transfers {
-        running.with_label_values(&[transfer.direction.name()]).inc();
+    for publication in &status.publications {
+        let Some(bucket) = status.buckets.get(&publication.id) else { continue };
+        objects.with_label_values(&[&publication.name]).set(bucket.objects.messages as f64);
+        bytes.with_label_values(&[&publication.name]).set(bucket.objects.bytes as f64);
     }
     Ok(())
 }

@@ -1,16 +1,16 @@
 //! Builds the node's status, health and metrics.
 //!
-//! [`checks`] probes the node's dependencies. [`overview`] combines the results with the router's reports into the types of
+//! [`checks`] probes the node's dependencies. [`overview`] combines the results with the router's status, in the types of
 //! [`rhio_api::model`]. [`health`] derives problems and readiness from them, and [`metrics`] renders them for Prometheus.
 
 pub mod checks;
 pub(crate) mod collection_status;
 pub mod conditions;
-pub mod describe;
 mod gateway_traffic;
 pub mod health;
 pub mod history;
 pub mod metrics;
+mod operations;
 pub(crate) mod original_health;
 mod original_metrics;
 pub mod overview;
@@ -20,4 +20,3 @@ pub mod role;
 pub mod running;
 mod s3_retries;
 pub(crate) mod standby;
-pub mod times;

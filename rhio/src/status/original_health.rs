@@ -5,9 +5,9 @@ use rhio_api::model::original::{
     OriginalStatus, OriginalStores, OriginalStreams, OriginalSubscribedStore, OriginalSubscribedStream,
 };
 use rhio_api::model::{Check, CheckState, EntryState, Health, Kind, Publication, Subscription, Verdict};
+use rhio_api::times::epoch_millis;
 
 use super::collection_status::is_delta_stream;
-use super::times::epoch_millis;
 
 /// The entries of collections are left out, because no configuration of the original has them.
 pub fn translate(health: &Health, publications: &[Publication], subscriptions: &[Subscription]) -> OriginalHealth {

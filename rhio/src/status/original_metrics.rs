@@ -4,7 +4,8 @@
 
 use prometheus::proto::MetricFamily;
 use prometheus::{IntCounterVec, Opts, Registry};
-use rhio_router::{Kind, Status};
+use rhio_api::model::Kind;
+use rhio_router::Status;
 
 use super::collection_status::is_delta_stream;
 
@@ -25,22 +26,24 @@ pub fn gather(status: &Status) -> prometheus::Result<Vec<MetricFamily>> {
         "Objects written by subscriptions, and failed attempts",
         &["msg_type", "local_bucket", "remote_bucket"],
     )?;
-    for entry in
-        status.publications.iter().filter(|entry| entry.kind == Kind::Messages && !is_delta_stream(&entry.local))
-    {
-        received.with_label_values(&["nats", "", &entry.source, ""]).inc_by(entry.report.done.messages);
+    for entry in &status.publications {
+        if entry.stream.as_deref().is_some_and(|stream| !is_delta_stream(stream)) {
+            received.with_label_values(&["nats", "", &entry.name, ""]).inc_by(entry.sealed.messages);
+        }
     }
     for entry in &status.subscriptions {
-        let (source, local, report) = (entry.source.as_str(), entry.local.as_str(), &entry.report);
+        let source = entry.name.as_str();
+        let local = entry.stream.as_deref().or(entry.bucket.as_deref()).unwrap_or_default();
         match entry.kind {
-            Kind::Messages if is_delta_stream(local) => {}
-            Kind::Messages => {
-                received.with_label_values(&["network", "nats_message", source, ""]).inc_by(report.done.messages)
+            Kind::Subject if is_delta_stream(local) => {}
+            Kind::Subject => {
+                received.with_label_values(&["network", "nats_message", source, ""]).inc_by(entry.applied.messages)
             }
-            Kind::Objects => {
-                received.with_label_values(&["network", "blob_announcement", "", source]).inc_by(report.announced);
-                downloads.with_label_values(&["done", local, source]).inc_by(report.writes);
-                downloads.with_label_values(&["error", local, source]).inc_by(report.failed_writes);
+            Kind::Bucket => {
+                let stats = status.buckets.get(&entry.id).copied().unwrap_or_default();
+                received.with_label_values(&["network", "blob_announcement", "", source]).inc_by(stats.announced);
+                downloads.with_label_values(&["done", local, source]).inc_by(stats.writes);
+                downloads.with_label_values(&["error", local, source]).inc_by(stats.failed_writes);
             }
         }
     }

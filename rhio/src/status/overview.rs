@@ -6,12 +6,12 @@ use std::time::{Duration, SystemTime};
 use p2panda_core::SigningKey;
 use parking_lot::RwLock;
 use rhio_api::model;
+use rhio_api::times::rfc3339;
 use rhio_config::{Config, HealthFormat, PeerRef, S3Gateway, Secret, SubscribeSubject};
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use rhio_core::log::fork::Fork;
 use rhio_nats::client::Client;
 use rhio_nats::state::StateError;
-use rhio_router::{Diagnostic, ErrorCode, Metrics, Status};
+use rhio_router::{Diagnostic, ErrorCode, Metrics, ObjectPage, Status};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,15 +19,14 @@ use tokio_util::sync::CancellationToken;
 use super::checks::Checks;
 use super::collection_status;
 use super::conditions::{self, ReloadStatus};
-use super::describe::{self, Names};
 use super::gateway_traffic::GatewayTraffic;
 use super::health::{self, Evidence};
 use super::history::{INTERVAL, Recorder, Sample};
+use super::operations;
 use super::progress::Progress;
 use super::redundancy::Redundancy;
 use super::role::{Role, RoleStatus};
 use super::running::Running;
-use super::times::rfc3339;
 use crate::validation;
 
 /// How long the state stream may take to answer what an answer needs.
@@ -87,14 +86,6 @@ impl Configured {
         });
         found.map(|one| one.local_subject().to_string())
     }
-}
-
-/// A page of objects, and where the next one begins.
-pub struct BlobPage {
-    /// The objects.
-    pub blobs: Vec<model::Blob>,
-    /// The next page's cursor; `None` at the end.
-    pub next: Option<String>,
 }
 
 impl Overview {
@@ -215,45 +206,41 @@ impl Overview {
         self.me
     }
 
-    /// The router's state; empty until it has started, and on a standby.
-    pub fn snapshot(&self) -> Status {
+    /// The router's status; empty until it has started, and on a standby.
+    fn router_status(&self) -> Status {
         self.running().filter(|_| self.is_active()).map(|running| running.router.status()).unwrap_or_default()
     }
 
-    /// Known nodes.
+    /// The router's status, with the fields of subscriptions that need the configuration or the history. Its cost grows with
+    /// the number of entries, so a request takes only one.
+    pub fn snapshot(&self) -> Status {
+        let mut status = self.router_status();
+        let configured = self.configured();
+        let now = SystemTime::now();
+        for entry in &mut status.subscriptions {
+            let progress = Progress::of(entry, &status.buckets, &status.transfers);
+            let active = progress.filter(|_| entry.state == model::EntryState::Active);
+            entry.local_subject = configured.local_subject(entry);
+            entry.percent_complete = progress.map(Progress::percent);
+            entry.seconds_remaining =
+                active.and_then(|active| active.seconds_remaining(self.recorder.earlier_backlog(&entry.id, now)));
+        }
+        status
+    }
+
+    /// The known and the connected peers.
     pub fn peers(&self) -> Vec<model::Peer> {
-        self.snapshot().peers.into_iter().map(describe::peer).collect()
+        self.router_status().peers
     }
 
     /// The publications.
     pub fn publications(&self) -> Vec<model::Publication> {
-        let Status { peers, publications, .. } = self.snapshot();
-        let names = Names::new(&peers);
-        publications.into_iter().map(|entry| describe::publication(entry, &names)).collect()
+        self.router_status().publications
     }
 
     /// The subscriptions.
     pub fn subscriptions(&self) -> Vec<model::Subscription> {
-        self.progress(self.snapshot()).into_iter().map(|(entry, _)| entry).collect()
-    }
-
-    /// The subscriptions, each with its backlog while it is active.
-    fn progress(&self, status: Status) -> Vec<(model::Subscription, Option<u64>)> {
-        let Status { peers, subscriptions, transfers, .. } = status;
-        let (names, configured, now) = (Names::new(&peers), self.configured(), SystemTime::now());
-        let transfers: Vec<_> = transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect();
-        let described = subscriptions.into_iter().map(|entry| {
-            let stored = entry.objects.bytes.saturating_add(entry.objects.messages);
-            let mut entry = describe::subscription(entry, &names);
-            let progress = Progress::of(&entry, stored, &transfers);
-            let moving = progress.filter(|_| entry.state == model::EntryState::Active);
-            entry.local_subject = configured.local_subject(&entry);
-            entry.percent_complete = progress.map(Progress::percent);
-            entry.seconds_remaining =
-                moving.and_then(|moving| moving.seconds_remaining(self.recorder.earlier_backlog(&entry.id, now)));
-            (entry, moving.map(|moving| moving.backlog))
-        });
-        described.collect()
+        self.snapshot().subscriptions
     }
 
     /// The collections; empty until they have started, and on a standby.
@@ -271,57 +258,43 @@ impl Overview {
 
     /// The failed objects of a bucket entry, by key, after `after`. `None` when no entry has this id.
     pub fn obstacles(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<model::Obstacle>> {
-        Some(describe::obstacles(self.running()?.router.object_failures(id, after, max)?))
+        self.running()?.router.object_failures(id, after, max)
     }
 
     /// Transfers in flight.
     pub fn transfers(&self) -> Vec<model::Transfer> {
-        let Status { peers, transfers, .. } = self.snapshot();
-        let names = Names::new(&peers);
-        transfers.iter().map(|transfer| describe::transfer(transfer, &names)).collect()
+        self.router_status().transfers
     }
 
     /// Proofs that authors have signed two versions of a log.
     pub fn forks(&self) -> Vec<model::Fork> {
-        self.snapshot().forks.iter().map(|fork| describe::fork(fork)).collect()
+        self.router_status().forks.iter().map(|fork| operations::fork(fork)).collect()
     }
 
-    /// The recent ones, of authors that the configuration names.
-    pub fn told_forks(&self) -> Vec<Arc<Fork>> {
-        self.snapshot().recent_forks
-    }
-
-    /// How the node is.
+    /// The node's current health.
     pub fn health(&self) -> model::Health {
-        let (publications, subscriptions) = (self.publications(), self.subscriptions());
-        self.judge(&publications, &subscriptions, &self.peers())
+        self.health_of(&self.router_status())
     }
 
-    /// The verdict on what was asked for already.
-    pub fn judge(
-        &self,
-        publications: &[model::Publication],
-        subscriptions: &[model::Subscription],
-        peers: &[model::Peer],
-    ) -> model::Health {
+    /// The node's health, given a [snapshot](Self::snapshot) that the caller also reports.
+    pub fn health_of(&self, status: &Status) -> model::Health {
         let checks = self.checks.list();
-        let mut status = self.snapshot();
-        status.conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
+        let mut conditions = status.conditions.clone();
+        conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
         // Without NATS every collection fails, and that is reported once.
         if self.nats().is_some_and(|client| client.is_connected()) {
-            status.conditions.extend(self.collections().iter().flat_map(collection_status::conditions));
+            conditions.extend(self.collections().iter().flat_map(collection_status::conditions));
             let error = self.validation().and_then(|validation| validation.error);
             let failure = error.map(|error| Diagnostic::new(ErrorCode::ValidatorFailed, error));
-            status.conditions.extend(failure.map(|failure| ("validator".to_owned(), failure)));
+            conditions.extend(failure.map(|failure| ("validator".to_owned(), failure)));
         }
-        let conditions = &conditions::collect(&self.reload, &status.conditions);
         health::judge(&Evidence {
             checks: &checks,
-            publications,
-            subscriptions,
-            peers,
+            publications: &status.publications,
+            subscriptions: &status.subscriptions,
+            peers: &status.peers,
             forks: &status.recent_forks,
-            conditions,
+            conditions: &conditions::collect(&self.reload, &conditions),
         })
     }
 
@@ -331,13 +304,16 @@ impl Overview {
         let (operations, under_replicated) =
             tokio::join!(self.operation_count(), configured.redundancy.status(self.nats()));
         let revision = self.reload.revision().filter(|_| self.is_serving());
-        let (publications, subscriptions) = (self.publications(), self.subscriptions());
+        let status = self.snapshot();
         // The lists are empty if the router has stopped in between.
         let config_revision = revision.filter(|_| self.is_serving());
-        let Status { peers, invites, .. } = self.snapshot();
-        let peers: Vec<_> = peers.into_iter().map(describe::peer).collect();
+        let health = self.health_of(&status);
+        let Status { peers, invites, publications, subscriptions, buckets, transfers, .. } = status;
+        let blobs = model::BlobTotals {
+            count: buckets.values().map(|bucket| bucket.objects.messages).sum(),
+            bytes: buckets.values().map(|bucket| bucket.objects.bytes).sum(),
+        };
         let now = SystemTime::now();
-        let invite = |(name, expires)| model::OpenInvite { name, expires: rfc3339(expires) };
         let role = self.role.get();
         let ha = model::Ha { replica: role.replica, leader: role.leader.map(|leader| leader.replica), term: role.term };
         model::NodeStatus {
@@ -355,16 +331,16 @@ impl Overview {
             commands_enabled: configured.api_token.is_some(),
             denied_subjects: self.denied_subjects.read().clone(),
             under_replicated,
-            health: self.judge(&publications, &subscriptions, &peers),
+            health,
             peers,
-            invites: invites.into_iter().map(invite).collect(),
+            invites,
             publications,
             subscriptions,
             collections: self.collections(),
             validation: self.validation(),
-            transfers: self.transfers(),
+            transfers,
             operations,
-            blobs: self.blob_totals(),
+            blobs,
         }
     }
 
@@ -390,7 +366,7 @@ impl Overview {
     pub async fn operations(&self, log: LogId, after: Option<OpSeq>, max: usize) -> Option<Vec<model::Operation>> {
         let state = self.running()?.state;
         let held = tokio::time::timeout(DEADLINE, state.operations(log, after, max)).await.ok()?.ok()?;
-        Some(held.iter().map(describe::operation).collect())
+        Some(held.iter().map(operations::operation).collect())
     }
 
     /// The first operations that are held of every log, at most `max` in all. `None` while the state stream does not
@@ -408,24 +384,13 @@ impl Overview {
             Ok::<_, StateError>(held)
         };
         let held = tokio::time::timeout(DEADLINE, read).await.ok()?.ok()?;
-        Some(held.iter().map(describe::operation).collect())
-    }
-
-    /// All objects that are known.
-    pub fn blob_totals(&self) -> model::BlobTotals {
-        let Status { publications, subscriptions, .. } = self.snapshot();
-        let all = publications.iter().map(|entry| entry.objects).chain(subscriptions.iter().map(|entry| entry.objects));
-        all.fold(model::BlobTotals::default(), |total, objects| model::BlobTotals {
-            count: total.count + objects.messages,
-            bytes: total.bytes + objects.bytes,
-        })
+        Some(held.iter().map(operations::operation).collect())
     }
 
     /// A page of the known objects: see [`Router::objects`](rhio_router::Router::objects).
-    pub async fn blobs(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<BlobPage> {
-        let Some(running) = self.running() else { return Some(BlobPage { blobs: Vec::new(), next: None }) };
-        let page = running.router.objects(bucket, cursor, max).await?;
-        Some(BlobPage { blobs: page.objects.into_iter().map(describe::blob).collect(), next: page.next })
+    pub async fn blobs(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
+        let Some(running) = self.running() else { return Some(ObjectPage::default()) };
+        running.router.objects(bucket, cursor, max).await
     }
 }
 
@@ -446,13 +411,14 @@ pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
             backlog,
         };
         let running = overview.running().filter(|_| overview.is_active());
-        let (mut status, names) =
-            (running.map(|running| running.router.progress()).unwrap_or_default(), Names::new(&[]));
-        let publications = std::mem::take(&mut status.publications).into_iter();
+        let status = running.map(|running| running.router.progress()).unwrap_or_default();
         let publications =
-            publications.map(|p| describe::publication(p, &names)).map(|p| (p.id, sample(p.sealed, p.lag, None)));
-        let subscriptions =
-            overview.progress(status).into_iter().map(|(s, backlog)| (s.id, sample(s.applied, s.lag, backlog)));
+            status.publications.into_iter().map(|entry| (entry.id, sample(entry.sealed, entry.lag, None)));
+        let subscriptions = status.subscriptions.into_iter().map(|entry| {
+            let progress = Progress::of(&entry, &status.buckets, &status.transfers);
+            let backlog = progress.filter(|_| entry.state == model::EntryState::Active).map(|active| active.backlog);
+            (entry.id, sample(entry.applied, entry.lag, backlog))
+        });
         overview.recorder.record(SystemTime::now(), publications.chain(subscriptions));
     }
 }

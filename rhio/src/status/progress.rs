@@ -1,6 +1,9 @@
 //! How complete a subscription is, and when it will have caught up.
 
+use std::collections::BTreeMap;
+
 use rhio_api::model::{Direction, Kind, Subscription, Transfer};
+use rhio_router::BucketStats;
 
 /// The fewest seconds of samples from which a rate is taken.
 const MIN_WINDOW: f64 = 3.0;
@@ -15,8 +18,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// `None` while the lag is unknown. `stored` is what a destination bucket holds.
-    pub fn of(entry: &Subscription, stored: u64, transfers: &[Transfer]) -> Option<Self> {
+    /// `None` while the lag is unknown. `buckets` and `transfers` come from the same status as `entry`.
+    pub fn of(entry: &Subscription, buckets: &BTreeMap<String, BucketStats>, transfers: &[Transfer]) -> Option<Self> {
         if entry.kind == Kind::Subject {
             return Some(Self {
                 done: entry.position.as_ref().map_or(0, |at| at.messages),
@@ -24,6 +27,8 @@ impl Progress {
             });
         }
         let (objects, bytes) = (entry.lag.objects?, entry.lag.bytes?);
+        let stored =
+            buckets.get(&entry.id).map_or(0, |bucket| bucket.objects.bytes.saturating_add(bucket.objects.messages));
         let scope = entry.local_scope();
         let is_ours = |one: &&Transfer| {
             one.direction == Direction::Receive

@@ -1,6 +1,7 @@
 //! Publications and subscriptions, as JSON.
 
 use std::collections::BTreeMap;
+use std::ops::AddAssign;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -66,6 +67,13 @@ pub struct Totals {
     pub messages: u64,
     /// Total size in bytes.
     pub bytes: u64,
+}
+
+impl AddAssign for Totals {
+    fn add_assign(&mut self, more: Self) {
+        self.messages += more.messages;
+        self.bytes += more.bytes;
+    }
 }
 
 /// A connected subscriber.

@@ -14,6 +14,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use p2panda_core::SigningKey;
 use rhio_api::CommandError;
+use rhio_api::model::{Obstacle, OpenInvite};
+use rhio_api::times::rfc3339;
 use rhio_blobs::bucket::s3::S3Stats;
 use rhio_core::id::PublicKey;
 use rhio_core::settings::router::{Desired, S3, Settings};
@@ -27,7 +29,6 @@ use tokio::sync::mpsc;
 
 use crate::messages::context::BlobQueue;
 use crate::objects::blob_requests::BlobRequests;
-use crate::objects::failures::ObjectFailure;
 use crate::objects::import::blob_worker;
 use crate::objects::publisher::notifications;
 use crate::objects::store::ObjectStore;
@@ -61,14 +62,14 @@ use layers::Layers;
 use membership::advertised_logs::AdvertisedLogs;
 use membership::{Membership, gossip};
 pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
-pub use queries::objects::{ObjectInfo, ObjectPage, is_object_cursor};
+pub use queries::objects::{ObjectPage, is_object_cursor};
 pub use queries::proofs::ProofRequest;
 use queries::readahead::Readahead;
-pub use queries::receipts::ReaderReceipts;
-pub use queries::status::{Kind, PeerStatus, PublicationStatus, Status, SubscriptionStatus};
+use queries::status::{self, Detail};
+pub use queries::status::{BucketStats, Status};
 pub use queries::validation::CandidateCursor;
+pub use queries::waits::WaitRequest;
 use queries::waits::Waits;
-pub use queries::waits::{AuditState, NodeAudit, WaitPart, WaitProgress, WaitRequest};
 use reconcile::Reconciler;
 use reconcile::gate::Gate;
 pub use reply::Reply;
@@ -254,14 +255,16 @@ impl Router {
 
     /// The part of [`status`](Self::status) that is cheap enough to sample: the counters and lag of every entry.
     pub fn progress(&self) -> Status {
-        self.reconciler.with_view(|view| queries::status::take(&self.layers, view, queries::status::Detail::Progress))
+        self.reconciler.with_view(|view| status::build(&self.layers, view, Detail::Progress))
     }
 
     /// The state of every entry and peer. It does no IO.
     pub fn status(&self) -> Status {
-        let mut status =
-            self.reconciler.with_view(|view| queries::status::take(&self.layers, view, queries::status::Detail::Full));
-        let invite = |(name, expires): (&str, u64)| (name.to_owned(), UNIX_EPOCH + Duration::from_millis(expires));
+        let mut status = self.reconciler.with_view(|view| status::build(&self.layers, view, Detail::Full));
+        let invite = |(name, expires): (&str, u64)| OpenInvite {
+            name: name.to_owned(),
+            expires: rfc3339(UNIX_EPOCH + Duration::from_millis(expires)),
+        };
         status.invites = self.reconciler.with_roster(|roster| roster.open_invites(now_millis()).map(invite).collect());
         status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));
         status
@@ -282,8 +285,8 @@ impl Router {
     }
 
     /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
-    pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<ObjectFailure>> {
-        queries::objects::failures(&self.layers.objects, id, after, max)
+    pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<Obstacle>> {
+        queries::objects::failures(&self.layers.objects, id, after, max).map(status::obstacles)
     }
 
     /// Requests to and from the services of peers.

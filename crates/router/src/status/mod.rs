@@ -1,5 +1,6 @@
 //! What operators see: the state of each entry, diagnostics with error codes, metrics and traces.
 
+pub mod api;
 mod conditions;
 pub mod diagnostic;
 mod entry;

@@ -1,8 +1,8 @@
 //! A snapshot of a publication's or subscription's status.
 
-use std::ops::AddAssign;
 use std::time::{Duration, SystemTime};
 
+pub use rhio_api::model::Totals as Count;
 use rhio_core::id::LogId;
 use rhio_core::log::operation::{Head, OperationError};
 use rhio_core::messages::subscriber::applier::{Lost, Violation};
@@ -44,22 +44,6 @@ impl Lag {
     pub fn new(messages: u64, bytes: u64, pending: Option<u64>) -> Self {
         let Some(pending) = pending else { return Self::default() };
         Self { messages: Some(messages + pending), bytes: (bytes > 0 || pending == 0).then_some(bytes) }
-    }
-}
-
-/// Messages, or objects, and their bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Count {
-    /// How many.
-    pub messages: u64,
-    /// Their bytes.
-    pub bytes: u64,
-}
-
-impl AddAssign for Count {
-    fn add_assign(&mut self, more: Self) {
-        self.messages += more.messages;
-        self.bytes += more.bytes;
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use rhio_api::times::rfc3339;
 use rhio_core::id::{BlobHash, Digest, LogId, OpHash, PublicKey};
 use rhio_core::log::descriptor::About;
 use rhio_core::receipts::format::{Binding, Item, Proof};
 use serde::Serialize;
 
 use crate::cli::output;
-use crate::status::times::rfc3339;
 use crate::terminal;
 
 #[derive(Serialize)]

@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_api::model;
 use rhio_api::operations::encoded;
+use rhio_api::times::rfc3339;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::BlobHash;
 use rhio_router::{CatalogObject, CatalogQuery, ObjectRef, PutRequest};
@@ -25,7 +26,6 @@ use super::status::limit;
 use crate::error_chain::cause;
 use crate::server::{command, votes};
 use crate::status::overview::Overview;
-use crate::status::times::rfc3339;
 
 /// The header with an upload's expected hash.
 pub const HASH_HEADER: HeaderName = HeaderName::from_static("x-rhio-hash");

@@ -7,7 +7,8 @@ use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use rhio_api::CommandError;
-use rhio_router::{Kind, ProofRequest};
+use rhio_api::model::Kind;
+use rhio_router::ProofRequest;
 use serde::Deserialize;
 
 use super::error::refusal;
@@ -35,8 +36,8 @@ pub async fn export(
     let proof = async {
         let Query(Parameters { item, node, kind }) = query.map_err(|error| CommandError::invalid(error.body_text()))?;
         let kind = kind.map(|kind| match kind {
-            ItemKind::Object => Kind::Objects,
-            ItemKind::Message => Kind::Messages,
+            ItemKind::Object => Kind::Bucket,
+            ItemKind::Message => Kind::Subject,
         });
         command::router(&overview)?.proof(ProofRequest { item, node, kind }).await
     };

@@ -46,12 +46,12 @@ pub fn health_format(overview: &Overview, uri: &Uri) -> Result<HealthFormat, Err
 
 pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, ErrorResponse> {
     let format = health_format(&overview, &uri)?;
-    let (publications, subscriptions) = (overview.publications(), overview.subscriptions());
-    let health = overview.judge(&publications, &subscriptions, &overview.peers());
+    let status = overview.snapshot();
+    let health = overview.health_of(&status);
     Ok(match format {
         HealthFormat::Rhio => Json(health).into_response(),
         HealthFormat::Original => {
-            Json(original_health::translate(&health, &publications, &subscriptions)).into_response()
+            Json(original_health::translate(&health, &status.publications, &status.subscriptions)).into_response()
         }
     })
 }
@@ -154,7 +154,7 @@ pub async fn blobs(
         page.ok_or_else(|| ErrorResponse::unavailable("cannot list objects: a subscription is not ready; try again"))?;
     let bucket = query.bucket.map(|bucket| format!("&bucket={}", encoded(&bucket))).unwrap_or_default();
     let link = page.next.map(|cursor| format!("/api/v1/blobs?cursor={cursor}&limit={limit}{bucket}"));
-    Ok(paged(page.blobs, link))
+    Ok(paged(page.objects, link))
 }
 
 #[derive(Deserialize)]

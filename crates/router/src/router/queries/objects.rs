@@ -2,45 +2,23 @@
 
 use std::time::Duration;
 
-use rhio_core::id::{BlobHash, PublicKey};
+use rhio_api::model::Blob;
+use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::CatalogEntry;
-use rhio_core::object::ObjectKey;
 
 use crate::objects::context::Context;
 use crate::objects::failures::ObjectFailure;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
-use crate::status::diagnostic::Diagnostic;
 
 /// How long a subscription's worker may take to reply.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// An object in a catalog.
-#[derive(Debug)]
-pub struct ObjectInfo {
-    /// The local bucket.
-    pub bucket: String,
-    /// Its local key; the author's if that would be too long.
-    pub key: ObjectKey,
-    /// `None` when its author cannot read it.
-    pub hash: Option<BlobHash>,
-    /// Its size in bytes.
-    pub size: u64,
-    /// Who published it.
-    pub author: PublicKey,
-    /// Whether the local bucket has it.
-    pub is_stored: bool,
-    /// Why the local bucket does not have it.
-    pub failure: Option<Diagnostic>,
-    /// Why its author cannot read it.
-    pub unreadable: Option<String>,
-}
 
 /// Objects of published buckets come first.
 #[derive(Debug, Default)]
 pub struct ObjectPage {
     /// The objects.
-    pub objects: Vec<ObjectInfo>,
+    pub objects: Vec<Blob>,
     /// The next page's cursor; `None` at the end.
     pub next: Option<String>,
 }
@@ -75,20 +53,20 @@ pub async fn page(cx: &Context, bucket: Option<&str>, cursor: Option<&str>, max:
     Some(ObjectPage { objects, next: (entry < entries).then(|| format!("{entry}.{from}")) })
 }
 
-type Page = (Vec<ObjectInfo>, Option<usize>);
+type Page = (Vec<Blob>, Option<usize>);
 
 fn published_page(publication: &BucketPublication, author: PublicKey, from: usize, max: usize) -> Page {
     let (page, next) = publication.inventory().page(from, max);
     let describe = |entry| match entry {
-        CatalogEntry::Put(put) => Some(ObjectInfo {
+        CatalogEntry::Put(put) => Some(Blob {
             bucket: publication.bucket.name().to_owned(),
-            key: put.key,
-            hash: Some(put.hash),
+            key: put.key.to_string(),
+            hash: Some(put.hash.to_string()),
             size: put.size,
-            author,
-            is_stored: true,
-            failure: None,
-            unreadable: None,
+            origin: author.to_string(),
+            here: true,
+            problem: None,
+            code: None,
         }),
         _ => None,
     };
@@ -97,15 +75,19 @@ fn published_page(publication: &BucketPublication, author: PublicKey, from: usiz
 
 async fn subscribed_page(subscription: &BucketSubscription, from: usize, max: usize) -> Option<Page> {
     let (page, next) = tokio::time::timeout(QUERY_TIMEOUT, subscription.queries.page(from, max)).await.ok()??;
-    let objects = page.into_iter().map(|listed| ObjectInfo {
-        bucket: subscription.bucket.name().to_owned(),
-        failure: subscription.failures.get(listed.key.as_str()).filter(|_| !listed.here),
-        key: subscription.keys.local(&listed.key).unwrap_or(listed.key),
-        hash: listed.hash,
-        size: listed.size,
-        author: subscription.author,
-        is_stored: listed.here,
-        unreadable: listed.unread,
+    let objects = page.into_iter().map(|listed| {
+        let failure = subscription.failures.get(listed.key.as_str()).filter(|_| !listed.here);
+        Blob {
+            bucket: subscription.bucket.name().to_owned(),
+            // The author's key stands in for a local one that would be too long.
+            key: subscription.keys.local(&listed.key).unwrap_or(listed.key).to_string(),
+            hash: listed.hash.map(|hash| hash.to_string()),
+            size: listed.size,
+            origin: subscription.author.to_string(),
+            here: listed.here,
+            problem: failure.as_ref().map(ToString::to_string).or(listed.unread),
+            code: failure.map(|failure| failure.code().to_owned()),
+        }
     });
     Some((objects.collect(), next))
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use rhio_api::model::Kind;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::codec::decimal;
 use rhio_core::id::{PublicKey, SourceSeq};
@@ -16,7 +17,7 @@ use rhio_nats::state::{LogSubject, StateError};
 use crate::messages::publication::Publication;
 use crate::replication::log_search::{self, Found, Missing};
 use crate::replication::replica::LogReplicas;
-use crate::router::{Kind, Router};
+use crate::router::Router;
 use crate::runtime::clock::now_millis;
 
 /// The search of a large catalog reads all of it in the worst case.
@@ -63,8 +64,8 @@ impl Router {
         let sequence = decimal(rest.as_bytes()).map(SourceSeq);
         let mut origins = self.origins(name);
         origins.retain(|(author, of)| node.is_none_or(|node| node == *author) && kind.is_none_or(|kind| kind == *of));
-        if sequence.is_none() && origins.iter().any(|(_, kind)| *kind == Kind::Objects) {
-            origins.retain(|(_, kind)| *kind == Kind::Objects);
+        if sequence.is_none() && origins.iter().any(|(_, kind)| *kind == Kind::Bucket) {
+            origins.retain(|(_, kind)| *kind == Kind::Bucket);
         }
         if origins.iter().any(|(author, _)| *author == me) {
             origins.retain(|(author, _)| *author == me);
@@ -81,7 +82,7 @@ impl Router {
         if origins.iter().any(|other| other.1 != kind) {
             return Err(CommandError::conflict(format!("'{name}' is both a bucket and a stream; choose with --kind")));
         }
-        if kind == Kind::Objects {
+        if kind == Kind::Bucket {
             let key = ObjectKey::new(rest).map_err(|error| CommandError::invalid(error.to_string()))?;
             return self.prove_object(author, name, &key).await;
         }
@@ -97,8 +98,8 @@ impl Router {
         let buckets = objects.subscriptions().into_iter().filter(|of| of.remote == name).map(|of| of.author);
         let own_stream = messages.publications().iter().any(|of| of.stream == name).then_some(me);
         let streams = self.replicated_streams(name).into_iter().map(|log| log.descriptor.author);
-        let buckets = own_bucket.into_iter().chain(buckets).map(|author| (author, Kind::Objects));
-        buckets.chain(own_stream.into_iter().chain(streams).map(|author| (author, Kind::Messages))).collect()
+        let buckets = own_bucket.into_iter().chain(buckets).map(|author| (author, Kind::Bucket));
+        buckets.chain(own_stream.into_iter().chain(streams).map(|author| (author, Kind::Subject))).collect()
     }
 
     fn replicated_streams(&self, stream: &str) -> Vec<Log> {

@@ -1,12 +1,14 @@
 //! Whose receipts this node accepts, and which readers are synced.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::anyhow;
+use rhio_api::model::{self, MissingReason, MissingUnit, ReaderReceipt, ReceiptState};
+use rhio_api::times::rfc3339;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::peers::access::Readers;
-use rhio_core::receipts::missing::{Missing, Tally};
+use rhio_core::receipts::missing::{Missing, Reason, Tally};
 use rhio_net::protocol::Version;
 use rhio_net::protocol::receipts::CAPABILITY;
 use tokio::time::{Instant, timeout_at};
@@ -16,7 +18,6 @@ use crate::objects::receipts::wait;
 use crate::replication::readership::Readership;
 use crate::router::layers::Layers;
 use crate::router::notices::Findings;
-use crate::status::EntryStatus;
 
 /// How long a report may take. What is not compared by then is unknown.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,31 +27,6 @@ pub(super) fn is_unsupported(cx: &Layers, peer: &PublicKey) -> bool {
     cx.replication.links.get(peer).is_some_and(|connection| {
         connection.version() < Version::V2 || connection.capabilities().is_some_and(|has| !has.contains(CAPABILITY))
     })
-}
-
-/// What one reader has signed for of one publication.
-#[derive(Clone, Debug)]
-pub struct ReaderReceipts {
-    /// The publication's id.
-    pub publication: String,
-    /// Its stream and subject filter, if it publishes messages.
-    pub stream: Option<(String, String)>,
-    /// Its bucket, if it publishes objects.
-    pub bucket: Option<String>,
-    /// The reader.
-    pub reader: PublicKey,
-    /// The reader's name.
-    pub name: Option<String>,
-    /// The reader runs a release without receipts.
-    pub is_unsupported: bool,
-    /// When it last signed, by its own clock.
-    pub signed_at: Option<SystemTime>,
-    /// What it lacks, or why that is unknown.
-    pub missing: Result<Vec<Missing>, String>,
-    /// Why it does not get the items that the publication's source has from other nodes.
-    pub notice: Option<String>,
-    /// The source has no other items, so there is nothing to sign for.
-    pub gets_nothing: bool,
 }
 
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
@@ -69,39 +45,79 @@ fn readers(cx: &Layers, readership: &Readership, logs: &[LogId]) -> BTreeMap<Pub
     readers
 }
 
+/// The publication that a group of rows is about.
+struct Source<'a> {
+    id: &'a str,
+    stream: Option<&'a str>,
+    subject: Option<String>,
+    bucket: Option<&'a str>,
+}
+
+/// One row for each reader. `lacking` refers to readers by their index in `readers`.
 fn rows(
     cx: &Layers,
     findings: &Findings,
-    status: &EntryStatus,
-    (stream, bucket): (Option<(String, String)>, Option<String>),
+    source: &Source,
     readers: BTreeMap<PublicKey, Option<u64>>,
     lacking: &anyhow::Result<Tally>,
-) -> Vec<ReaderReceipts> {
-    let row = |(index, (reader, time)): (usize, (PublicKey, Option<u64>))| {
-        let is_its = |missing: &&Missing| missing.node.is_none_or(|node| node == index);
-        let is_subscriber = time.is_some() || findings.has_reported(reader);
-        let skipped = findings.of_reader(status.id(), reader).filter(|_| is_subscriber);
-        ReaderReceipts {
-            publication: status.id().to_owned(),
-            stream: stream.clone(),
-            bucket: bucket.clone(),
-            reader,
-            name: cx.replication.links.name(&reader),
-            is_unsupported: is_unsupported(cx, &reader),
-            signed_at: time.map(|millis| UNIX_EPOCH + Duration::from_millis(millis)),
-            missing: lacking
-                .as_ref()
-                .map(|of| of.0.iter().filter(is_its).cloned().collect())
-                .map_err(ToString::to_string),
-            gets_nothing: skipped.as_ref().is_some_and(|finding| finding.is_total),
+) -> Vec<ReaderReceipt> {
+    let unit = if source.bucket.is_some() { MissingUnit::Objects } else { MissingUnit::Messages };
+    let mut rows = Vec::new();
+    for (index, (reader, signed_at)) in readers.into_iter().enumerate() {
+        let node = cx.replication.links.name(&reader).unwrap_or_else(|| reader.to_string());
+        let is_unsupported = is_unsupported(cx, &reader);
+        let is_subscriber = signed_at.is_some() || findings.has_reported(reader);
+        let skipped = findings.of_reader(source.id, reader).filter(|_| is_subscriber);
+        let gaps = lacking.iter().filter(|_| !is_unsupported).flat_map(|tally| &tally.0);
+        let gaps = gaps.filter(|gap| gap.node.is_none_or(|node| node == index));
+        let missing: Vec<_> = gaps.map(|gap| describe_missing(gap, unit, |_| Some(node.clone()))).collect();
+        let error = lacking.as_ref().err().map(ToString::to_string);
+        let (state, detail) = match (&error, &skipped) {
+            _ if is_unsupported => (ReceiptState::Unsupported, "receipts not supported"),
+            (Some(error), _) => (ReceiptState::Unknown, error.as_str()),
+            _ if signed_at.is_none() => (ReceiptState::NoReceipt, "no receipt"),
+            _ if !missing.is_empty() => (ReceiptState::Behind, "behind"),
+            (_, Some(finding)) if finding.is_total => (ReceiptState::Unknown, "nothing to sign for"),
+            (_, Some(_)) => (ReceiptState::Synced, "own items synced"),
+            (_, None) => (ReceiptState::Synced, "fully synced"),
+        };
+        rows.push(ReaderReceipt {
+            publication: source.id.to_owned(),
+            stream: source.stream.map(str::to_owned),
+            subject: source.subject.clone(),
+            bucket: source.bucket.map(str::to_owned),
+            node,
+            public_key: reader.to_string(),
+            state,
+            synced: state == ReceiptState::Synced,
+            detail: detail.to_owned(),
             notice: skipped.map(|finding| finding.diagnostic.to_string()),
-        }
+            missing,
+            signed_at: signed_at.map(|millis| rfc3339(UNIX_EPOCH + Duration::from_millis(millis))),
+        });
+    }
+    rows
+}
+
+/// `name` looks up a node by its index.
+pub(super) fn describe_missing(
+    missing: &Missing,
+    unit: MissingUnit,
+    name: impl FnOnce(usize) -> Option<String>,
+) -> model::Missing {
+    let reason = match missing.reason {
+        Reason::NoReceipt => MissingReason::NoReceipt,
+        Reason::Unsigned => MissingReason::Unsigned,
+        Reason::Unpublished => MissingReason::Unpublished,
+        Reason::Unreadable => MissingReason::Unreadable,
+        Reason::Deleted => MissingReason::Deleted,
     };
-    readers.into_iter().enumerate().map(row).collect()
+    let node = missing.node.and_then(name);
+    model::Missing { node, reason, unit, count: missing.count, examples: missing.examples.clone() }
 }
 
 /// One row for each publication and reader.
-pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipts> {
+pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
     let (deadline, mut all) = (Instant::now() + REPORT_TIMEOUT, Vec::new());
     let timed_out = |_| Err(anyhow!("timed out comparing the receipts"));
     let _ = timeout_at(deadline, cx.replication.receipts.loaded()).await;
@@ -111,8 +127,13 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipts> {
         let readers = readers(cx, &publication.readership, log.as_slice());
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, wait::lacking(&cx.objects, &publication, &nodes)).await;
-        let about = (None, Some(publication.bucket.name().to_owned()));
-        all.extend(rows(cx, &findings, &publication.status, about, readers, &lacking.unwrap_or_else(timed_out)));
+        let source = Source {
+            id: publication.status.id(),
+            stream: None,
+            subject: None,
+            bucket: Some(publication.bucket.name()),
+        };
+        all.extend(rows(cx, &findings, &source, readers, &lacking.unwrap_or_else(timed_out)));
     }
     for publication in cx.messages.registry.publications() {
         let logs = publication.logs().borrow().clone();
@@ -125,8 +146,13 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipts> {
             wait.lacking(&cx.messages, &publication, &nodes).await
         });
         let lacking = lacking.await.unwrap_or_else(timed_out);
-        let about = (Some((publication.stream.clone(), publication.filter.to_string())), None);
-        all.extend(rows(cx, &findings, &publication.status, about, readers, &lacking));
+        let source = Source {
+            id: publication.status.id(),
+            stream: Some(&publication.stream),
+            subject: Some(publication.filter.to_string()),
+            bucket: None,
+        };
+        all.extend(rows(cx, &findings, &source, readers, &lacking));
     }
     all
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rhio_api::model::{Audit, AuditState, MissingUnit, ReaderReceipt, Wait, WaitState};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::missing::{Missing, Tally};
@@ -15,13 +16,13 @@ use rhio_core::receipts::objects::MAX_NODES;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::receipts::{self, ReaderReceipts, is_unsupported};
+use super::receipts::{self, describe_missing, is_unsupported};
 use crate::messages::publication::Publication;
 use crate::messages::receipts::wait::{Snapshot, StreamWait};
 use crate::objects::receipts::wait::{BucketWait, MAX_OBJECTS};
 use crate::replication::receipts::audit::{self, Auditor, Audits, Progress};
+use crate::router::Router;
 use crate::router::layers::Layers;
-use crate::router::{Kind, Router};
 use crate::runtime::clock::now_millis;
 
 const MAX_WAITS: usize = 256;
@@ -52,63 +53,58 @@ pub struct WaitRequest {
     pub timeout: Duration,
 }
 
-/// How a wait stands.
-#[derive(Clone, Debug, Default)]
-pub struct WaitProgress {
-    /// For the next poll.
-    pub token: String,
-    /// The nodes, with their names. [`Missing::node`] is an index into them.
-    pub nodes: Vec<(PublicKey, Option<String>)>,
+/// The result of a wait's latest evaluation.
+#[derive(Clone, Default)]
+struct Evaluation {
     /// Whether every node has signed for everything; `None` while that may still happen.
-    pub verdict: Option<bool>,
+    verdict: Option<bool>,
     /// One for the stream or bucket; two if a stream and a bucket have the target's name.
-    pub parts: Vec<WaitPart>,
-    /// One for each node, once the target is listed.
-    pub audits: Vec<NodeAudit>,
-    /// Why the last evaluation failed. It is retried.
-    pub error: Option<String>,
+    parts: Vec<Part>,
+    /// One for each node, once the target is listed. Each poll fills in the nodes' current names.
+    audits: Vec<Audit>,
+    /// Why the evaluation failed. It is retried.
+    error: Option<String>,
 }
 
-/// Whether a node has checked its destination for a wait.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AuditState {
-    /// Not yet. None of its receipts count.
-    #[default]
-    Pending,
-    /// The check has failed and is retried. None of its receipts count.
-    Failed,
-    /// It is not connected. Its stored receipts count.
-    Offline,
-    /// It has. Its receipts count from then on.
-    Audited,
-}
-
-/// One node's audit.
-#[derive(Clone, Debug, Default)]
-pub struct NodeAudit {
-    /// How it stands.
-    pub state: AuditState,
-    /// Why it has failed.
-    pub error: Option<String>,
-    /// How many replicated objects it has found missing or changed.
-    pub lost: u64,
-    /// Whether the node deletes its copies when this node does; `None` without an audit.
-    pub follows_deletes: Option<bool>,
-    /// The age of an offline node's latest receipt for the target.
-    pub receipt_age: Option<Duration>,
+impl Evaluation {
+    /// The response to a poll. `nodes` has the name, or else the key, of each node of the target.
+    fn into_response(self, target: String, nodes: Vec<String>, token: String) -> Wait {
+        let total = |unit| self.parts.iter().find(|part| part.unit == unit).map(|part| part.total);
+        let name = |index: usize| nodes.get(index).cloned();
+        let missing = self
+            .parts
+            .iter()
+            .flat_map(|part| part.missing.iter().map(move |missing| describe_missing(missing, part.unit, name)));
+        let audits = self.audits.into_iter().zip(&nodes).map(|(audit, node)| Audit { node: node.clone(), ..audit });
+        Wait {
+            target,
+            state: match self.verdict {
+                Some(true) => WaitState::Done,
+                Some(false) => WaitState::Failed,
+                None => WaitState::Waiting,
+            },
+            token,
+            objects: total(MissingUnit::Objects),
+            messages: total(MissingUnit::Messages),
+            foreign: self.parts.iter().map(|part| part.foreign).sum(),
+            missing: missing.collect(),
+            audits: audits.collect(),
+            error: self.error,
+            nodes,
+        }
+    }
 }
 
 /// The stream or the bucket of a wait.
-#[derive(Clone, Debug)]
-pub struct WaitPart {
-    /// Which of them.
-    pub kind: Kind,
+#[derive(Clone)]
+struct Part {
+    unit: MissingUnit,
     /// How many messages or objects are waited for.
-    pub total: u64,
+    total: u64,
     /// How many more are other authors', and are not waited for.
-    pub foreign: u64,
-    /// What is missing.
-    pub missing: Vec<Missing>,
+    foreign: u64,
+    /// [`Missing::node`] is an index into the target's nodes.
+    missing: Vec<Missing>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,7 +119,7 @@ struct Target {
 #[derive(Clone, Default)]
 struct State {
     snapshot: Option<Snapshot>,
-    progress: WaitProgress,
+    progress: Evaluation,
     refusal: Option<CommandError>,
 }
 
@@ -145,7 +141,7 @@ impl Default for Waits {
 
 impl Router {
     /// For each publication and reader: what the reader has not signed for.
-    pub async fn receipts(&self) -> Vec<ReaderReceipts> {
+    pub async fn receipts(&self) -> Vec<ReaderReceipt> {
         let _turn = self.waits.report.lock().await;
         receipts::report(&self.layers).await
     }
@@ -154,7 +150,7 @@ impl Router {
     ///
     /// # Errors
     /// When the target or a node is unknown, a node cannot sign for the target, or a limit is reached.
-    pub async fn wait(&self, request: WaitRequest) -> Result<WaitProgress, CommandError> {
+    pub async fn wait(&self, request: WaitRequest) -> Result<Wait, CommandError> {
         let is_starting = now_millis().saturating_sub(self.layers.objects.started) < STARTUP_MILLIS;
         let target = self.wait_target(&request).map_err(|error| match error.kind {
             ErrorKind::NotFound if is_starting && request.token.is_some() => CommandError::unavailable(error.reason),
@@ -174,12 +170,9 @@ impl Router {
         if let Some(error) = refusal {
             return Err(error);
         }
-        let nodes = target.nodes.iter().map(|node| (*node, self.layers.replication.links.name(node))).collect();
-        Ok(WaitProgress {
-            token: hex::encode(serde_json::to_vec(&(id, snapshot)).unwrap_or_default()),
-            nodes,
-            ..progress
-        })
+        let name = |node: &PublicKey| self.layers.replication.links.name(node).unwrap_or_else(|| node.to_string());
+        let token = hex::encode(serde_json::to_vec(&(id, snapshot)).unwrap_or_default());
+        Ok(progress.into_response(request.target, target.nodes.iter().map(name).collect(), token))
     }
 
     fn attach(
@@ -304,7 +297,7 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
             audits = auditor.audits.borrow_and_update().clone();
             evaluate(cx, target, &audits, stream.as_mut(), bucket.as_mut()).await.map(Ok)
         };
-        let outcome: anyhow::Result<Result<Vec<WaitPart>, CommandError>> = evaluating.await;
+        let outcome: anyhow::Result<Result<Vec<Part>, CommandError>> = evaluating.await;
         let is_complete = matches!(&outcome, Ok(Ok(parts)) if parts.iter().all(|part| part.missing.is_empty()));
         if is_complete && !has_repeated && audits.any_older_than(MAX_AUDIT_AGE) {
             (auditor, has_repeated) = (start_audits(cx, target), true);
@@ -360,19 +353,27 @@ fn start_audits(cx: &Layers, target: &Target) -> Auditor {
     Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + grace)
 }
 
-fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -> NodeAudit {
-    let none = NodeAudit::default();
+fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -> Audit {
+    let pending = Audit {
+        node: String::new(),
+        state: AuditState::Pending,
+        error: None,
+        lost: 0,
+        follows_deletes: None,
+        receipt_age_seconds: None,
+    };
     match audits.0.get(node) {
-        None | Some(Progress::Pending) => none,
-        Some(Progress::Failed(reason)) => NodeAudit { state: AuditState::Failed, error: Some(reason.clone()), ..none },
+        None | Some(Progress::Pending) => pending,
+        Some(Progress::Failed(reason)) => Audit { state: AuditState::Failed, error: Some(reason.clone()), ..pending },
         Some(Progress::Offline) => {
-            NodeAudit { state: AuditState::Offline, receipt_age: receipt_age(cx, target, node), ..none }
+            let receipt_age_seconds = receipt_age(cx, target, node).map(|age| age.as_secs());
+            Audit { state: AuditState::Offline, receipt_age_seconds, ..pending }
         }
-        Some(Progress::Audited(found, _)) => NodeAudit {
+        Some(Progress::Audited(found, _)) => Audit {
             state: AuditState::Audited,
             lost: found.lost,
             follows_deletes: Some(found.follows_deletes),
-            ..none
+            ..pending
         },
     }
 }
@@ -395,13 +396,13 @@ async fn evaluate(
     audits: &Audits,
     stream: Option<&mut StreamWait>,
     bucket: Option<&mut BucketWait>,
-) -> anyhow::Result<Vec<WaitPart>> {
+) -> anyhow::Result<Vec<Part>> {
     let mut parts = Vec::new();
     if let Some(wait) = stream {
         let Tally(missing) = wait.evaluate(&cx.messages, nodes, audits).await?;
         let foreign = wait.barrier.foreign();
-        parts.push(WaitPart {
-            kind: Kind::Messages,
+        parts.push(Part {
+            unit: MissingUnit::Messages,
             total: wait.snapshot.messages.saturating_sub(foreign),
             foreign,
             missing,
@@ -410,8 +411,8 @@ async fn evaluate(
     if let Some(wait) = bucket {
         let Tally(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
         let rejected: u64 = wait.barrier.rejected.0.iter().map(|missing| missing.count).sum();
-        parts.push(WaitPart {
-            kind: Kind::Objects,
+        parts.push(Part {
+            unit: MissingUnit::Objects,
             total: wait.barrier.total() + rejected,
             foreign: wait.barrier.foreign(),
             missing,

@@ -1,178 +1,68 @@
-//! A snapshot of the router's state.
+//! Builds the status of all publications, subscriptions, peers and transfers as the API's types. No IO.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-use rhio_api::model::FollowedConsumer;
-use rhio_core::id::PublicKey;
+use rhio_api::model::{self, Obstacle, Totals};
+use rhio_api::times::rfc3339;
 use rhio_core::log::fork::Fork;
-use rhio_core::peers::advertisement::Advertisement;
-use rhio_core::peers::grant::Offer;
-use rhio_core::settings::router::{Fetch, KeyFilter};
-use rhio_core::wire::Interest;
-use rhio_net::records::PeerReport;
 
-use crate::messages::consumer_state::ConsumerState;
-use crate::messages::publication::Publication;
-use crate::messages::subscription::{Discards, Subscription};
-use crate::objects::failures::ObjectFailure;
-use crate::objects::publication::BucketPublication;
-use crate::objects::subscription::BucketSubscription;
-use crate::objects::subscription::handover::HandoverStatus;
-use crate::objects::transfers::Transfer;
-use crate::objects::validation::HeldBack;
-use crate::replication::context::Context;
+use crate::objects::failures::{ObjectFailure, ObjectFailures};
+use crate::objects::transfers::{Direction, Transfer};
 use crate::replication::duplicate_keys;
-use crate::replication::readership::Reader;
+use crate::replication::readership::Readership;
 use crate::router::layers::Layers;
 use crate::router::notices::{Finding, Findings};
 use crate::router::reconcile::View;
-use crate::router::reconcile::names::Blocked;
-use crate::router::reconcile::placeholder::Placeholder;
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
-use crate::status::{Count, Lag, LogEnd, Report, State, summarize};
+use crate::status::diagnostic::Diagnostic;
+use crate::status::{EntryStatus, api, summarize};
+
+mod peers;
+mod publications;
+mod subscriptions;
 
 /// Failed objects that are listed with an entry.
 const MAX_FAILURES: usize = 100;
 
-/// Everything that the router knows without IO.
+/// The router's state at one moment.
 #[derive(Debug, Default)]
 pub struct Status {
     /// Subjects first, then buckets.
-    pub publications: Vec<PublicationStatus>,
-    /// Subjects first, then buckets, then those that wait for the peer that they name.
-    pub subscriptions: Vec<SubscriptionStatus>,
+    pub publications: Vec<model::Publication>,
+    /// Subjects first, then buckets, then those that cannot start because of the peer that they name. The daemon adds
+    /// `local_subject`, `percent_complete` and `seconds_remaining`.
+    pub subscriptions: Vec<model::Subscription>,
+    /// Further counters of the running bucket entries, by id.
+    pub buckets: BTreeMap<String, BucketStats>,
     /// Known and connected peers.
-    pub peers: Vec<PeerStatus>,
-    /// Open invites: the invited name, and the expiry.
-    pub invites: Vec<(String, SystemTime)>,
+    pub peers: Vec<model::Peer>,
+    /// Open invites.
+    pub invites: Vec<model::OpenInvite>,
     /// Object transfers in flight.
-    pub transfers: Vec<Transfer>,
+    pub transfers: Vec<model::Transfer>,
     /// Proofs that an author signed two versions of a log.
     pub forks: Vec<Arc<Fork>>,
-    /// The recent ones among them, of known authors.
+    /// The recent forks of known authors.
     pub recent_forks: Vec<Arc<Fork>>,
-    /// What degrades health besides waiting entries, each with what it is about.
+    /// Errors that degrade health, other than those of waiting entries. Each comes with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
 }
 
-/// What an entry replicates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// JetStream messages.
-    Messages,
-    /// The objects of a bucket.
-    Objects,
+/// The counters of a bucket's publication or subscription that its JSON lacks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BucketStats {
+    /// The objects in a publication's catalog, or those that a subscription has stored.
+    pub objects: Totals,
+    /// Object versions in the catalog entries that a subscription has received.
+    pub announced: u64,
+    /// Objects that it has written.
+    pub writes: u64,
+    /// Its failed attempts to fetch and write an object.
+    pub failed_writes: u64,
 }
 
-/// A publication.
-#[derive(Debug)]
-pub struct PublicationStatus {
-    /// Its id in the API.
-    pub id: String,
-    /// The name that the configuration gives it.
-    pub label: Option<String>,
-    /// What it replicates.
-    pub kind: Kind,
-    /// The subject filter or the bucket.
-    pub source: String,
-    /// The local stream or bucket.
-    pub local: String,
-    /// The published keys of a bucket.
-    pub filter: KeyFilter,
-    /// State and counters.
-    pub report: Report,
-    /// The durable end of its log.
-    pub end: Option<LogEnd>,
-    /// Messages or objects that are not signed yet; `None` while unknown.
-    pub pending: Option<u64>,
-    /// Objects that cannot be read.
-    pub unreadable: u64,
-    /// The objects in its catalog.
-    pub objects: Count,
-    /// The subscribers that it serves.
-    pub readers: Vec<Reader>,
-    /// When its forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
-    pub forwardable_until: u64,
-    /// Findings about the publication as a whole.
-    pub notices: Vec<ObjectFailure>,
-    /// How many objects have failed.
-    pub failure_count: usize,
-    /// The first of them.
-    pub failures: Vec<ObjectFailure>,
-}
-
-/// A subscription.
-#[derive(Debug)]
-pub struct SubscriptionStatus {
-    /// Its id in the API.
-    pub id: String,
-    /// The name that the configuration gives it.
-    pub label: Option<String>,
-    /// What it replicates.
-    pub kind: Kind,
-    /// The author's subject filter or bucket.
-    pub source: String,
-    /// The destination stream or bucket; empty for a light subscription.
-    pub local: String,
-    /// Which objects it stores; `None` for messages.
-    pub fetch: Option<Fetch>,
-    /// Its pinned prefixes.
-    pub pins: Vec<String>,
-    /// The prefix of the author's keys that it replicates; empty for none.
-    pub prefix: String,
-    /// What it prepends to them.
-    pub local_prefix: String,
-    /// Who publishes it; `None` while the peer that it names has not joined.
-    pub author: Option<PublicKey>,
-    /// The author's local name.
-    pub author_name: Option<String>,
-    /// The peer that it replicates from: the author or a replica.
-    pub provider: Option<PublicKey>,
-    /// Whether that peer is a replica that reaches the author.
-    pub reaches_author: bool,
-    /// The consumers that it selects.
-    pub consumers: Vec<FollowedConsumer>,
-    /// Whether the standby could take them over; `None` without a verdict.
-    pub standby_ready: Option<bool>,
-    /// State and counters.
-    pub report: Report,
-    /// The objects that it has stored.
-    pub objects: Count,
-    /// Whether deletes wait for confirmation.
-    pub holds_deletes: bool,
-    /// Findings about the subscription as a whole.
-    pub notices: Vec<ObjectFailure>,
-    /// How it writes to its bucket, and what that bucket's server supports.
-    pub write_strategy: Option<String>,
-    /// The copies that await their handover; `None` without `shard`.
-    pub handover: Option<HandoverStatus>,
-    /// What `require: valid` holds back; `None` without it.
-    pub held_back: Option<HeldBack>,
-    /// The subscribers that it forwards to.
-    pub readers: Vec<Reader>,
-    /// When the author's forwarding grant expires, in milliseconds since the Unix epoch; 0 without one.
-    pub forwardable_until: u64,
-    /// How many objects have failed.
-    pub failure_count: usize,
-    /// The first of them.
-    pub failures: Vec<ObjectFailure>,
-}
-
-/// A peer.
-#[derive(Debug)]
-pub struct PeerStatus {
-    /// Its local name.
-    pub name: Option<String>,
-    /// Whether it joined by invite and the configuration does not list it.
-    pub is_joined: bool,
-    /// Its connection. `addresses` holds its configured or stored endpoints, each as `host:port`.
-    pub link: PeerReport,
-    /// The logs that it advertises, each with its subject filter or bucket where that is known.
-    pub logs: Vec<(Advertisement, Option<String>)>,
-}
-
-/// How much a snapshot contains.
+/// How much a [`Status`] contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     Full,
@@ -180,302 +70,105 @@ pub enum Detail {
     Progress,
 }
 
-pub fn take(layers: &Layers, view: &View, detail: Detail) -> Status {
-    let Layers { replication: cx, messages, objects } = layers;
-    let until = |author, interest| match detail {
-        Detail::Full => cx.grants.until(author, &interest).unwrap_or(0),
-        Detail::Progress => 0,
-    };
-    let mut status = Status {
-        peers: if detail == Detail::Full { peers(cx, view) } else { Vec::new() },
+/// Everything but the invites, which the roster has.
+pub fn build(layers: &Layers, view: &View, detail: Detail) -> Status {
+    let Layers { replication, messages, objects } = layers;
+    let status = Status {
+        peers: if detail == Detail::Full { peers::list(replication, &view.joined) } else { Vec::new() },
         conditions: view.conditions.clone(),
-        transfers: objects.store.transfers.list(),
-        forks: cx.forks.list(),
-        recent_forks: cx.forks.recent(&cx.links.known()),
+        transfers: objects.store.transfers.list().into_iter().map(|one| transfer(layers, one)).collect(),
+        forks: replication.forks.list(),
+        recent_forks: replication.forks.recent(&replication.links.known()),
         ..Status::default()
     };
-    let mut degrade = |what: &str, conditions: Vec<Diagnostic>| {
-        status.conditions.extend(conditions.into_iter().map(|condition| (what.to_owned(), condition)));
-    };
-    let findings = Findings::new(layers);
+    let mut builder = Builder { layers, findings: Findings::new(layers), detail, status };
     for entry in messages.registry.publications() {
-        let skipped = findings.of_publication(entry.status.id(), &entry.readership);
-        degrade(entry.status.name(), [entry.status.conditions(), skip_conditions(&skipped)].concat());
-        let live = entry.logs().borrow().live.clone();
-        degrade(entry.status.name(), Vec::from_iter(live.and_then(|live| entry.consumers_conflict(&live.source))));
-        status.publications.push(stream_publication(&entry, skip_notices(skipped)));
+        publications::add_stream(&mut builder, &entry);
     }
     for entry in messages.registry.subscriptions() {
-        degrade(entry.status.name(), entry.status.conditions());
-        degrade(entry.status.name(), Vec::from_iter(messages.consumers.condition(entry.status.id())));
-        let discards = entry.discards().filter(|discards| discards.degrades_health);
-        degrade(entry.status.name(), Vec::from_iter(discards.map(|discards| discards.diagnostic)));
-        let until = until(entry.author, Interest::Messages(entry.filter.clone()));
-        let mut subscription = stream_subscription(cx, &entry, until, &messages.consumers, detail);
-        let skipped = Vec::from_iter(findings.of_stream(&entry));
-        degrade(entry.status.name(), skip_conditions(&skipped));
-        subscription.notices.extend(skip_notices(skipped));
-        if let Some(waiting) = findings.waiting_publication(&entry) {
-            degrade(entry.status.name(), vec![waiting]);
-            subscription.report.lag = Lag::default();
-            subscription.report.lag_age = None;
-        }
-        status.subscriptions.push(subscription);
+        subscriptions::add_stream(&mut builder, &entry);
     }
     for entry in objects.registry.publications() {
-        degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
-        let skipped = findings.of_publication(entry.status.id(), &entry.readership);
-        degrade(entry.status.name(), skip_conditions(&skipped));
-        status.publications.push(bucket_publication(cx, &entry, skip_notices(skipped)));
+        publications::add_bucket(&mut builder, &entry);
     }
     for entry in objects.registry.subscriptions() {
-        degrade(entry.status.name(), [entry.status.conditions(), entry.failures.conditions()].concat());
-        degrade(entry.status.name(), [entry.handover.status().conditions(), entry.notices.conditions()].concat());
-        let until = until(entry.author, Interest::Bucket(entry.remote.clone()));
-        let mut subscription = bucket_subscription(cx, &entry, until);
-        let skipped = Vec::from_iter(findings.of_bucket(&entry));
-        degrade(entry.status.name(), skip_conditions(&skipped));
-        subscription.notices.extend(skip_notices(skipped));
-        if let Some(waiting) = findings.waiting_bucket(&entry).filter(|_| subscription.report.state == State::Active) {
-            subscription.report.state = State::Waiting(waiting);
-            subscription.report.lag = Lag::default();
-            subscription.report.lag_age = None;
-        }
-        status.subscriptions.push(subscription);
+        subscriptions::add_bucket(&mut builder, &entry);
     }
-    degrade("blobs referenced by messages", objects.blob_requests.conditions());
-    status.conditions.extend(duplicate_keys::conditions(cx));
-    status.subscriptions.extend(view.placeholders.iter().map(blocked_subscription));
+    let mut status = builder.status;
+    let blobs = objects.blob_requests.conditions().into_iter();
+    status.conditions.extend(blobs.map(|condition| ("blobs referenced by messages".to_owned(), condition)));
+    status.conditions.extend(duplicate_keys::conditions(replication));
+    status.subscriptions.extend(view.placeholders.iter().map(subscriptions::blocked));
     status
 }
 
-fn skip_conditions(findings: &[Finding]) -> Vec<Diagnostic> {
-    summarize(findings.iter().filter(|finding| finding.is_total).map(|finding| &finding.diagnostic))
-}
-
-fn skip_notices(findings: Vec<Finding>) -> Vec<ObjectFailure> {
-    let notice = |Finding { diagnostic, since, .. }| ObjectFailure { name: "subscribe".to_owned(), diagnostic, since };
-    findings.into_iter().map(notice).collect()
-}
-
-fn peers(cx: &Context, view: &View) -> Vec<PeerStatus> {
-    let claims = cx.gossip.advertiser().map(|advertiser| advertiser.subscribe().borrow().clone()).unwrap_or_default();
-    let peer = |link: PeerReport| {
-        let advertised = claims.all().filter(|(by, _)| *by == link.peer);
-        let logs = advertised.map(|(_, claim)| (*claim, cx.grants.name_of(&claim.author, claim.log))).collect();
-        PeerStatus { name: cx.links.name(&link.peer), is_joined: view.joined.contains(&link.peer), link, logs }
-    };
-    cx.links.report().into_iter().map(peer).collect()
-}
-
-fn stream_publication(publication: &Publication, notices: Vec<ObjectFailure>) -> PublicationStatus {
-    let live = publication.logs().borrow().live.clone();
-    let progress = live.map(|live| (live.log, *live.progress().borrow()));
-    PublicationStatus {
-        id: publication.status.id().to_owned(),
-        label: publication.status.label(),
-        kind: Kind::Messages,
-        source: publication.filter.to_string(),
-        local: publication.stream.clone(),
-        filter: KeyFilter::default(),
-        report: publication.status.report(),
-        end: progress.map(|(log, progress)| LogEnd {
-            log,
-            head: progress.tail.head,
-            total: Count { messages: progress.tail.total.items, bytes: progress.tail.total.bytes },
-            source: progress.tail.head.map(|_| progress.tail.through.seq.0),
-        }),
-        pending: progress.and_then(|(_, progress)| progress.unsigned()),
-        unreadable: 0,
-        objects: Count::default(),
-        readers: publication.readership.list(),
-        forwardable_until: publication.charter().map_or(0, |grant| grant.statement().until),
-        notices,
-        failure_count: 0,
-        failures: Vec::new(),
-    }
-}
-
-fn bucket_publication(
-    cx: &Context,
-    publication: &BucketPublication,
-    mut notices: Vec<ObjectFailure>,
-) -> PublicationStatus {
-    let (bucket, view) = (publication.bucket.name(), publication.view().borrow().clone());
-    let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
-    let (unreadable, objects) = {
-        let inventory = publication.inventory();
-        (inventory.unread() as u64, Count { messages: inventory.len() as u64, bytes: inventory.bytes() })
-    };
-    notices.extend(unmatched_prefix(publication));
-    PublicationStatus {
-        id: publication.status.id().to_owned(),
-        label: publication.status.label(),
-        kind: Kind::Objects,
-        source: bucket.to_owned(),
-        local: bucket.to_owned(),
-        filter: publication.filter.clone(),
-        report: publication.status.report(),
-        end: view.as_ref().map(|view| LogEnd {
-            log: view.log,
-            head: view.head,
-            total: Count { messages: view.total.items, bytes: view.total.bytes },
-            source: None,
-        }),
-        pending: view.and_then(|view| view.pending),
-        unreadable,
-        objects,
-        readers: publication.readership.list(),
-        forwardable_until: grant.map_or(0, |grant| grant.statement().until),
-        notices,
-        failure_count: publication.failures.count(),
-        failures: publication.failures.list(None, MAX_FAILURES),
-    }
-}
-
-/// A notice while the listing of a published prefix is complete and empty.
-fn unmatched_prefix(publication: &BucketPublication) -> Option<ObjectFailure> {
-    let prefix = &publication.filter.prefix;
-    let view = publication.view().borrow().clone().filter(|view| view.pending == Some(0) && !prefix.is_empty())?;
-    let inventory = publication.inventory();
-    if inventory.len() + inventory.unread() + inventory.foreign_count() > 0 {
-        return None;
-    }
-    let message = format!("no published object in bucket '{}' has the prefix '{prefix}'", publication.bucket.name());
-    let since = publication.status.report().last_progress;
-    Some(ObjectFailure {
-        name: "prefix".to_owned(),
-        diagnostic: Diagnostic::new(ErrorCode::PrefixUnmatched, message),
-        since: since.unwrap_or(UNIX_EPOCH + Duration::from_millis(view.descriptor.epoch)),
-    })
-}
-
-fn blocked_subscription(Placeholder { entry, status }: &Placeholder) -> SubscriptionStatus {
-    let (kind, source, local, author) = match entry {
-        Blocked::Subject(entry) => (Kind::Messages, entry.subject.as_str(), Some(&entry.stream), &entry.author),
-        Blocked::Bucket(entry) => {
-            (Kind::Objects, entry.remote_bucket.as_str(), entry.local_bucket.as_ref(), &entry.author)
-        }
-    };
-    let (prefix, local_prefix) = match entry {
-        Blocked::Subject(_) => Default::default(),
-        Blocked::Bucket(entry) => (entry.prefix.clone(), entry.local_prefix.clone()),
-    };
-    SubscriptionStatus {
-        id: status.id().to_owned(),
-        label: status.label(),
-        kind,
-        source: source.to_owned(),
-        local: local.cloned().unwrap_or_default(),
-        fetch: if let Blocked::Bucket(entry) = entry { Some(entry.fetch.clone()) } else { None },
-        pins: Vec::new(),
-        prefix,
-        local_prefix,
-        author: None,
-        author_name: Some(author.to_string()),
-        provider: None,
-        reaches_author: false,
-        consumers: Vec::new(),
-        standby_ready: None,
-        report: status.report(),
-        objects: Count::default(),
-        holds_deletes: false,
-        notices: Vec::new(),
-        write_strategy: None,
-        handover: None,
-        held_back: None,
-        readers: Vec::new(),
-        forwardable_until: 0,
-        failure_count: 0,
-        failures: Vec::new(),
-    }
-}
-
-fn stream_subscription(
-    cx: &Context,
-    subscription: &Subscription,
-    forwardable_until: u64,
-    consumers: &ConsumerState,
+/// A [`Status`] under construction, with its inputs.
+struct Builder<'a> {
+    layers: &'a Layers,
+    findings: Findings<'a>,
     detail: Detail,
-) -> SubscriptionStatus {
-    let id = subscription.status.id();
-    let notice = |name: &str, found: Option<(Diagnostic, SystemTime)>| {
-        found.map(|(diagnostic, since)| ObjectFailure { name: name.to_owned(), diagnostic, since })
-    };
-    let notices = [
-        subscription.discards().map(discards_notice),
-        notice("subject", subscription.unmatched()),
-        notice("allow_batched", subscription.unbatched()),
-        consumers.notice(id).map(|diagnostic| consumers_notice(subscription, diagnostic)),
-    ];
-    SubscriptionStatus {
-        id: id.to_owned(),
-        label: subscription.status.label(),
-        kind: Kind::Messages,
-        source: subscription.filter.to_string(),
-        local: subscription.stream.clone(),
-        fetch: None,
-        pins: Vec::new(),
-        prefix: String::new(),
-        local_prefix: String::new(),
-        author: Some(subscription.author),
-        author_name: cx.links.name(&subscription.author),
-        provider: subscription.provider(),
-        reaches_author: subscription.held.reaches_author(),
-        consumers: if detail == Detail::Full { consumers.status(id) } else { Vec::new() },
-        standby_ready: consumers.is_ready(id),
-        report: subscription.status.report(),
-        objects: Count::default(),
-        holds_deletes: false,
-        notices: notices.into_iter().flatten().collect(),
-        write_strategy: None,
-        handover: None,
-        held_back: None,
-        readers: subscription.readership.list(),
-        forwardable_until,
-        failure_count: 0,
-        failures: Vec::new(),
+    status: Status,
+}
+
+impl Builder<'_> {
+    /// Adds errors of an entry that degrade health.
+    fn degrade(&mut self, entry: &EntryStatus, conditions: impl IntoIterator<Item = Diagnostic>) {
+        self.status.conditions.extend(conditions.into_iter().map(|condition| (entry.name().to_owned(), condition)));
+    }
+
+    /// Turns findings about skipped items into notices. A subscriber that gets nothing at all also degrades health.
+    fn skip_notices(&mut self, entry: &EntryStatus, findings: &[Finding]) -> Vec<Obstacle> {
+        let total = findings.iter().filter(|finding| finding.is_total);
+        self.degrade(entry, summarize(total.map(|finding| &finding.diagnostic)));
+        findings.iter().map(|finding| api::obstacle("subscribe", &finding.diagnostic, finding.since)).collect()
+    }
+
+    fn readers(&self, readership: &Readership) -> Vec<model::Reader> {
+        let readers = readership.list().into_iter().map(|reader| model::Reader {
+            public_key: reader.peer.to_string(),
+            name: self.layers.replication.links.name(&reader.peer),
+            since: rfc3339(reader.since),
+            applied_operation: reader.applied.map(|seq| seq.0),
+        });
+        readers.collect()
     }
 }
 
-fn discards_notice(Discards { diagnostic, since, .. }: Discards) -> ObjectFailure {
-    ObjectFailure { name: "stream".to_owned(), diagnostic, since }
+/// Failed objects or notices, as the API lists them.
+pub fn obstacles(failures: Vec<ObjectFailure>) -> Vec<Obstacle> {
+    failures.into_iter().map(|failure| api::obstacle(failure.name, &failure.diagnostic, failure.since)).collect()
 }
 
-fn consumers_notice(subscription: &Subscription, diagnostic: Diagnostic) -> ObjectFailure {
-    let since = subscription.status.report().last_progress.unwrap_or_else(SystemTime::now);
-    ObjectFailure { name: "consumers".to_owned(), diagnostic, since }
+fn add_failures(errors: &mut model::EntryErrors, failures: &ObjectFailures) {
+    errors.obstacle_count = failures.count() as u64;
+    errors.obstacles = obstacles(failures.list(None, MAX_FAILURES));
 }
 
-fn bucket_subscription(cx: &Context, subscription: &BucketSubscription, forwardable_until: u64) -> SubscriptionStatus {
-    SubscriptionStatus {
-        id: subscription.status.id().to_owned(),
-        label: subscription.status.label(),
-        kind: Kind::Objects,
-        source: subscription.remote.clone(),
-        local: subscription.bucket.name().to_owned(),
-        fetch: Some(subscription.fetch.clone()),
-        pins: subscription.pins.list().into_iter().collect(),
-        prefix: subscription.keys.prefix.clone(),
-        local_prefix: subscription.keys.local_prefix.clone(),
-        author: Some(subscription.author),
-        author_name: cx.links.name(&subscription.author),
-        provider: subscription.provider(),
-        reaches_author: subscription.held.reaches_author(),
-        consumers: Vec::new(),
-        standby_ready: None,
-        report: subscription.status.report(),
-        objects: subscription.here(),
-        holds_deletes: subscription.holds_deletes(),
-        notices: subscription.notices.list(None, MAX_FAILURES),
-        held_back: subscription.held_back(),
-        handover: subscription.shard().map(|_| subscription.handover.status()),
-        write_strategy: subscription
-            .has_bucket()
-            .then(|| format!("{}; {}", subscription.strategy(), subscription.capabilities())),
-        readers: subscription.readership.list(),
-        forwardable_until,
-        failure_count: subscription.failures.count(),
-        failures: subscription.failures.list(None, MAX_FAILURES),
+/// Formats a grant's expiry, given in Unix milliseconds. 0 means that there is no grant.
+fn expiry(millis: u64) -> Option<String> {
+    UNIX_EPOCH.checked_add(Duration::from_millis(millis)).filter(|_| millis > 0).map(rfc3339)
+}
+
+fn non_empty(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+fn transfer(layers: &Layers, transfer: Transfer) -> model::Transfer {
+    let remaining = transfer.size.saturating_sub(transfer.done);
+    model::Transfer {
+        direction: match transfer.direction {
+            Direction::Import => model::Direction::Import,
+            Direction::Send => model::Direction::Send,
+            Direction::Receive => model::Direction::Receive,
+        },
+        bucket: transfer.bucket,
+        key: transfer.key.to_string(),
+        size: transfer.size,
+        done: transfer.done,
+        bytes_per_second: transfer.rate,
+        seconds_left: (transfer.rate > 0.0).then(|| remaining as f64 / transfer.rate),
+        peer: transfer.peer.map(|peer| peer.to_string()),
+        peer_name: transfer.peer.and_then(|peer| layers.replication.links.name(&peer)),
+        begun: rfc3339(transfer.begun),
     }
 }

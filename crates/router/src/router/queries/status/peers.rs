@@ -1,0 +1,88 @@
+//! The status of peers: their connections, their addresses and the logs that they advertise.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use rhio_api::model;
+use rhio_api::times::rfc3339;
+use rhio_core::id::PublicKey;
+use rhio_core::peers::advertisement::Advertisement;
+use rhio_net::discovered::Origin;
+use rhio_net::records::PeerReport;
+
+use crate::replication::context::Context;
+use crate::status::diagnostic::ErrorCode;
+
+/// The known and the connected peers. `joined` has those that the configuration does not list.
+pub fn list(cx: &Context, joined: &BTreeSet<PublicKey>) -> Vec<model::Peer> {
+    let claims = cx.gossip.advertiser().map(|advertiser| advertiser.subscribe().borrow().clone()).unwrap_or_default();
+    let describe = |report: PeerReport| {
+        let advertised = claims.all().filter(|(by, _)| *by == report.peer);
+        let holds = advertised.map(|(_, claim)| advertised_log(cx, claim)).collect();
+        let is_joined = joined.contains(&report.peer);
+        peer(cx, report, is_joined, holds)
+    };
+    cx.links.report().into_iter().map(describe).collect()
+}
+
+fn peer(cx: &Context, report: PeerReport, is_joined: bool, holds: Vec<model::HeldLog>) -> model::Peer {
+    let live = report.live;
+    let record = report.record;
+    let last_error = record.last_error.filter(|_| live.is_none());
+    let cause = match &last_error {
+        Some(error) => error.into(),
+        None if report.addresses.is_empty() && report.discovered.is_empty() => ErrorCode::NoAddress,
+        None => ErrorCode::NotConnected,
+    };
+    let code = live.is_none().then(|| cause.code().to_owned());
+    let capabilities = live.as_ref().and_then(|live| live.capabilities.as_ref());
+    model::Peer {
+        public_key: report.peer.to_string(),
+        name: cx.links.name(&report.peer),
+        joined: is_joined,
+        configured: report.known,
+        addresses: report.addresses,
+        learnt_addresses: report.discovered.into_iter().map(|(address, origin)| discovered(address, origin)).collect(),
+        holds,
+        connected: live.is_some(),
+        wanted: report.wanted,
+        direction: live.as_ref().map(|live| if live.dialled { model::Side::Out } else { model::Side::In }),
+        connected_since: live.as_ref().map(|live| rfc3339(live.since)),
+        protocol_version: live.as_ref().map(|live| live.version.number()),
+        capabilities: capabilities.map(|capabilities| capabilities.names().map(str::to_owned).collect()),
+        path: live.as_ref().map(|live| if live.is_relayed { model::Way::Relayed } else { model::Way::Direct }),
+        loss: live.as_ref().and_then(|live| live.loss),
+        path_bytes_per_second: live.as_ref().and_then(|live| live.rate),
+        round_trip_seconds: live.as_ref().and_then(|live| live.round_trip).map(|rtt| rtt.as_secs_f64()),
+        last_error: last_error.map(|error| error.to_string()),
+        code,
+        remote_address: live.and_then(|live| live.remote),
+        received_bytes: record.received,
+        sent_bytes: record.sent,
+        saved_bytes: model::SavedBytes {
+            compression: record.saved.compression,
+            delta: record.saved.delta,
+            compact: record.saved.compact,
+        },
+        connects: record.connects,
+    }
+}
+
+fn discovered(address: SocketAddr, origin: Origin) -> model::LearntAddress {
+    let origin = match origin {
+        Origin::PeerRecord | Origin::Introduction => model::Origin::Told,
+        Origin::Mdns => model::Origin::Nearby,
+    };
+    model::LearntAddress { address: address.to_string(), origin }
+}
+
+fn advertised_log(cx: &Context, claim: &Advertisement) -> model::HeldLog {
+    model::HeldLog {
+        author: claim.author.to_string(),
+        log: claim.log.to_string(),
+        name: cx.grants.name_of(&claim.author, claim.log),
+        operation: claim.head.seq.0,
+        messages: claim.total.items,
+        bytes: claim.total.bytes,
+    }
+}

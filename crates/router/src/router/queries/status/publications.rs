@@ -1,0 +1,98 @@
+//! Adds publications to the status, with the errors by which they degrade health.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use rhio_api::model::{self, Kind, Lag, Obstacle, Totals};
+use rhio_core::peers::grant::Offer;
+
+use super::{BucketStats, Builder, add_failures, expiry, non_empty};
+use crate::messages::publication::Publication;
+use crate::objects::publication::BucketPublication;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use crate::status::{LogEnd, api};
+
+pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
+    let Publication { status, readership, .. } = publication;
+    builder.degrade(status, status.conditions());
+    let skipped = builder.findings.of_publication(status.id(), readership);
+    let notices = builder.skip_notices(status, &skipped);
+    let live = publication.logs().borrow().live.clone();
+    builder.degrade(status, live.as_ref().and_then(|live| publication.consumers_conflict(&live.source)));
+
+    let progress = live.map(|live| (live.log, *live.progress().borrow()));
+    let end = progress.map(|(log, progress)| LogEnd {
+        log,
+        head: progress.tail.head,
+        total: Totals { messages: progress.tail.total.items, bytes: progress.tail.total.bytes },
+        source: progress.tail.head.map(|_| progress.tail.through.seq.0),
+    });
+    let pending = progress.and_then(|(_, progress)| progress.unsigned());
+    let described = model::Publication {
+        stream: Some(publication.stream.clone()),
+        position: end.map(api::position),
+        lag: Lag { messages: pending, ..size_and_age(pending) },
+        readers: builder.readers(readership),
+        forwardable_until: publication.charter().and_then(|grant| expiry(grant.statement().until)),
+        notices,
+        ..api::publication(status, Kind::Subject, publication.filter.to_string())
+    };
+    builder.status.publications.push(described);
+}
+
+pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
+    let BucketPublication { status, readership, failures, filter, .. } = publication;
+    builder.degrade(status, [status.conditions(), failures.conditions()].concat());
+    let skipped = builder.findings.of_publication(status.id(), readership);
+    let mut notices = builder.skip_notices(status, &skipped);
+    notices.extend(unmatched_prefix(publication));
+
+    let cx = &builder.layers.replication;
+    let bucket = publication.bucket.name();
+    let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
+    let view = publication.view().borrow().clone();
+    let end = view.as_ref().map(|view| LogEnd {
+        log: view.log,
+        head: view.head,
+        total: Totals { messages: view.total.items, bytes: view.total.bytes },
+        source: None,
+    });
+    let pending = view.and_then(|view| view.pending);
+    let inventory = publication.inventory();
+    let unreadable = inventory.unread() as u64;
+    let objects = Totals { messages: inventory.len() as u64, bytes: inventory.bytes() };
+    drop(inventory);
+    let mut described = model::Publication {
+        bucket: Some(bucket.to_owned()),
+        prefix: non_empty(&filter.prefix),
+        exclude: filter.exclude.patterns().to_vec(),
+        position: end.map(api::position),
+        lag: Lag { objects: pending.map(|pending| pending + unreadable), ..size_and_age(pending) },
+        readers: builder.readers(readership),
+        forwardable_until: grant.and_then(|grant| expiry(grant.statement().until)),
+        notices,
+        ..api::publication(status, Kind::Bucket, bucket.to_owned())
+    };
+    add_failures(&mut described.errors, failures);
+    builder.status.buckets.insert(described.id.clone(), BucketStats { objects, ..BucketStats::default() });
+    builder.status.publications.push(described);
+}
+
+/// The size and age of the `pending` unsigned items, which are known only if there are none.
+fn size_and_age(pending: Option<u64>) -> Lag {
+    let is_empty = pending == Some(0);
+    Lag { bytes: is_empty.then_some(0), seconds: is_empty.then_some(0.0), ..Lag::default() }
+}
+
+/// A notice while the listing of a published prefix is complete and empty.
+fn unmatched_prefix(publication: &BucketPublication) -> Option<Obstacle> {
+    let prefix = &publication.filter.prefix;
+    let view = publication.view().borrow().clone().filter(|view| view.pending == Some(0) && !prefix.is_empty())?;
+    let inventory = publication.inventory();
+    if inventory.len() + inventory.unread() + inventory.foreign_count() > 0 {
+        return None;
+    }
+    let message = format!("no published object in bucket '{}' has the prefix '{prefix}'", publication.bucket.name());
+    let created = UNIX_EPOCH + Duration::from_millis(view.descriptor.epoch);
+    let since = publication.status.report().last_progress.unwrap_or(created);
+    Some(api::obstacle("prefix", &Diagnostic::new(ErrorCode::PrefixUnmatched, message), since))
+}
