@@ -1,4 +1,4 @@
-//! The contexts of all layers.
+//! Bundles the shared contexts of the replication, message and object layers.
 
 use std::sync::Arc;
 

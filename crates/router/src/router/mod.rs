@@ -76,30 +76,23 @@ pub use reply::Reply;
 pub use serve::peer_requests::{PeerHandler, PeerRequests};
 use tasks::Tasks;
 
-/// Peers' streams that wait for the dispatcher.
+/// Capacity of the queue of peers' streams that wait to be served.
 const STREAM_BACKLOG: usize = 64;
-/// How often subscriptions without a worker are checked for a due log line.
+/// How often subscriptions without a worker check whether to log their error again.
 const REMIND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the daemon has opened for the router.
 pub struct Resources {
-    /// This node's private key.
     pub key: SigningKey,
-    /// The local NATS.
     pub client: Client,
-    /// The state stream.
     pub state: Arc<StateStore>,
     /// The term in which this router may write.
     pub lease: Lease,
-    /// The local buckets.
     pub store: ObjectStore,
-    /// The QUIC endpoint.
     pub network: Network,
     /// The connections that the endpoint accepts.
     pub connections: mpsc::Receiver<Connection>,
-    /// Counters and histograms.
     pub metrics: Arc<Metrics>,
-    /// Receives spans.
     pub traces: Traces,
 }
 
@@ -118,7 +111,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// Starts the workers that `desired` asks for, and then serves peers.
+    /// Starts the workers for `desired`, and then serves peers.
     pub fn start(settings: Settings, resources: Resources, desired: &Desired) -> Self {
         let Resources { key, client, state, lease, store, network, connections, metrics, traces } = resources;
         let (me, started) = (PublicKey::from(key.verifying_key()), now_millis());
@@ -271,15 +264,12 @@ impl Router {
     }
 
     /// Runs an operator's command, and returns the reply: within 20 s, except for an import.
-    ///
-    /// # Errors
-    /// When the command names nothing that exists, does not apply, or fails.
     pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
         commands::run(self, command).await
     }
 
-    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or while a subscription does
-    /// not reply.
+    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or if a subscription's
+    /// worker times out.
     pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
         queries::objects::page(&self.layers.objects, bucket, cursor, max).await
     }

@@ -1,4 +1,4 @@
-//! The results of commands.
+//! What a successful command returns, and its form as text.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -6,7 +6,6 @@ use std::time::SystemTime;
 use rhio_api::model::Job;
 use rhio_core::id::PublicKey;
 
-/// The result of a command.
 pub enum Reply {
     /// One or more lines for the requester.
     Text(String),
@@ -16,14 +15,12 @@ pub enum Reply {
     Invite {
         /// One shell-safe word. It is a secret until it is used or expires.
         token: String,
-        /// When it expires.
         expires: SystemTime,
     },
     /// The peer that this node has joined.
     Peer {
         /// Its local name.
         name: String,
-        /// Its public key.
         public_key: PublicKey,
     },
 }

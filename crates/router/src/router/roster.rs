@@ -1,4 +1,6 @@
-//! The joined peers and the invites, and the rules for changing them. No IO.
+//! The roster: the peers that joined by invite, the open invites, and the rules for changing them. No IO.
+//!
+//! Methods take `configured`, the `nodes` list of the configuration file, which has precedence over the roster.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
@@ -7,14 +9,15 @@ use rhio_core::settings::router::Node;
 use rhio_net::protocol::join::Verdict;
 use serde::{Deserialize, Serialize};
 
-/// Unused invites at once.
+/// The maximum number of unused invites.
 const MAX_OPEN_INVITES: usize = 64;
 
 /// One record in the state stream, so that using an invite and adding its peer are one atomic write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Roster {
-    /// Counts writes. A stored roster that is behind the one in memory was lost or restored from a backup.
+    /// Incremented by each write. If the stored version is behind the one in memory, the record was lost or restored
+    /// from a backup.
     pub version: u64,
     peers: Vec<Peer>,
     invites: Vec<Invite>,
@@ -99,8 +102,8 @@ impl Roster {
         shadowed.map(|peer| (peer.name.as_str(), peer.public_key)).collect()
     }
 
-    /// Drops expired invites, and follows the configuration.
-    pub fn tidy(&mut self, configured: &[Node], now: u64) {
+    /// Drops expired invites, and adopted peers that have left `nodes`. Marks the peers that `nodes` has adopted.
+    pub fn prune(&mut self, configured: &[Node], now: u64) {
         self.peers.retain(|peer| !peer.has_left(configured));
         self.peers.iter_mut().for_each(|peer| peer.is_adopted |= peer.is_named_in(configured));
         let is_peer = |key| self.peers.iter().any(|peer| peer.public_key == key);
@@ -144,7 +147,7 @@ impl Roster {
         Ok(())
     }
 
-    /// Uses an invite for this peer, and returns the peer's name. Call [`tidy`](Self::tidy) first.
+    /// Uses an invite for this peer, and returns the peer's name. Call [`prune`](Self::prune) first.
     pub fn redeem(&mut self, configured: &[Node], peer: PublicKey, digest: &str) -> Result<String, Verdict> {
         let is_match = |invite: &&Invite| invite.digest == digest && invite.used_by.is_none_or(|by| by == peer);
         let Invite { name, used_by, .. } = self.invites.iter().find(is_match).ok_or(Verdict::Invalid)?.clone();
@@ -219,7 +222,7 @@ impl Roster {
         Ok(None)
     }
 
-    /// Adds the peers of another roster whose names and keys are free, and returns their names. Invites stay behind.
+    /// Adds the peers of another roster whose names and keys are free, and returns their names. Invites are not copied.
     pub fn inherit(&mut self, configured: &[Node], me: PublicKey, from: &Self) -> Vec<String> {
         let mut names = Vec::new();
         for peer in from.peers.iter().filter(|peer| peer.public_key != me && !peer.has_left(configured)) {
@@ -259,7 +262,7 @@ mod tests {
         assert!(!roster.has_open_invite(0));
         assert_eq!(roster.redeem(&[], key(2), "t"), Err(Verdict::Invalid));
         assert_eq!((roster.redeem(&[], key(1), "t"), &roster), (Ok("edge".into()), &joined()));
-        roster.tidy(&[], 10);
+        roster.prune(&[], 10);
         assert_eq!(roster.redeem(&[], key(1), "t"), Err(Verdict::Invalid));
         assert_eq!(roster.nodes(&[]), [node(Some("edge"), 1)]);
 
@@ -284,7 +287,7 @@ mod tests {
     #[test]
     fn the_configuration_wins_and_a_peer_that_it_adopts_leaves_with_its_entry() {
         let mut roster = joined();
-        roster.tidy(&[node(None, 1)], 0);
+        roster.prune(&[node(None, 1)], 0);
         assert_eq!((roster.nodes(&[node(None, 1)]), &roster), (vec![node(Some("edge"), 1)], &joined()));
 
         let other = [node(Some("edge"), 2)];
@@ -292,7 +295,7 @@ mod tests {
         assert_eq!(joined().remove(&other, "edge").unwrap(), Some(("edge".into(), key(1))));
 
         let exported = [node(Some("renamed"), 1)];
-        roster.tidy(&exported, 0);
+        roster.prune(&exported, 0);
         assert_eq!(roster.nodes(&exported), exported);
         assert_eq!(roster.remove(&exported, "renamed").unwrap_err().kind, ErrorKind::Conflict);
         assert_eq!(roster.nodes(&[]), []);

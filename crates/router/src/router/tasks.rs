@@ -1,9 +1,8 @@
-//! The router's background tasks.
+//! Spawns the router's background tasks, so that shutdown can cancel and await them together.
 
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Tasks that stop together.
 #[derive(Clone, Default)]
 pub struct Tasks {
     pub stop: CancellationToken,

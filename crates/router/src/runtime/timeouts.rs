@@ -23,9 +23,6 @@ const KEEPALIVE_BYTES: u64 = 64 * 1024;
 pub struct PeerTimeout;
 
 /// Runs a peer operation with a timeout.
-///
-/// # Errors
-/// [`PeerTimeout`], or the operation's own error.
 pub async fn within<T, E: From<StreamError> + From<PeerTimeout>>(
     limit: Duration,
     something: impl Future<Output = Result<T, StreamError>>,

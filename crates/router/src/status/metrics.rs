@@ -35,9 +35,6 @@ pub struct Metrics {
 
 impl Metrics {
     /// All of them, at zero.
-    ///
-    /// # Errors
-    /// When two of them have one name, which a test would show.
     pub fn new() -> Result<Self, prometheus::Error> {
         let registry = Registry::new();
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {

@@ -60,7 +60,7 @@ fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, Command
     Ok(format!("publishing the held deletes of bucket '{}'", publication.bucket.name()))
 }
 
-/// A bucket's name wins over a subscription's.
+/// A bucket's name takes precedence over a subscription's.
 fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
     let mut found = layers.objects.registry.subscriptions();
     if found.iter().any(|entry| entry.bucket.name() == name) {

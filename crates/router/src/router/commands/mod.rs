@@ -1,4 +1,4 @@
-//! Operators' commands.
+//! The commands that operators can send to a running node, and their dispatch under a common timeout.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use jobs::{JobKind, runner};
 /// Callers wait 20 s for a reply.
 const TIMEOUT: Duration = Duration::from_secs(19);
 
-/// What an operator or an application can ask of a running node.
+/// A command of an operator or an application.
 ///
 /// Neither this nor [`Reply`] is `Debug`, because both can hold a token.
 #[non_exhaustive]
@@ -39,14 +39,12 @@ pub enum Command {
     StartJob {
         /// The subscriptions, as for `Pause`. To promote or demote, `*` means all that have `consumers`.
         name: String,
-        /// What it does.
         kind: JobKind,
         /// How long to wait for its end.
         wait: Duration,
     },
     /// Reads a job.
     PollJob {
-        /// Its id.
         id: String,
         /// How long to wait for its end.
         wait: Duration,
@@ -68,7 +66,6 @@ pub enum Command {
     },
     /// Redeems another node's token.
     Join {
-        /// The token.
         token: String,
         /// The local name of the inviter.
         name: String,
@@ -82,30 +79,30 @@ pub enum Command {
 pub async fn run(router: &Router, command: Command) -> Result<Reply, CommandError> {
     let Router { layers, settings, membership, tasks, jobs, .. } = router;
     match command {
-        // It takes as long as the file is large.
+        // No timeout: the duration depends on the file's size.
         Command::Import(request) => {
             Ok(Reply::Text(file::import(&layers.objects, &settings.import, request).await?.hash.to_string()))
         }
-        Command::Pause(name) => in_time(subscriptions::pause(layers, &name)).await.map(Reply::Text),
-        Command::Resume(name) => in_time(subscriptions::resume(layers, &name)).await.map(Reply::Text),
-        Command::Resync(name) => in_time(resync::run(layers, &name)).await.map(Reply::Text),
+        Command::Pause(name) => with_timeout(subscriptions::pause(layers, &name)).await.map(Reply::Text),
+        Command::Resume(name) => with_timeout(subscriptions::resume(layers, &name)).await.map(Reply::Text),
+        Command::Resync(name) => with_timeout(resync::run(layers, &name)).await.map(Reply::Text),
         Command::StartJob { name, kind, wait } => {
             let id = runner::start(layers, tasks, jobs, &name, kind)?;
             jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
         }
         Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
         Command::ConfirmDeletes(name) => deletes::confirm(layers, &name).map(Reply::Text),
-        Command::Pin(path) => in_time(pins::pin(router, &path)).await.map(Reply::Text),
-        Command::Unpin(path) => in_time(pins::unpin(router, &path)).await.map(Reply::Text),
-        Command::Invite { name, ttl, endpoints } => in_time(membership.invite(&name, ttl, endpoints)).await,
-        Command::Join { token, name } => in_time(membership.join(&token, &name)).await,
-        Command::RemovePeer(target) => in_time(membership.remove(&target)).await,
-        Command::InheritPeers(previous) => in_time(membership.inherit(previous)).await,
+        Command::Pin(path) => with_timeout(pins::pin(router, &path)).await.map(Reply::Text),
+        Command::Unpin(path) => with_timeout(pins::unpin(router, &path)).await.map(Reply::Text),
+        Command::Invite { name, ttl, endpoints } => with_timeout(membership.invite(&name, ttl, endpoints)).await,
+        Command::Join { token, name } => with_timeout(membership.join(&token, &name)).await,
+        Command::RemovePeer(target) => with_timeout(membership.remove(&target)).await,
+        Command::InheritPeers(previous) => with_timeout(membership.inherit(previous)).await,
     }
 }
 
-async fn in_time<T>(command: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
-    let late =
+async fn with_timeout<T>(command: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
+    let timed_out =
         |_| Err(CommandError::unavailable("the command timed out and may have taken effect; it is safe to repeat"));
-    tokio::time::timeout(TIMEOUT, command).await.unwrap_or_else(late)
+    tokio::time::timeout(TIMEOUT, command).await.unwrap_or_else(timed_out)
 }

@@ -1,4 +1,4 @@
-//! Pin and unpin.
+//! The `pin` and `unpin` commands. A pin keeps a prefix of an on-demand subscription replicated.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use rhio_core::object::MAX_KEY_LEN;
 use rhio_core::objects::subscriber::slots::overlap;
 use rhio_core::settings::router::Fetch;
 
-use super::subscriptions::not_stored;
+use super::subscriptions::store_error;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_room};
 use crate::router::Router;
@@ -39,7 +39,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
         let pinned = subscription.pins.update(&router.layers.objects.state, |pins| {
             pins.contains(prefix) || has_room(pins, prefix) && pins.insert(prefix.to_owned())
         });
-        if !pinned.await.map_err(not_stored)? {
+        if !pinned.await.map_err(store_error)? {
             let reason = format!(
                 "cannot pin '{path}': a subscription has at most {MAX_PINS} pins of {} KiB in total; unpin some, or pin a \
                  shorter prefix instead",
@@ -70,7 +70,7 @@ pub async fn unpin(router: &Router, path: &str) -> Result<String, CommandError> 
     let mut was_pinned = found.iter().any(|entry| entry.notices.get(NOTICE).is_some());
     for subscription in found.iter().filter(|entry| entry.takes_pins()) {
         let removed = subscription.pins.update(&router.layers.objects.state, |pins| pins.remove(prefix));
-        was_pinned |= removed.await.map_err(not_stored)?;
+        was_pinned |= removed.await.map_err(store_error)?;
     }
     let covering = found.iter().flat_map(|entry| entry.pins.list()).find(|pin| prefix.starts_with(pin));
     match (was_pinned, covering) {

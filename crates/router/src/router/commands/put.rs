@@ -11,9 +11,6 @@ use crate::router::Router;
 
 impl Router {
     /// Streams content into a published bucket, and returns once the object is in the catalog.
-    ///
-    /// # Errors
-    /// When the key is not published, the content is not as announced, or the bucket fails.
     pub async fn put(
         &self,
         request: PutRequest,

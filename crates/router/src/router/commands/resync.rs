@@ -7,7 +7,7 @@ use rhio_api::CommandError;
 use rhio_nats::survey::{Retention, Survey};
 use tokio::time::timeout;
 
-use super::subscriptions::{Target, find, not_stored};
+use super::subscriptions::{Target, find, store_error};
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::objects::subscription::BucketSubscription;
 use crate::router::layers::Layers;
@@ -41,7 +41,7 @@ pub async fn request_resync(layers: &Layers, subscription: &Subscription) -> Res
         return Err(CommandError::conflict(reason));
     }
     let id = now_nanos();
-    control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(not_stored)?;
+    control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(store_error)?;
     Ok(id)
 }
 

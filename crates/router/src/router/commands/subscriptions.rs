@@ -24,6 +24,7 @@ pub enum Target {
 }
 
 impl Target {
+    /// Its status, its pause and resync requests, and the name of its local stream or bucket.
     pub fn parts(&self) -> (&EntryStatus, &Control, &str) {
         match self {
             Self::Stream(entry) => (&entry.status, &entry.control, &entry.stream),
@@ -31,7 +32,7 @@ impl Target {
         }
     }
 
-    /// How replies refer to it.
+    /// Its name in replies.
     pub fn title(&self) -> String {
         let (status, ..) = self.parts();
         status.label().map_or_else(|| status.name().to_owned(), |label| format!("subscription '{label}'"))
@@ -60,7 +61,7 @@ pub fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
     Ok(all)
 }
 
-pub(super) fn not_stored(error: StateError) -> CommandError {
+pub(super) fn store_error(error: StateError) -> CommandError {
     CommandError::unavailable(format!("failed to store the request in the state stream: {error}"))
 }
 
@@ -68,7 +69,7 @@ pub(super) fn not_stored(error: StateError) -> CommandError {
 pub async fn pause(layers: &Layers, name: &str) -> Result<String, CommandError> {
     let pause = async |target: Target| {
         let (_, control, _) = target.parts();
-        control.update(&layers.replication.state, |requests| requests.paused = true).await.map_err(not_stored)?;
+        control.update(&layers.replication.state, |requests| requests.paused = true).await.map_err(store_error)?;
         failpoint::hit("pause-stored");
         Ok(match timeout(DRAIN_TIMEOUT + STOP_TIMEOUT, control.drained()).await {
             Ok(()) => format!("{} is paused", target.title()),
@@ -82,7 +83,7 @@ pub async fn pause(layers: &Layers, name: &str) -> Result<String, CommandError> 
 pub async fn resume(layers: &Layers, name: &str) -> Result<String, CommandError> {
     let resume = async |target: Target| {
         let (_, control, _) = target.parts();
-        control.update(&layers.replication.state, |requests| requests.paused = false).await.map_err(not_stored)?;
+        control.update(&layers.replication.state, |requests| requests.paused = false).await.map_err(store_error)?;
         Ok::<_, CommandError>(format!("{} is resumed", target.title()))
     };
     let refuse = |target: &Target| {

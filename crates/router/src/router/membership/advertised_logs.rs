@@ -1,4 +1,4 @@
-//! What this node has of logs, and who may know that: for what nodes tell each other.
+//! Gives gossip the logs that this node stores, and decides which peers may learn of each.
 
 use std::sync::Arc;
 
@@ -13,46 +13,46 @@ use crate::replication::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 use crate::{messages, objects};
 
-/// A live view of the logs that this node holds.
+/// A live view of the publications and subscriptions.
 pub struct AdvertisedLogs {
     pub me: PublicKey,
     pub messages: Arc<messages::registry::Registry>,
     pub objects: Arc<objects::registry::Registry>,
-    /// Say who may know of other authors' logs.
+    /// Determine which peers may learn of other authors' logs.
     pub grants: Arc<Grants>,
     /// Whether this node serves other authors' logs.
     pub forwards: bool,
 }
 
-fn held(author: PublicKey, log: LogId, end: Tail) -> Option<Held> {
+fn advertised(author: PublicKey, log: LogId, end: Tail) -> Option<Held> {
     Some(Held { author, log, head: end.head?, total: end.total })
 }
 
-/// What is held of another author's objects: as many entries as others can be told to be settled here.
-fn objects(of: &BucketSubscription) -> Vec<Held> {
-    let copy = |copy: Arc<LogReplica>| {
-        let end = *copy.end().borrow();
-        let total = Total { items: end.total.items.min(of.settled(copy.log).count()), ..end.total };
-        held(of.author, copy.log, Tail { total, ..end })
+/// The replicated catalogs of a subscription. Only entries whose objects are stored here count.
+fn catalogs(of: &BucketSubscription) -> Vec<Held> {
+    let advertise = |replica: Arc<LogReplica>| {
+        let end = *replica.end().borrow();
+        let total = Total { items: end.total.items.min(of.settled(replica.log).count()), ..end.total };
+        advertised(of.author, replica.log, Tail { total, ..end })
     };
-    of.held.all().into_iter().filter_map(copy).collect()
+    of.held.all().into_iter().filter_map(advertise).collect()
 }
 
 impl advertiser::AdvertisedLogs for AdvertisedLogs {
     fn holds(&self) -> Vec<Held> {
         let own = self.messages.publications();
         let own = own.iter().filter_map(|publication| publication.logs().borrow().live.clone());
-        let own = own.filter_map(|live| held(self.me, live.log, live.progress().borrow().tail));
+        let own = own.filter_map(|live| advertised(self.me, live.log, live.progress().borrow().tail));
         let buckets = self.objects.publications();
         let own = own.chain(buckets.iter().filter_map(|publication| {
             let view = publication.view().borrow().clone()?;
             Some(Held { author: self.me, log: view.log, head: view.head?, total: view.total })
         }));
         let others = if self.forwards { self.messages.subscriptions() } else { Vec::new() };
-        let others = others.iter().flat_map(|of| of.held.all().into_iter().map(|copy| (of.author, copy)));
-        let others = others.filter_map(|(author, copy)| held(author, copy.log, *copy.end().borrow()));
+        let others = others.iter().flat_map(|of| of.held.all().into_iter().map(|replica| (of.author, replica)));
+        let others = others.filter_map(|(author, replica)| advertised(author, replica.log, *replica.end().borrow()));
         let buckets = if self.forwards { self.objects.full_replicas() } else { Vec::new() };
-        others.chain(buckets.iter().flat_map(|of| objects(of))).chain(own).collect()
+        others.chain(buckets.iter().flat_map(|of| catalogs(of))).chain(own).collect()
     }
 
     fn follows(&self, author: &PublicKey) -> bool {
@@ -78,9 +78,9 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
     fn feeds(&self, peer: &PublicKey, log: LogId) -> bool {
         let subscriptions = self.messages.subscriptions();
         let buckets = self.objects.subscriptions();
-        let holders = subscriptions.iter().filter(|subscription| subscription.held.find(log).is_some());
+        let of_streams = subscriptions.iter().filter(|subscription| subscription.held.find(log).is_some());
         let of_buckets = buckets.iter().filter(|subscription| subscription.held.find(log).is_some());
-        let mut readerships = holders.map(|of| &of.readership).chain(of_buckets.map(|of| &of.readership));
+        let mut readerships = of_streams.map(|of| &of.readership).chain(of_buckets.map(|of| &of.readership));
         readerships.any(|readership| readership.list().iter().any(|reader| reader.peer == *peer))
     }
 }

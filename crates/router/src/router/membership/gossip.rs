@@ -42,7 +42,7 @@ pub fn start(
         let (gate, records) =
             (gate.clone(), peer_records::keep(Arc::clone(state), Arc::clone(&discovery), tasks.stop.clone()));
         tasks.spawn_cancellable(async move {
-            // It drops the stored addresses of nodes that are not in the directory.
+            // Wait for the joined peers: the task drops the stored addresses of nodes that are not in the directory.
             gate.loaded(None).await;
             records.await;
         });

@@ -1,4 +1,4 @@
-//! Invite, join and remove.
+//! Adds and removes peers at run time: creates invites, joins with a token, and admits peers that present one.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -25,8 +25,8 @@ use crate::runtime::clock::now_millis;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(15 * 60);
 const MAX_TTL: Duration = Duration::from_secs(7 * 86_400);
-/// A roster of this size takes no further invite or inviter. With the peers of all open invites it stays below the 64 KiB of a
-/// state record.
+/// Beyond this size, invites and joins are refused. Even with the peers of all open invites, the roster then stays
+/// below the 64 KiB limit of a state record.
 const MAX_ROSTER_BYTES: usize = 48 * 1024;
 
 pub struct Membership {
@@ -43,11 +43,11 @@ fn invalid(reason: String) -> CommandError {
     CommandError::invalid(reason)
 }
 
-fn valid_name(name: &str) -> Result<(), CommandError> {
+fn check_peer_name(name: &str) -> Result<(), CommandError> {
     check_name(name).map_err(|problem| invalid(format!("the peer name {problem}")))
 }
 
-fn state_failed(error: StateError) -> CommandError {
+fn state_error(error: StateError) -> CommandError {
     CommandError::unavailable(format!("failed to access the joined peers: {error}; try again"))
 }
 
@@ -74,7 +74,7 @@ impl Membership {
         &self,
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        self.store.update(change).await.map_err(state_failed)?
+        self.store.update(change).await.map_err(state_error)?
     }
 
     pub async fn invite(
@@ -83,7 +83,7 @@ impl Membership {
         ttl: Option<Duration>,
         endpoints: Vec<NodeEndpoint>,
     ) -> Result<Reply, CommandError> {
-        valid_name(name)?;
+        check_peer_name(name)?;
         let ttl = ttl.unwrap_or(DEFAULT_TTL);
         if !(Duration::from_secs(1)..=MAX_TTL).contains(&ttl) {
             return Err(invalid("an invite's lifetime must be between 1 second and 7 days".into()));
@@ -116,7 +116,7 @@ impl Membership {
     }
 
     pub async fn join(&self, token: &str, name: &str) -> Result<Reply, CommandError> {
-        valid_name(name)?;
+        check_peer_name(name)?;
         let token = Token::parse(token.trim())
             .map_err(|error| invalid(format!("invalid token: {error}; copy the whole output of `rhio invite`")))?;
         let (inviter, digest) = (token.inviter, token.proof().digest());
@@ -134,15 +134,15 @@ impl Membership {
         let _joining = self.joining.lock().await;
         // A dry run, so that the token is not spent on a join that this node would refuse.
         self.update(|roster, nodes| add(&mut roster.clone(), nodes, &token.endpoints)).await?;
-        let (verdict, endpoints) = self.cx.links.join(&token).await.map_err(|error| self.no_verdict(&token, &error))?;
-        accepted(verdict, &token)?;
+        let (verdict, endpoints) = self.cx.links.join(&token).await.map_err(|error| self.join_error(&token, &error))?;
+        check_verdict(verdict, &token)?;
         failpoint::hit("join-accepted");
         self.update(|roster, nodes| add(roster, nodes, &endpoints)).await?;
         info!(code = "peer_joined", peer = %inviter, peer_name = name, "linked with a peer by invite");
         Ok(Reply::Peer { name: name.to_owned(), public_key: inviter })
     }
 
-    fn no_verdict(&self, token: &Token, error: &JoinError) -> CommandError {
+    fn join_error(&self, token: &Token, error: &JoinError) -> CommandError {
         let reason = match error {
             JoinError::Unsupported => format!("{error}; upgrade it, or list both nodes in each other's 'nodes'"),
             JoinError::Stream(_) => format!("no reply from the inviter: {error}; repeat the join with the same token"),
@@ -167,7 +167,7 @@ impl Membership {
 
     pub async fn remove(&self, target: &str) -> Result<Reply, CommandError> {
         if target.parse::<PublicKey>().is_err() {
-            valid_name(target)?;
+            check_peer_name(target)?;
         }
         let Some((name, key)) = self.update(|roster, nodes| roster.remove(nodes, target)).await? else {
             info!(code = "peer_invite_revoked", peer_name = target, "revoked an invite");
@@ -182,9 +182,10 @@ impl Membership {
         Ok(Reply::Text(format!("removed peer '{name}' ({key}){remaining}")))
     }
 
-    /// Only ever on request: nothing in a state stream tells a node's previous key from another node that shares the stream.
+    /// Copies the joined peers of a previous key. Never automatic: in a state stream, a node's previous key cannot be
+    /// distinguished from another node that shares the stream.
     pub async fn inherit(&self, previous: PublicKey) -> Result<Reply, CommandError> {
-        let stored = self.cx.state.record_of::<Roster>(previous, &StateSubject::Peers).await.map_err(state_failed)?;
+        let stored = self.cx.state.record_of::<Roster>(previous, &StateSubject::Peers).await.map_err(state_error)?;
         let missing = || CommandError::not_found(format!("the state stream has no joined peers under key {previous}"));
         let from = stored.ok_or_else(missing)?;
         let inherit = |roster: &mut Roster, nodes: &[Node]| {
@@ -200,7 +201,7 @@ impl Membership {
     }
 
     async fn admit(&self, peer: PublicKey, digest: &str) -> Result<String, Verdict> {
-        // A guess costs no request to NATS.
+        // An unknown token causes no request to NATS.
         if peer == self.cx.me || !self.reconciler.with_roster(|roster| roster.has_invite(digest)) {
             return Err(Verdict::Invalid);
         }
@@ -243,7 +244,7 @@ fn expired() -> CommandError {
     CommandError::new(ErrorKind::Forbidden, "the token has expired; create a new one with `rhio invite`")
 }
 
-fn accepted(verdict: Verdict, token: &Token) -> Result<(), CommandError> {
+fn check_verdict(verdict: Verdict, token: &Token) -> Result<(), CommandError> {
     let (kind, reason) = match verdict {
         Verdict::Accepted => return Ok(()),
         // The inviter's clock decides. This node's only picks the message.

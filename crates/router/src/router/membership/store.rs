@@ -1,4 +1,4 @@
-//! Keeps the roster in the state stream. A change takes effect once it is durable.
+//! Stores the roster of joined peers and invites in the state stream. A change takes effect once it is durable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +18,14 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often a roster that is in use is compared with the stored one.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
-/// Syncs that fail in a row before health is degraded.
-const TOLERATED_FAILURES: u32 = 5;
+/// Consecutive failed syncs before health is degraded.
+const MAX_SILENT_FAILURES: u32 = 5;
 
 pub struct RosterStore {
     state: Arc<StateStore>,
     reconciler: Arc<Reconciler>,
     record: SharedRecord<Roster>,
-    /// A write has begun. Its outcome may be unknown.
+    /// Notified when a write starts, because one that fails may still have been stored.
     written: Notify,
     failure: Mutex<Option<Diagnostic>>,
 }
@@ -41,7 +41,7 @@ impl RosterStore {
         self.failure.lock().clone()
     }
 
-    /// Applies `change`, which also gets the entries of `nodes`, to the latest roster. Nothing is stored when it refuses.
+    /// Applies `change`, which also gets the entries of `nodes`, to the latest roster. Nothing is stored if it fails.
     pub async fn update<T, E>(
         &self,
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,
@@ -55,9 +55,9 @@ impl RosterStore {
         self.reconciler.set_roster(roster.clone());
 
         let configured = self.reconciler.configured();
-        roster.tidy(&configured, now_millis());
+        roster.prune(&configured, now_millis());
         let outcome = change(&mut roster, &configured);
-        roster.tidy(&configured, now_millis());
+        roster.prune(&configured, now_millis());
         if outcome.is_ok() && roster != stored {
             roster.version = roster.version.saturating_add(1);
             self.written.notify_one();
@@ -111,9 +111,9 @@ impl RosterStore {
             }
         }
         // The health checks report an unreachable NATS.
-        let is_ours = matches!(error, Some(StateError::Damaged { .. }))
+        let is_reportable = matches!(error, Some(StateError::Damaged { .. }))
             || failure.as_ref().is_some_and(|failure| failure.cause() == ErrorCode::StateFull);
-        let failure = failure.filter(|_| is_ours && failures >= TOLERATED_FAILURES);
+        let failure = failure.filter(|_| is_reportable && failures >= MAX_SILENT_FAILURES);
         let mut shown = self.failure.lock();
         if let (None, Some(failure)) = (&*shown, &failure) {
             warn!(code = failure.code(), remedy = failure.remedy(), "cannot sync the joined peers: {failure}");

@@ -1,4 +1,5 @@
-//! Finds the notices of this node's publications. No IO.
+//! Computes the notices of this node's publications: which are waiting, and which skip items that were replicated from
+//! other authors. No IO.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -135,8 +136,8 @@ fn of_bucket<'a>(
     writers.into_iter().filter(|of| found.contains(&of.author)).map(skipped).collect()
 }
 
-/// Items that came through a mirror, a copy or a former subscription. Beside a subscription these are not reported: their
-/// author is usually its peer's previous key.
+/// Items that came through a mirror, a copy or a former subscription. They are not reported while a subscription writes
+/// to the source, because their author is then usually its peer's previous key.
 fn without_source(authors: &BTreeSet<PublicKey>, scope: &Scope, is_total: bool) -> Vec<Skipped> {
     authors.iter().map(|&author| Skipped { scope: scope.clone(), author, source: None, is_total }).collect()
 }

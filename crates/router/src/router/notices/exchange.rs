@@ -1,4 +1,5 @@
-//! Both ends of a notice stream.
+//! Both ends of the QUIC stream on which an author sends its notices, and a subscriber reports which skipped items it
+//! lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -121,13 +122,10 @@ async fn read(reader: &mut FrameReader, kind: u8) -> Result<Notices, StreamError
 }
 
 /// The author's end.
-///
-/// # Errors
-/// When the stream ends, or the subscriber sends an invalid report.
 pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
     let store = &layers.replication.notices;
-    let Some(_share) = store.streams.try_take(peer) else {
+    let Some(_permit) = store.streams.try_take(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
@@ -154,7 +152,7 @@ pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionErr
     }
 }
 
-/// The notices of the publications that a peer may read. Its own items are no news to it.
+/// The notices of the publications that a peer may read, except those about its own items.
 fn addressed_to(peer: PublicKey, published: &[Published]) -> Notices {
     let mut all = Notices::default();
     for Published { notices, .. } in published.iter().filter(|of| of.readers.admit(&peer)) {

@@ -1,4 +1,4 @@
-//! What status, receipts and `verify` show of the notices.
+//! Turns the notices of authors and the reports of subscribers into diagnostics for the status, receipts and `verify`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -35,7 +35,6 @@ pub struct CatalogQuery {
     pub node: Option<String>,
     /// The author's bucket.
     pub bucket: Option<String>,
-    /// What the keys start with.
     pub prefix: String,
     /// A pattern for the whole key, as in `exclude`.
     pub glob: Option<String>,
@@ -43,16 +42,14 @@ pub struct CatalogQuery {
     pub delimiter: Option<String>,
     /// The previous page's `next`.
     pub cursor: Option<String>,
-    /// The most objects and prefixes, clamped to 1..=10,000.
+    /// The maximum number of objects and prefixes, clamped to 1..=10,000.
     pub limit: usize,
 }
 
 /// One page, sorted by author, bucket and key.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogPage {
-    /// The objects.
     pub objects: Vec<CatalogObject>,
-    /// The common prefixes.
     pub prefixes: Vec<String>,
     /// The catalogs that the query's node and bucket match.
     pub catalogs: Vec<CatalogInfo>,
@@ -63,7 +60,6 @@ pub struct CatalogPage {
 /// A bucket that this node publishes or subscribes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogInfo {
-    /// Who publishes it.
     pub author: PublicKey,
     /// The author's name, or else its key.
     pub node: String,
@@ -74,7 +70,6 @@ pub struct CatalogInfo {
 /// An object that its author has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogObject {
-    /// Who publishes it.
     pub author: PublicKey,
     /// The author's name, or else its key.
     pub node: String,
@@ -84,20 +79,18 @@ pub struct CatalogObject {
     pub key: ObjectKey,
     /// `None` when the author cannot read it.
     pub hash: Option<BlobHash>,
-    /// Its size in bytes.
+    /// In bytes.
     pub size: u64,
     /// When it was written, in milliseconds since the Unix epoch; 0 when the author cannot read it.
     pub modified: u64,
-    /// Its media type.
     pub content_type: Option<String>,
     /// Whether a local bucket has this version.
     pub is_local: bool,
 }
 
-/// Names an object.
+/// Identifies an object by its path at the author, or by its content hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObjectRef {
-    /// By its place at the author.
     Path {
         /// The author, as [`Router::resolve_node`] reads it.
         node: String,
@@ -106,7 +99,6 @@ pub enum ObjectRef {
         /// The author's key.
         key: String,
     },
-    /// By its content.
     Hash(BlobHash),
 }
 
@@ -131,9 +123,9 @@ impl CatalogInfo {
         None
     }
 
-    fn unavailable(&self, source: &Source, why: &str) -> CommandError {
+    fn unavailable(&self, source: &Source, reason: &str) -> CommandError {
         let Self { node, bucket, .. } = self;
-        let reason = format!("the catalog of '{node}/{bucket}' {why}; see `rhio status`");
+        let reason = format!("the catalog of '{node}/{bucket}' {reason}; see `rhio status`");
         self.denial(source).unwrap_or_else(|| CommandError::unavailable(reason))
     }
 }
@@ -144,7 +136,7 @@ enum Source {
     Subscribed(Arc<BucketSubscription>),
 }
 
-fn own(key: &ObjectKey, known: &ObjectVersion) -> Entry {
+fn own_entry(key: &ObjectKey, known: &ObjectVersion) -> Entry {
     Entry { key: key.clone(), known: Some(known.clone()), size: known.size(), is_stored: true }
 }
 
@@ -175,7 +167,7 @@ impl Source {
                 if inventory.is_empty() && publication.view().borrow().is_none() {
                     return Err(NOT_ARRIVED);
                 }
-                inventory.list(&mut page, own);
+                inventory.list(&mut page, own_entry);
                 Ok(page)
             }
             Self::Subscribed(subscription) => {
@@ -188,26 +180,26 @@ impl Source {
         }
     }
 
-    /// `Ok(None)` only if the whole catalog is known.
-    async fn get(&self, wanted: Wanted) -> Result<Option<Entry>, &'static str> {
+    /// Returns `Ok(None)` only if the whole catalog is known.
+    async fn get(&self, lookup: Lookup) -> Result<Option<Entry>, &'static str> {
         let (entry, is_complete) = match self {
             Self::Own(publication) => {
                 let inventory = publication.inventory();
-                let entry = match wanted {
-                    Wanted::Key(key) if inventory.is_unread(&key) => {
+                let entry = match lookup {
+                    Lookup::Key(key) if inventory.is_unread(&key) => {
                         Some(Entry { key, known: None, size: 0, is_stored: false })
                     }
-                    Wanted::Key(key) => inventory.get(&key).map(|known| own(&key, known)),
-                    Wanted::Hash(hash) => inventory.find(&hash).next().map(|(key, known)| own(key, known)),
+                    Lookup::Key(key) => inventory.get(&key).map(|known| own_entry(&key, known)),
+                    Lookup::Hash(hash) => inventory.find(&hash).next().map(|(key, known)| own_entry(key, known)),
                 };
                 (entry, inventory.is_complete())
             }
             Self::Subscribed(subscription) => {
                 let get = move |replica: &CatalogReplica<Note>| {
                     let plan = &replica.plan;
-                    let object = match &wanted {
-                        Wanted::Key(key) => plan.live_object(key),
-                        Wanted::Hash(hash) => plan.locate(hash),
+                    let object = match &lookup {
+                        Lookup::Key(key) => plan.live_object(key),
+                        Lookup::Hash(hash) => plan.locate(hash),
                     };
                     (object.map(Entry::from), plan.is_complete())
                 };
@@ -219,7 +211,7 @@ impl Source {
 }
 
 #[derive(Clone)]
-enum Wanted {
+enum Lookup {
     Key(ObjectKey),
     Hash(BlobHash),
 }
@@ -272,13 +264,10 @@ impl Router {
 
     /// A page of the objects that this node's publications and subscriptions list. Unless the query names a bucket, it skips
     /// the catalogs that have not arrived.
-    ///
-    /// # Errors
-    /// When the query is invalid or names an unknown node or bucket, or its catalog is not available.
     pub async fn catalog(&self, query: CatalogQuery) -> Result<CatalogPage, CommandError> {
-        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
         let [node, bucket, glob, delimiter, after] =
-            [query.node, query.bucket, query.glob, query.delimiter, query.cursor].map(given);
+            [query.node, query.bucket, query.glob, query.delimiter, query.cursor].map(non_empty);
         let glob = glob.map(|glob| KeyPatterns::new(&[glob])).transpose();
         let glob = glob.map_err(|error| CommandError::invalid(format!("the glob {error}")))?;
         let after =
@@ -287,7 +276,7 @@ impl Router {
         let catalogs = self.catalogs(node.as_deref(), bucket.as_deref())?;
         let mut result =
             CatalogPage { catalogs: catalogs.iter().map(|(info, _)| info.clone()).collect(), ..Default::default() };
-        let (mut room, mut last) = (query.limit.clamp(1, MAX_LIMIT), None);
+        let (mut remaining, mut last) = (query.limit.clamp(1, MAX_LIMIT), None);
         for (info, sources) in &catalogs {
             let after = match &after {
                 Some((author, bucket, _)) if (&info.author, &info.bucket) < (author, bucket) => continue,
@@ -296,19 +285,19 @@ impl Router {
             };
             let mut items = BTreeMap::new();
             for source in sources.iter().rev().filter(|source| overlap(source.prefix(), &filter.prefix)) {
-                // One more shows whether another page follows.
-                match source.list(Page::new(Filter { after: after.clone(), ..filter.clone() }, room + 1)).await {
+                // An extra item shows whether another page follows.
+                match source.list(Page::new(Filter { after: after.clone(), ..filter.clone() }, remaining + 1)).await {
                     Ok(page) => items.extend(page.into_items()),
                     Err(NOT_ARRIVED) if bucket.is_none() => {}
-                    Err(why) => return Err(info.unavailable(source, why)),
+                    Err(reason) => return Err(info.unavailable(source, reason)),
                 }
             }
             for (name, entry) in items {
-                if room == 0 {
+                if remaining == 0 {
                     return Ok(CatalogPage { next: last, ..result });
                 }
-                room -= 1;
-                last = (room == 0).then(|| cursor(info, &name));
+                remaining -= 1;
+                last = (remaining == 0).then(|| cursor(info, &name));
                 match entry {
                     Some(entry) => result.objects.push(info.object(entry)),
                     None => result.prefixes.push(name),
@@ -319,14 +308,11 @@ impl Router {
     }
 
     /// Describes one object. Of several with one hash, it prefers a local one.
-    ///
-    /// # Errors
-    /// When no catalog of this node lists it, or the one that would is not available.
     pub async fn stat(&self, object: ObjectRef) -> Result<CatalogObject, CommandError> {
-        let (catalogs, wanted, unknown) = match object {
+        let (catalogs, lookup, unknown) = match object {
             ObjectRef::Hash(hash) => (
                 self.catalogs(None, None)?,
-                Wanted::Hash(hash),
+                Lookup::Hash(hash),
                 format!("no catalog of this node lists the hash {hash}"),
             ),
             ObjectRef::Path { node, bucket, key } => {
@@ -334,22 +320,22 @@ impl Router {
                     (self.catalogs(Some(&node), Some(&bucket))?, format!("'{node}/{bucket}' has no object '{key}'"));
                 let key =
                     ObjectKey::new(key).map_err(|error| CommandError::invalid(format!("invalid key: {error}")))?;
-                (catalogs, Wanted::Key(key), unknown)
+                (catalogs, Lookup::Key(key), unknown)
             }
         };
-        let covers = |source: &Source| match &wanted {
-            Wanted::Key(key) => key.as_str().starts_with(source.prefix()),
-            Wanted::Hash(_) => true,
+        let covers = |source: &Source| match &lookup {
+            Lookup::Key(key) => key.as_str().starts_with(source.prefix()),
+            Lookup::Hash(_) => true,
         };
         let sources = catalogs.iter().flat_map(|(info, sources)| sources.iter().map(move |source| (info, source)));
         let (mut remote, mut failure) = (None, CommandError::not_found(unknown));
         for (info, source) in sources.filter(|(_, source)| covers(source)).collect::<Vec<_>>() {
-            match source.get(wanted.clone()).await {
+            match source.get(lookup.clone()).await {
                 Ok(Some(entry)) if entry.is_stored => return Ok(info.object(entry)),
                 Ok(entry) => remote = remote.or(entry.map(|entry| info.object(entry))),
-                Err(why) if matches!(wanted, Wanted::Key(_)) => failure = info.unavailable(source, why),
+                Err(reason) if matches!(lookup, Lookup::Key(_)) => failure = info.unavailable(source, reason),
                 // One unreachable author must not turn every unknown hash into a server error.
-                Err(why) => failure.reason += &format!("; the catalog of '{}/{}' {why}", info.node, info.bucket),
+                Err(reason) => failure.reason += &format!("; the catalog of '{}/{}' {reason}", info.node, info.bucket),
             }
         }
         remote.ok_or(failure)

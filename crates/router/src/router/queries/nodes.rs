@@ -11,9 +11,6 @@ const MIN_KEY_PREFIX: usize = 8;
 
 impl Router {
     /// The node with this name or public key, or whose key starts with these 8 or more hex digits. `self` is this node.
-    ///
-    /// # Errors
-    /// When no known node matches, or several do.
     pub fn resolve_node(&self, node: &str) -> Result<PublicKey, CommandError> {
         let (cx, objects) = (&self.layers.replication, &self.layers.objects);
         let mut known = cx.links.known();

@@ -1,4 +1,4 @@
-//! Pages through the objects that this node knows, and through those that failed.
+//! Pages through the objects of all bucket publications and subscriptions, and through those that failed to replicate.
 
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Objects of published buckets come first.
 #[derive(Debug, Default)]
 pub struct ObjectPage {
-    /// The objects.
     pub objects: Vec<Blob>,
     /// The next page's cursor; `None` at the end.
     pub next: Option<String>,

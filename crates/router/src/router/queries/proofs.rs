@@ -1,4 +1,5 @@
-//! Exports a proof for one message or object, from this node's own log or from its copy of the author's.
+//! Exports a proof that an author signed one message or object, from this node's own log or from its replica of the
+//! author's.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::replication::replica::LogReplicas;
 use crate::router::Router;
 use crate::runtime::clock::now_millis;
 
-/// The search of a large catalog reads all of it in the worst case.
+/// In the worst case, a search reads the whole catalog.
 const TIMEOUT: Duration = Duration::from_secs(50);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,9 +45,8 @@ struct Log {
 impl Router {
     /// A proof for an item, with the receipts that this node has for it.
     ///
-    /// # Errors
-    /// `NotFound` for an unknown or unpublished item, `Gone` for one that has left the log, and `Conflict` for an ambiguous name
-    /// or a message that is not signed yet.
+    /// Fails with `NotFound` for an unknown or unpublished item, `Gone` for one that has left the log, and `Conflict` for
+    /// an ambiguous name or a message that is not signed yet.
     pub async fn proof(&self, request: ProofRequest) -> Result<Proof, CommandError> {
         // Right after a start, the proof would lack signers.
         let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.layers.replication.receipts.loaded()).await;
@@ -168,7 +168,8 @@ impl Router {
             Some(live) => live.source.message(sequence).await.map_err(|e| CommandError::unavailable(e.to_string()))?,
             None => None,
         };
-        // Several logs may list the message, each with receipts of its own. The newest says which message is meant.
+        // Several logs may list the sequence, each with its own receipts. The newest log determines which message is
+        // meant.
         let (mut best, mut signed, mut is_pruned) = (None::<Proof>, None, false);
         for log in &logs {
             let found = match log_search::message(&cx.state, &log.subject, sequence).await.map_err(unavailable)? {

@@ -1,4 +1,4 @@
-//! Reads an object's content for a user.
+//! Streams an object's verified content to a client, from the local bucket, the block cache or peers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,9 +16,6 @@ impl Router {
     /// Streams a range of an object from the local bucket or from peers, verified against its hash. Returns once the first
     /// bytes are verified, which includes the time that a provider needs to rehash the object. Dropping the stream
     /// cancels the read.
-    ///
-    /// # Errors
-    /// When the range exceeds the object, or no provider delivers it.
     pub async fn read(
         &self,
         object: &CatalogObject,
@@ -28,9 +25,6 @@ impl Router {
     }
 
     /// Like [`read`](Self::read), with the block cache and readahead for objects that are not local.
-    ///
-    /// # Errors
-    /// As [`read`](Self::read).
     pub async fn read_cached(
         self: &Arc<Self>,
         object: &CatalogObject,

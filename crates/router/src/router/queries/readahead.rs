@@ -19,11 +19,11 @@ use super::read::wanted;
 use crate::objects::reader::Wanted;
 use crate::router::Router;
 
-/// How many files are prefetched behind the one that is read.
+/// How many files are prefetched after the one that is read.
 const WINDOW: usize = 32;
 /// Half of what a provider serves one peer at once; the rest is left for clients.
 const MAX_IN_FLIGHT: usize = 8;
-/// Footers that are queued or in flight. Further ones are dropped.
+/// The maximum number of footers that are queued or in flight. Further ones are dropped.
 const MAX_QUEUED: usize = 128;
 const MAX_LISTINGS: usize = 16;
 const MAX_VISITED: usize = 4096;
@@ -32,7 +32,7 @@ const MIN_FOOTER: u64 = 64 << 10;
 const MAX_FOOTER: u64 = 256 << 10;
 /// A longer read is the last part of a download.
 const MAX_TRIGGER: u64 = 2 << 20;
-/// The limit for one footer, including its time in the queue.
+/// The timeout for one footer, including its time in the queue.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Readahead {

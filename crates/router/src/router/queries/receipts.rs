@@ -1,4 +1,4 @@
-//! Whose receipts this node accepts, and which readers are synced.
+//! Reports, for each publication and subscriber, which items the subscriber's signed receipts do not cover yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -19,7 +19,7 @@ use crate::replication::readership::Readership;
 use crate::router::layers::Layers;
 use crate::router::notices::Findings;
 
-/// How long a report may take. What is not compared by then is unknown.
+/// How long a report may take. Publications that are not compared by then are reported as unknown.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a peer is connected and runs a release without receipts.

@@ -1,4 +1,4 @@
-//! Connects a validator: sets the source of verdicts, and lists the objects that need one.
+//! The router's side of object validation: takes the source of verdicts, and lists the objects that need one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +37,7 @@ impl Router {
 
     /// An object with this content that this node publishes, or else has stored, or else holds back.
     ///
-    /// # Errors
-    /// When there is none so far, and a subscription's catalog is still loading.
+    /// Fails if none is found while a subscription's catalog is still loading.
     pub async fn candidate(&self, hash: BlobHash) -> Result<Option<Candidate>, CommandError> {
         let cx = &self.layers.objects;
         for publication in cx.registry.publications() {

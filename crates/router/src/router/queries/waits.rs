@@ -1,4 +1,4 @@
-//! Waits until nodes have signed for what a stream or bucket held at the call.
+//! Waits until nodes have signed receipts for everything that a stream or bucket held when the wait started.
 //!
 //! Each wait is a task that its caller polls with a token. The token also carries the stream's snapshot, so another process
 //! can resume the wait; a bucket is listed again there.
@@ -26,9 +26,9 @@ use crate::router::layers::Layers;
 use crate::runtime::clock::now_millis;
 
 const MAX_WAITS: usize = 256;
-/// A wait that nobody polls for this long is dropped.
+/// A wait that is not polled for this long is dropped.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time between two evaluations: at least, and at most while no receipt changes.
+/// The minimum interval between evaluations, and the maximum while no receipt changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 /// How long after the start joined peers may still be unknown.
@@ -110,7 +110,7 @@ struct Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Target {
     stream: Option<String>,
-    /// With the prefix.
+    /// The bucket and the key prefix.
     bucket: Option<(String, String)>,
     nodes: Vec<PublicKey>,
     copies: usize,
@@ -140,16 +140,13 @@ impl Default for Waits {
 }
 
 impl Router {
-    /// For each publication and reader: what the reader has not signed for.
+    /// The items that each reader of each publication has not signed for.
     pub async fn receipts(&self) -> Vec<ReaderReceipt> {
         let _turn = self.waits.report.lock().await;
         receipts::report(&self.layers).await
     }
 
     /// Starts or polls a wait.
-    ///
-    /// # Errors
-    /// When the target or a node is unknown, a node cannot sign for the target, or a limit is reached.
     pub async fn wait(&self, request: WaitRequest) -> Result<Wait, CommandError> {
         let is_starting = now_millis().saturating_sub(self.layers.objects.started) < STARTUP_MILLIS;
         let target = self.wait_target(&request).map_err(|error| match error.kind {
@@ -164,8 +161,8 @@ impl Router {
             None => (fastrand::u64(..), None),
         };
         let mut state = self.attach(id, &target, snapshot)?;
-        let is_over = |state: &State| state.progress.verdict.is_some() || state.refusal.is_some();
-        let _ = timeout(request.timeout, state.wait_for(is_over)).await;
+        let is_finished = |state: &State| state.progress.verdict.is_some() || state.refusal.is_some();
+        let _ = timeout(request.timeout, state.wait_for(is_finished)).await;
         let State { snapshot, progress, refusal } = state.borrow().clone();
         if let Some(error) = refusal {
             return Err(error);
@@ -263,7 +260,7 @@ impl Router {
     }
 }
 
-/// Resolves once nobody has polled for a while.
+/// Returns once the wait has not been polled for [`IDLE_TIMEOUT`].
 async fn abandoned(state: &watch::Sender<State>) {
     let mut polled = Instant::now();
     while polled.elapsed() < IDLE_TIMEOUT {
@@ -274,7 +271,7 @@ async fn abandoned(state: &watch::Sender<State>) {
     }
 }
 
-/// Evaluates until a caller has taken the verdict. One that is not taken at once is evaluated again, so it is never stale.
+/// Evaluates until a poll receives the verdict. Without a waiting poll it evaluates again, so a verdict is never stale.
 async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
     let (mut stream, mut bucket) = (None, None);
     let mut receipts = cx.replication.receipts.changes();
@@ -323,8 +320,8 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
             Ok(Err(error)) => *refusal = Some(error),
             Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
         });
-        let is_over = state.borrow().progress.verdict.is_some() || state.borrow().refusal.is_some();
-        if is_over && state.receiver_count() > 0 {
+        let is_finished = state.borrow().progress.verdict.is_some() || state.borrow().refusal.is_some();
+        if is_finished && state.receiver_count() > 0 {
             return;
         }
         sleep(MIN_INTERVAL.max(started.elapsed().min(MAX_INTERVAL))).await;

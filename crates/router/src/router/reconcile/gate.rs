@@ -1,22 +1,22 @@
-//! Holds back what must not run before the joined peers are loaded: a publisher would recover its log without asking them, and
-//! its grant would revoke their access.
+//! Delays tasks until the joined peers are loaded at startup. Otherwise a publisher would recover its log without
+//! querying them, and its forwarding grant would revoke their access.
 
 use tokio::sync::watch;
 
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
 
-/// How far loading is.
+/// The state of loading the joined peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Load {
     #[default]
     Pending,
-    /// It is being retried.
+    /// The last attempt failed, and is retried.
     Failed(Diagnostic),
     Done,
 }
 
-/// Cheap to clone.
+/// Broadcasts the [`Load`] state. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Gate(watch::Sender<Load>);
 

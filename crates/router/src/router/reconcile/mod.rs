@@ -1,4 +1,4 @@
-//! Holds the configuration and the roster, and reconciles the workers whenever either changes.
+//! Holds the configuration and the roster of joined peers, and starts and stops workers whenever either changes.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ struct State {
     view: View,
 }
 
-/// What status shows beyond the workers.
+/// The results of the last reconciliation that the status reports.
 #[derive(Clone, Default)]
 pub struct View {
     /// The peers that `nodes` does not list.
@@ -89,7 +89,7 @@ impl Reconciler {
         }
     }
 
-    /// Shows why the roster cannot be read, unless one is in effect.
+    /// Reports why the roster cannot be loaded, unless one is already in effect.
     pub fn set_load_failure(&self, failure: Diagnostic) {
         let mut state = self.state.lock();
         let failed = Load::Failed(failure);

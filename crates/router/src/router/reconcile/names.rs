@@ -6,14 +6,14 @@ use rhio_core::settings::router::{Desired, Fetch, PeerRef, SubscribeBucket, Subs
 use crate::router::roster::Roster;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// What can run now, and what cannot.
+/// The configuration after name resolution.
 #[derive(Debug, Default)]
 pub struct Resolved {
     /// With joined peers in `nodes`, and only the subscriptions that can start.
     pub desired: Desired,
     /// The other subscriptions, each with the reason.
     pub blocked: Vec<(Blocked, Diagnostic)>,
-    /// What degrades health besides those, each with what it is about.
+    /// Further errors that degrade health, each with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
 }
 
@@ -28,7 +28,7 @@ fn not_joined(peer: &PeerRef) -> Diagnostic {
     Diagnostic::new(ErrorCode::PeerNotJoined, format!("peer '{peer}' has not joined and is not named in 'nodes'"))
 }
 
-/// Whether a name that no peer has means this node.
+/// Whether a name refers to this node. A peer with that name takes precedence.
 pub fn is_own_name(configured: &Desired, name: &str) -> bool {
     name == "self" || configured.name.as_deref() == Some(name)
 }
@@ -87,8 +87,8 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
         conditions.extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer))));
     }
     for (name, key) in roster.shadowed(&configured.nodes) {
-        let words = format!("joined peer {key} is ignored because 'nodes' gives its name '{name}' to another key");
-        conditions.push((format!("peer '{name}'"), Diagnostic::new(ErrorCode::PeerNameConflict, words)));
+        let message = format!("joined peer {key} is ignored because 'nodes' gives its name '{name}' to another key");
+        conditions.push((format!("peer '{name}'"), Diagnostic::new(ErrorCode::PeerNameConflict, message)));
     }
     Resolved { desired, blocked, conditions }
 }

@@ -1,4 +1,5 @@
-//! The status of subscriptions that have no worker because of the peer that they name.
+//! Placeholders give a status to subscriptions that cannot start, because the peer that they name has not joined or
+//! they overlap another one.
 
 use tracing::error_span;
 
@@ -14,7 +15,7 @@ pub struct Placeholder {
 }
 
 impl Placeholder {
-    /// Its id has the author's name where that of a running subscription has the key.
+    /// The id ends with the author's name, whereas that of a running subscription ends with its key.
     pub fn new(entry: Blocked) -> Self {
         let (status, label, is_paused) = match &entry {
             Blocked::Subject(entry) => {

@@ -1,4 +1,4 @@
-//! Starts and stops workers to match the configuration.
+//! Applies a configuration: updates the peer directory, and starts, updates or stops the workers of each entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,8 +43,8 @@ pub fn apply(
     let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
     layers.objects.store.set_backups(backups.collect());
     reconcile_objects(&layers.objects, tasks, gate, desired);
-    end_unsubscribed(layers);
-    tasks.spawn_cancellable(end_unpublished(layers.clone()));
+    withdraw_receipts(layers);
+    tasks.spawn_cancellable(revoke_grants(layers.clone()));
 }
 
 /// The peers to accept and to dial.
@@ -82,12 +82,12 @@ fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, wo
 }
 
 /// Adds the author's name to a subscription's log events.
-fn name_author(status: &EntryStatus, desired: &Desired, author: PublicKey) {
+fn record_author_name(status: &EntryStatus, desired: &Desired, author: PublicKey) {
     let node = desired.nodes.iter().find(|node| node.public_key == author);
     status.span().record("peer_name", node.and_then(|node| node.name.as_deref()));
 }
 
-/// A name that does not resolve admits nobody.
+/// The peers that may read a publication. Names that do not resolve are ignored.
 fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
     let allow: Option<Vec<PublicKey>> =
         allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(&desired.nodes)).collect());
@@ -143,12 +143,12 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
         |running, (entry, ..)| {
             running.update(entry);
             running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
-            name_author(&running.status, desired, running.author);
+            record_author_name(&running.status, desired, running.author);
         },
         |&(entry, author, ref scope)| {
             let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
             subscription.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
-            name_author(&subscription.status, desired, author);
+            record_author_name(&subscription.status, desired, author);
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             tasks.tracker.spawn(messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));
             let unmatched = messages::subscriber::unmatched::run(Arc::clone(cx), Arc::clone(&subscription));
@@ -190,7 +190,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     let update = |running: &BucketSubscription, entry: &SubscribeBucket| {
         running.status.set_label(entry.name.clone());
         running.control.set_paused_by_config(entry.paused);
-        name_author(&running.status, desired, running.author);
+        record_author_name(&running.status, desired, running.author);
     };
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
@@ -214,7 +214,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
 }
 
 /// Withdraws the receipts of subscriptions that were removed.
-fn end_unsubscribed(layers: &Layers) {
+fn withdraw_receipts(layers: &Layers) {
     let streams = layers.messages.registry.subscriptions();
     let buckets = layers.objects.registry.subscriptions();
     let ids = streams.iter().map(|of| of.status.id()).chain(buckets.iter().map(|of| of.status.id()));
@@ -222,7 +222,7 @@ fn end_unsubscribed(layers: &Layers) {
 }
 
 /// Revokes the forwarding grants of publications that were removed.
-async fn end_unpublished(Layers { replication, messages, objects }: Layers) {
+async fn revoke_grants(Layers { replication, messages, objects }: Layers) {
     replication.grants.loaded().await;
     let subjects = messages.registry.publications().into_iter();
     let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });

@@ -1,4 +1,5 @@
-//! Serves an author's request to check the destinations of this node's subscriptions to it.
+//! Serves an author's audit request: checks that the destinations of this node's subscriptions still have the author's
+//! data, and responds with signed findings.
 
 use rhio_core::id::PublicKey;
 use rhio_core::settings::router::Deletes;
@@ -18,7 +19,7 @@ use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
     let is_author = cx.replication.receipts.board.providers().contains_key(&peer);
-    let Some(_share) = cx.replication.receipts.audits.try_take(peer) else {
+    let Some(_permit) = cx.replication.receipts.audits.try_take(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
@@ -60,12 +61,12 @@ async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Find
         }
     }
     for subscription in cx.objects.registry.subscriptions() {
-        let (own, asked) = (&subscription.keys.prefix, &request.prefix);
+        let (own, requested) = (&subscription.keys.prefix, &request.prefix);
         if subscription.author == author
             && request.bucket.as_ref() == Some(&subscription.remote)
-            && (own.starts_with(asked) || asked.starts_with(own))
+            && (own.starts_with(requested) || requested.starts_with(own))
         {
-            outcomes.push((subscription.losses.audits.push(own.max(asked)), subscription.stop.clone()));
+            outcomes.push((subscription.losses.audits.push(own.max(requested)), subscription.stop.clone()));
             subscription.losses.changed.notify_one();
             follows_deletes |= subscription.deletes == Deletes::Follow;
             if request.identify && subscription.has_bucket() {

@@ -1,4 +1,5 @@
-//! Answers queries about this node's logs, and relays those about the logs that it forwards.
+//! Responds to queries for a log's author (heartbeats, omissions, grant renewals), or relays them if this node only
+//! forwards the log.
 
 use bytes::Bytes;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
@@ -15,13 +16,13 @@ use crate::runtime::clock::now_millis;
 pub async fn serve(cx: &Layers, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let query = Query::decode(body).ok()?;
     if cx.replication.grants.admits_to(&peer, &cx.replication.me, query.log, now_millis()) {
-        timeout(QUERY_TIMEOUT, Box::pin(answer(cx, peer, query))).await.ok()?
+        timeout(QUERY_TIMEOUT, Box::pin(respond(cx, peer, query))).await.ok()?
     } else {
         relay(cx, peer, query).await
     }
 }
 
-async fn answer(cx: &Layers, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
+async fn respond(cx: &Layers, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
     let publication = cx.messages.registry.publisher_of(log).filter(|found| found.readership.admits(&peer));
     match (kind, publication) {
         (QueryKind::Heartbeat(nonce), Some(publication)) if !publication.status.is_waiting() => {

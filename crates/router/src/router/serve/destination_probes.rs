@@ -1,4 +1,5 @@
-//! Serves an author that checks whether two of its subscribers [share a destination](crate::replication::receipts::destinations).
+//! Serves an author that checks whether two of its subscribers share a destination. One subscriber writes a temporary
+//! marker to its state stream or bucket, and the other searches for it in its own.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;

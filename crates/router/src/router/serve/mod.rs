@@ -1,4 +1,4 @@
-//! Serves the streams that peers open, each by what its first frame is about.
+//! Accepts the QUIC streams that peers open, and dispatches each to a handler by its first frame.
 
 use std::time::Duration;
 
@@ -31,12 +31,14 @@ mod replica_watch;
 
 use peer_requests::PeerRequests;
 
-/// How long a peer's stream may take to say what it is about.
-const FIRST_FRAME: Duration = Duration::from_secs(10);
-/// Streams that peers may have open in all, and each of them: as many as two connections, for one that takes another's place.
-const MAX_STREAMS: (usize, usize) = (8192, 2048);
+/// How long a peer may take to send a stream's first frame.
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of open streams of all peers.
+const MAX_STREAMS: usize = 8192;
+/// The same for one peer: enough for two connections, because a new one overlaps the one that it replaces.
+const MAX_STREAMS_PER_PEER: usize = 2048;
 
-/// Serves the streams that peers open.
+/// Serves each incoming stream in a task of its own, until stopped.
 pub fn run(
     cx: Layers,
     services: PeerRequests,
@@ -45,16 +47,16 @@ pub fn run(
     tasks: TaskTracker,
 ) -> Job {
     Box::pin(async move {
-        let shares = Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1);
+        let quotas = Quotas::new(MAX_STREAMS, MAX_STREAMS_PER_PEER);
         loop {
             let opened = tokio::select! {
                 () = stop.cancelled() => return,
                 opened = incoming.recv() => opened,
             };
             let Some(opened) = opened else { return };
-            // Waiting here would hold up everybody.
-            let Some(share) = shares.try_take(opened.peer) else {
-                turn_away(&cx, opened);
+            // Waiting for a permit would block all peers.
+            let Some(permit) = quotas.try_take(opened.peer) else {
+                refuse(&cx, opened);
                 continue;
             };
             let (cx, services, stop) = (cx.clone(), services.clone(), stop.clone());
@@ -63,23 +65,22 @@ pub fn run(
                     () = stop.cancelled() => {}
                     () = serve_stream(&cx, &services, opened) => {}
                 }
-                drop(share);
+                drop(permit);
             });
         }
     })
 }
 
-/// There are as many streams as there may be.
-fn turn_away(cx: &Layers, mut incoming: Incoming) {
+/// Refuses a stream that exceeds the limits.
+fn refuse(cx: &Layers, mut incoming: Incoming) {
     let peer = incoming.peer;
     if cx.replication.log_throttle.should_log(peer, "streams") {
-        let (all, each) = MAX_STREAMS;
         warn!(
             code = "peer_stream_limit",
             peer = %peer,
             peer_name = cx.replication.links.name(&peer),
-            max_per_peer = each,
-            max_total = all,
+            max_per_peer = MAX_STREAMS_PER_PEER,
+            max_total = MAX_STREAMS,
             "refused a peer's request: too many QUIC streams are open; if this persists, reduce that peer's \
              subscriptions"
         );
@@ -91,7 +92,7 @@ fn turn_away(cx: &Layers, mut incoming: Incoming) {
 async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incoming) {
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
-    let deadline = Instant::now() + FIRST_FRAME;
+    let deadline = Instant::now() + FIRST_FRAME_TIMEOUT;
     let outcome = match timeout_at(deadline, incoming.extension_kind()).await {
         Ok(Ok(Some(join::REQUEST))) => cx.replication.links.serve_join(incoming).await.map_err(Into::into),
         Ok(Ok(Some(kind @ (content::REQUEST | content::ZSTD_REQUEST)))) => {
@@ -175,7 +176,7 @@ async fn serve_content(cx: &Layers, incoming: Incoming, options: RequestOptions)
             stream::close(&connection, CloseCode::Protocol);
             Ok(())
         }
-        // Said where it happened.
+        // The content server has logged any other error.
         Ok(()) | Err(_) => Ok(()),
     }
 }

@@ -24,9 +24,10 @@ use crate::runtime::quotas::Quotas;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, within};
 use crate::status::Report;
 
-/// Requests that are served at once: in total, and for one peer.
-const MAX_CONCURRENT: (usize, usize) = (32, 8);
-/// How long a request may wait for its turn, and then for its handler.
+/// The maximum number of requests that are served at once.
+const MAX_CONCURRENT: usize = 32;
+const MAX_CONCURRENT_PER_PEER: usize = 8;
+/// How long a request may wait for a permit, and then for its handler.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Responds to a peer, which the connection has authenticated. Any admitted peer can call it, so it checks access itself.
@@ -45,7 +46,11 @@ pub struct PeerRequests {
 
 impl PeerRequests {
     pub(crate) fn new(layers: Layers) -> Self {
-        Self { layers, handlers: Arc::default(), quotas: Arc::new(Quotas::new(MAX_CONCURRENT.0, MAX_CONCURRENT.1)) }
+        Self {
+            layers,
+            handlers: Arc::default(),
+            quotas: Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER)),
+        }
     }
 
     /// Serves `service` for as long as the router runs. The handler must not own this value.
@@ -88,9 +93,6 @@ impl PeerRequests {
     }
 
     /// Sends one request to a connected peer. It does not dial.
-    ///
-    /// # Errors
-    /// When the peer is not connected, is too old, fails or does not respond in time.
     pub async fn request(&self, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
         services::send(&self.layers.replication, peer, CAPABILITY, service, body).await
     }
@@ -110,7 +112,7 @@ impl PeerRequests {
 
     async fn respond(&self, incoming: &mut Incoming) -> Result<(), SessionError> {
         let unavailable = || SessionError::Refused(CloseCode::Unavailable);
-        let _share = timeout(HANDLER_TIMEOUT, self.quotas.take(incoming.peer)).await.map_err(|_| unavailable())?;
+        let _permit = timeout(HANDLER_TIMEOUT, self.quotas.take(incoming.peer)).await.map_err(|_| unavailable())?;
         let reading = incoming.reader.next_extension(REQUEST, MAX_LEN);
         let payload = while_active(&incoming.connection, reading).await?.unwrap_or_default();
         let (service, body) = service::split(&payload).ok_or(StreamError::Unexpected)?;

@@ -1,4 +1,4 @@
-//! Hands a pull to whoever serves what it asks for.
+//! Routes a peer's pull of a log to the publication that owns the log, or to the subscription that forwards it.
 
 use rhio_core::wire::{CloseCode, Pull, Want};
 use rhio_net::links::Incoming;
@@ -13,24 +13,21 @@ use crate::replication::server::{self, LogRequest};
 use crate::replication::session_error::SessionError;
 use crate::router::layers::Layers;
 
-/// Serves a pull until the peer leaves, or everything is sent.
-///
-/// # Errors
-/// When the stream breaks, or the pull is not served.
+/// Serves a pull until everything is sent or the peer closes the stream.
 pub async fn serve(cx: &Layers, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
-    let asked = Instant::now();
-    // Nothing may be stored, or handed on, until the author has asked everybody.
-    let quiet = match pull.want {
+    let started = Instant::now();
+    // An author that recovers its log must query all peers before any of them stores or forwards more of it.
+    let barrier = match pull.want {
         Want::Settle => Some(recovery::hold(&cx.replication, incoming.peer).await),
         Want::Messages { .. } | Want::Bucket => None,
     };
-    let outcome = match &quiet {
+    let outcome = match &barrier {
         Some(None) => Err(SessionError::Refused(CloseCode::Unavailable)),
         _ => find_and_serve(cx, &mut incoming, pull).await,
     };
     match &outcome {
-        Ok(()) if quiet.is_some() => {
-            recovery::wait(&mut incoming, asked).await;
+        Ok(()) if barrier.is_some() => {
+            recovery::wait(&mut incoming, started).await;
             incoming.writer.finish().await;
         }
         Ok(()) => {}
@@ -46,7 +43,8 @@ async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Res
     let Pull { log, next, held, want } = pull;
     let (peer, asked) = (incoming.peer, LogRequest { log, next, held });
     if want == Want::Settle {
-        // Who settles asks for its own log, and for all that was ever stored of it: also for subscriptions that are gone.
+        // A recovering author requests its own log. It gets every stored replica, including those of removed
+        // subscriptions.
         let copies = cx.replication.state.copies(peer, log).await?;
         return recovery::serve(&cx.replication, incoming, &copies, next).await;
     }

@@ -1,4 +1,5 @@
-//! Tells a node what this one holds of another author's logs, and what the author says about that.
+//! Serves a peer that watches this node's replicas of another author's logs: sends the author's forwarding grants, and
+//! how far each log is replicated here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,17 +17,15 @@ use crate::replication::session_error::SessionError;
 use crate::router::layers::Layers;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
-/// Changes are told at most this often.
-const PACE: Duration = Duration::from_millis(100);
-/// How far logs are is told this often, but for what is on its way into a bucket: others may take it from here at once.
-const REFRESH: Duration = Duration::from_secs(1);
-/// Control frames go before everything else.
+/// The minimum interval between updates.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// How often positions are polled. A bucket that is advancing is polled every [`MIN_INTERVAL`], so that peers can fetch
+/// new objects from here at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Control frames have priority over all other streams.
 const PRIORITY: i32 = 2;
 
-/// Tells it for as long as the author lets this node do so, or until the other one leaves.
-///
-/// # Errors
-/// When the stream breaks, or the other node does not read.
+/// Sends updates until the author's grants no longer allow it, or the peer closes the stream.
 pub async fn serve(
     cx: &Layers,
     mut incoming: Incoming,
@@ -35,36 +34,37 @@ pub async fn serve(
 ) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
-    let mut charters = cx.replication.grants.watch();
-    let mut said: Vec<Bytes> = Vec::new();
-    let mut told: Option<Vec<LogState>> = None;
+    let mut grants = cx.replication.grants.watch();
+    let mut sent_grants: Vec<Bytes> = Vec::new();
+    let mut sent_logs: Option<Vec<LogState>> = None;
     loop {
-        charters.borrow_and_update();
+        grants.borrow_and_update();
         let governing = if cx.replication.forwarding.enabled {
             cx.replication.grants.governing(author, interest, &peer)
         } else {
             Vec::new()
         };
-        let logs = if peer == author { own(cx, author, interest) } else { held(cx, author, &governing) };
+        let logs =
+            if peer == author { logs_for_author(cx, author, interest) } else { granted_logs(cx, author, &governing) };
         if logs.is_empty() {
-            // Whether it is held here is nobody's business who may not read it.
+            // The refusal does not reveal whether this node has a log that the peer may not read.
             let reason = format!("this node has no data from author {author} that {peer} may read");
             let refusal = Frame::Refused { code: CloseCode::Unavailable, reason };
             within::<_, SessionError>(RESPONSE_TIMEOUT, incoming.writer.send(&refusal)).await?;
             incoming.writer.finish().await;
             return Ok(());
         }
-        for charter in governing.iter().filter(|charter| !said.contains(charter.raw())) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(charter.raw().clone())))
+        for grant in governing.iter().filter(|grant| !sent_grants.contains(grant.raw())) {
+            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;
         }
-        said = governing.iter().map(|charter| charter.raw().clone()).collect();
-        let moves = told.as_ref() != Some(&logs);
-        if moves {
+        sent_grants = governing.iter().map(|grant| grant.raw().clone()).collect();
+        let has_changed = sent_logs.as_ref() != Some(&logs);
+        if has_changed {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(logs.clone()))).await?;
-            told = Some(logs);
+            sent_logs = Some(logs);
         }
-        let pause = if moves && matches!(interest, Interest::Bucket(_)) { Duration::ZERO } else { REFRESH };
+        let pause = if has_changed && matches!(interest, Interest::Bucket(_)) { Duration::ZERO } else { POLL_INTERVAL };
         tokio::select! {
             frame = incoming.reader.next() => {
                 return match frame? {
@@ -72,23 +72,23 @@ pub async fn serve(
                     Some(_) => Err(StreamError::Unexpected.into()),
                 };
             }
-            _ = charters.changed() => {}
+            _ = grants.changed() => {}
             () = tokio::time::sleep(pause) => {}
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(MIN_INTERVAL).await;
     }
 }
 
-/// What is held of an author's messages, for the author itself: it may have forgotten them.
-fn own(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
+/// The replicas of an author's message logs, for the author itself, which may have lost them.
+fn logs_for_author(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
     let Interest::Messages(filter) = interest else { return Vec::new() };
     let subscriptions = cx.messages.registry.subscriptions();
     let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.held.all());
-    let logs = logs.filter(|held| held.descriptor.filter().is_some_and(|covered| covered.overlaps(filter)));
-    let state = |held: Arc<LogReplica>| {
-        let Tail { head, through, total } = *held.end().borrow();
+    let logs = logs.filter(|replica| replica.descriptor.filter().is_some_and(|covered| covered.overlaps(filter)));
+    let state = |replica: Arc<LogReplica>| {
+        let Tail { head, through, total } = *replica.end().borrow();
         LogState {
-            descriptor: held.descriptor.clone(),
+            descriptor: replica.descriptor.clone(),
             closed: false,
             head,
             through,
@@ -101,20 +101,20 @@ fn own(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
     logs.map(state).take(MAX_LOGS).collect()
 }
 
-/// The logs that these charters tell of, as far as they are held here.
-fn held(cx: &Layers, author: PublicKey, charters: &[Arc<SignedGrant>]) -> Vec<LogState> {
-    let logs = charters.iter().flat_map(|charter| charter.statement().logs.iter().map(move |terms| (charter, terms)));
-    let state = |(charter, terms): (&Arc<SignedGrant>, &_)| {
-        let descriptor = charter.statement().descriptor(author, terms);
+/// The logs that these grants cover, with their positions here.
+fn granted_logs(cx: &Layers, author: PublicKey, grants: &[Arc<SignedGrant>]) -> Vec<LogState> {
+    let logs = grants.iter().flat_map(|grant| grant.statement().logs.iter().map(move |terms| (grant, terms)));
+    let state = |(grant, terms): (&Arc<SignedGrant>, &_)| {
+        let descriptor = grant.statement().descriptor(author, terms);
         let log = descriptor.id();
-        let (held, settled) = match cx.objects.registry.replica_of(log) {
-            Some((subscription, held)) => (held, Some(subscription.settled(log))),
+        let (replica, settled) = match cx.objects.registry.replica_of(log) {
+            Some((subscription, replica)) => (replica, Some(subscription.settled(log))),
             None => {
-                let replicas = cx.messages.registry.replicas_of(log).into_iter().map(|(_, held)| held);
-                (replicas.max_by_key(|held| held.end().borrow().head.map(|head| head.seq))?, None)
+                let replicas = cx.messages.registry.replicas_of(log).into_iter().map(|(_, replica)| replica);
+                (replicas.max_by_key(|replica| replica.end().borrow().head.map(|head| head.seq))?, None)
             }
         };
-        let Tail { head, through, total } = *held.end().borrow();
+        let Tail { head, through, total } = *replica.end().borrow();
         Some(LogState { descriptor, closed: false, head, through, total, pending: None, consumed: false, settled })
     };
     logs.filter_map(state).take(MAX_LOGS).collect()

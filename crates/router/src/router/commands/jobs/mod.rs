@@ -1,4 +1,5 @@
-//! The table of jobs: commands that can outlast a request. It is kept in memory, because each is safe to repeat.
+//! The table of jobs: commands that can outlast a request, and that the client polls. It is kept only in memory,
+//! because each job is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,14 @@ use crate::runtime::progress::Progress;
 mod report;
 pub mod runner;
 
-/// Unfinished scans, and as many other jobs. They count separately, so that scans never block a failover.
+/// The maximum number of unfinished scans, and of other jobs. They count separately, so that scans never block a
+/// failover.
 const MAX_UNFINISHED: usize = 8;
 const MAX_RESULTS: usize = 32;
 const RESULT_TTL: Duration = Duration::from_secs(600);
 /// The longest wait of one request.
 const MAX_WAIT: Duration = Duration::from_secs(15);
-/// A verification is cancelled when nobody has polled it for this long.
+/// A verification is cancelled if it is not polled for this long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a job does.
@@ -83,6 +85,7 @@ pub struct Part {
     pub progress: Progress,
 }
 
+/// A running or finished job.
 pub struct Entry {
     pub id: String,
     pub kind: JobKind,
@@ -193,7 +196,7 @@ impl Jobs {
         Ok(Admission::New(entry))
     }
 
-    /// The job when it has ended, or as it is after `wait`.
+    /// Returns the job once it has ended, or after `wait`.
     pub async fn poll(&self, id: &str, wait: Duration) -> Result<Job, CommandError> {
         let unknown = "no such job: it has expired, or the node restarted or failed over; repeat the command";
         let entry = self.find(id).ok_or_else(|| CommandError::not_found(unknown))?;

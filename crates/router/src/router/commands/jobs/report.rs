@@ -1,4 +1,4 @@
-//! The final state and the text of a job. No IO.
+//! Derives a finished job's state and message from its results. No IO.
 
 use rhio_api::model::{
     Comparison, ConsumerRole, Difference, DifferenceKind, Job, JobState, Move, MovedConsumer, Pruned, Verification,

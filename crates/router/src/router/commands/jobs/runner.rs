@@ -1,4 +1,4 @@
-//! Runs promote, demote, verify and prune as jobs.
+//! Runs `promote`, `demote`, `verify` and `resync --prune` as jobs, on all selected subscriptions concurrently.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_core::objects::subscriber::slots::overlap;
 use rhio_nats::state::Note;
 
-use super::{CatalogInfo, CatalogObject, INCOMPLETE, MAX_LIMIT, Router, Source, own};
+use super::{CatalogInfo, CatalogObject, INCOMPLETE, MAX_LIMIT, Router, Source, own_entry};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::Entry;
 
@@ -23,13 +23,13 @@ pub struct BucketQuery {
     pub node: String,
     /// The author's bucket.
     pub bucket: String,
-    /// What the keys start with.
     pub prefix: String,
     /// Groups keys into common prefixes, as in S3.
     pub delimiter: Option<String>,
     /// The key or common prefix to start after.
     pub after: Option<String>,
-    /// The most objects and prefixes, capped at 10,000. With 0, the query only checks that the catalog is complete.
+    /// The maximum number of objects and prefixes, capped at 10,000. With 0, the query only checks that the catalog is
+    /// complete.
     pub limit: usize,
 }
 
@@ -38,7 +38,6 @@ pub struct BucketQuery {
 pub struct BucketPage {
     /// The objects, including those that the author cannot read.
     pub objects: Vec<CatalogObject>,
-    /// The common prefixes.
     pub prefixes: Vec<String>,
     /// The page's last name, if more follow.
     pub next: Option<String>,
@@ -64,7 +63,7 @@ async fn read<T: Send + 'static>(
 /// Fails unless a key that the catalog lacks is certain not to exist.
 fn confirm_absent(key: &ObjectKey, is_complete: bool, hidden: &HiddenFolders) -> Result<(), &'static str> {
     require(is_complete, INCOMPLETE)?;
-    // What is hidden may be a file as well as a folder.
+    // A hidden path may be a file as well as a folder.
     require(!hidden.covers(&format!("{key}/")), HIDDEN)
 }
 
@@ -83,7 +82,7 @@ impl Source {
                 let inventory = publication.inventory();
                 require(inventory.is_complete(), INCOMPLETE)?;
                 require(page.fill_hidden(inventory.hidden()), HIDDEN)?;
-                inventory.list(&mut page, own);
+                inventory.list(&mut page, own_entry);
                 inventory.list_unread(&mut page, unreadable);
                 Ok(page)
             }
@@ -104,7 +103,7 @@ impl Source {
             Self::Own(publication) => {
                 let inventory = publication.inventory();
                 match (inventory.get(&key), inventory.unread_size(&key)) {
-                    (Some(known), _) => Ok(Some(own(&key, known))),
+                    (Some(known), _) => Ok(Some(own_entry(&key, known))),
                     (None, Some(size)) => Ok(Some(unreadable(&key, size))),
                     (None, None) => confirm_absent(&key, inventory.is_complete(), inventory.hidden()).map(|()| None),
                 }
@@ -121,7 +120,7 @@ impl Source {
 }
 
 impl Router {
-    /// A bucket's catalog, and those of its sources whose prefix is wanted. It fails while the author refuses this node.
+    /// A bucket's catalog, and the sources whose prefix passes `is_wanted`. Fails while the author refuses this node.
     fn bucket_sources(
         &self,
         node: &str,
@@ -140,20 +139,19 @@ impl Router {
 
     /// A page of one bucket, as far as this node publishes or subscribes to it.
     ///
-    /// # Errors
-    /// `NotFound` for an unknown node or bucket. `Unavailable` if the page could lack an object. `Forbidden` if the
-    /// author refuses this node.
+    /// Fails with `NotFound` for an unknown node or bucket, `Unavailable` if the page could lack an object, and
+    /// `Forbidden` if the author refuses this node.
     pub async fn list_bucket(&self, query: BucketQuery) -> Result<BucketPage, CommandError> {
         let BucketQuery { node, bucket, prefix, delimiter, after, limit } = query;
         let (info, sources) = self.bucket_sources(&node, &bucket, |covered| overlap(covered, &prefix))?;
         let (limit, delimiter) = (limit.min(MAX_LIMIT), delimiter.filter(|delimiter| !delimiter.is_empty()));
-        // One more shows whether another page follows.
+        // An extra item shows whether another page follows.
         let mut page = Page::new(Filter { prefix, glob: None, delimiter, after }, limit + 1);
         for source in &sources {
             if limit == 0 {
-                source.check_complete().await.map_err(|why| info.unavailable(source, why))?;
+                source.check_complete().await.map_err(|reason| info.unavailable(source, reason))?;
             } else {
-                page = source.list_complete(page).await.map_err(|why| info.unavailable(source, why))?;
+                page = source.list_complete(page).await.map_err(|reason| info.unavailable(source, reason))?;
             }
         }
         let (mut items, mut result) = (page.into_items(), BucketPage::default());
@@ -172,9 +170,6 @@ impl Router {
 
     /// Describes an object as [`list_bucket`](Self::list_bucket) does, with its attributes. `None` if the key does not
     /// exist, is invalid, or is outside the prefixes that this node publishes or subscribes to.
-    ///
-    /// # Errors
-    /// As for [`list_bucket`](Self::list_bucket).
     pub async fn stat_key(
         &self,
         node: &str,
@@ -191,7 +186,7 @@ impl Router {
                     return Ok(Some((info.object(entry), attributes)));
                 }
                 Ok(None) => {}
-                Err(why) => absent = Err(info.unavailable(source, why)),
+                Err(reason) => absent = Err(info.unavailable(source, reason)),
             }
         }
         absent
