@@ -21,48 +21,50 @@ const PREEMPT_INTERVAL: Duration = Duration::from_millis(10);
 /// Shared or exclusive access for each key.
 #[derive(Debug)]
 pub struct Barrier<K = PublicKey> {
-    gates: Mutex<HashMap<K, Gate>>,
+    slots: Mutex<HashMap<K, Slot>>,
 }
 
 impl<K> Default for Barrier<K> {
     fn default() -> Self {
-        Self { gates: Mutex::default() }
+        Self { slots: Mutex::default() }
     }
 }
 
 #[derive(Clone, Debug, Default)]
-struct Gate {
-    halt: CancellationToken,
+struct Slot {
+    preempted: CancellationToken,
     lock: Arc<RwLock<()>>,
 }
 
 impl<K: Clone + Eq + Hash> Barrier<K> {
-    fn gate(&self, key: &K) -> Gate {
-        self.gates.lock().entry(key.clone()).or_default().clone()
+    fn slot(&self, key: &K) -> Slot {
+        self.slots.lock().entry(key.clone()).or_default().clone()
     }
 
     /// Takes shared access. The caller must stop when the token is cancelled, and drop the guard once nothing is in flight.
+    // rename: read
     pub async fn enter(&self, key: K) -> (CancellationToken, OwnedRwLockReadGuard<()>) {
-        let guard = self.gate(&key).lock.read_owned().await;
+        let guard = self.slot(&key).lock.read_owned().await;
         // Read the token after locking, so that a preemption during the wait does not cancel it.
-        (self.gate(&key).halt, guard)
+        (self.slot(&key).preempted, guard)
     }
 
-    /// Stops all who have shared access, and takes exclusive access.
+    /// Cancels all readers, and takes exclusive access.
+    // rename: write
     pub async fn hold(&self, key: K) -> OwnedRwLockWriteGuard<()> {
-        let mut holding = pin!(self.gate(&key).lock.write_owned());
+        let mut locking = pin!(self.slot(&key).lock.write_owned());
         loop {
-            self.halt(&key);
+            self.preempt(&key);
             // A reader that entered meanwhile has a new token; the next round cancels it.
-            if let Ok(guard) = timeout(PREEMPT_INTERVAL, &mut holding).await {
+            if let Ok(guard) = timeout(PREEMPT_INTERVAL, &mut locking).await {
                 return guard;
             }
         }
     }
 
-    fn halt(&self, key: &K) {
-        let mut gates = self.gates.lock();
-        std::mem::take(&mut gates.entry(key.clone()).or_default().halt).cancel();
+    fn preempt(&self, key: &K) {
+        let mut slots = self.slots.lock();
+        std::mem::take(&mut slots.entry(key.clone()).or_default().preempted).cancel();
     }
 }
 
@@ -76,8 +78,8 @@ mod tests {
 
     async fn apply(barrier: Arc<Barrier>, author: PublicKey) -> Infallible {
         loop {
-            let (halt, _guard) = barrier.enter(author).await;
-            halt.cancelled().await;
+            let (preempted, _guard) = barrier.enter(author).await;
+            preempted.cancelled().await;
         }
     }
 
@@ -90,7 +92,7 @@ mod tests {
         }
         for _ in 0..50 {
             let held = timeout(Duration::from_secs(10), barrier.hold(author)).await;
-            drop(held.expect("nobody goes on"));
+            drop(held.expect("all readers are preempted"));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rhio_core::budget::Budget;
 
 /// Bytes of records that wait to be signed.
-const UNSEALED: usize = 8 << 20;
+const UNSIGNED: usize = 8 << 20;
 /// Bytes of the rings of recent batches.
 const RINGS: usize = 12 << 20;
 /// Bytes of records in flight to destination streams.
@@ -14,6 +14,7 @@ const STAGED: usize = 8 << 20;
 /// One node's budgets.
 #[derive(Debug)]
 pub struct Budgets {
+    // rename: unsigned
     pub(crate) unsealed: Arc<Budget>,
     pub(crate) rings: Arc<Budget>,
     pub(crate) staged: Arc<Budget>,
@@ -21,7 +22,6 @@ pub struct Budgets {
 
 impl Default for Budgets {
     fn default() -> Self {
-        let [unsealed, rings, staged] = [UNSEALED, RINGS, STAGED].map(Budget::new);
-        Self { unsealed, rings, staged }
+        Self { unsealed: Budget::new(UNSIGNED), rings: Budget::new(RINGS), staged: Budget::new(STAGED) }
     }
 }

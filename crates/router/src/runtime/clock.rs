@@ -1,4 +1,4 @@
-//! Wall-clock time.
+//! Wall-clock and monotonic time as integers.
 
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -19,7 +19,7 @@ pub fn now_nanos() -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Milliseconds of a clock that is never set back.
+/// Monotonic milliseconds since the first call.
 pub fn monotonic_millis() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     u64::try_from(START.elapsed().as_millis()).unwrap_or(u64::MAX)

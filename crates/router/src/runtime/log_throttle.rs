@@ -35,9 +35,9 @@ mod tests {
 
     #[test]
     fn each_denial_is_logged_once() {
-        let refused = LogThrottle::default();
+        let throttle = LogThrottle::default();
         let peer = |fill| PublicKey::from(p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key());
-        assert_eq!([1, 1, 2].map(|fill| refused.should_log(peer(fill), "s.>")), [true, false, true]);
-        assert!(refused.should_log(peer(1), "t.>"));
+        assert_eq!([1, 1, 2].map(|fill| throttle.should_log(peer(fill), "s.>")), [true, false, true]);
+        assert!(throttle.should_log(peer(1), "t.>"));
     }
 }

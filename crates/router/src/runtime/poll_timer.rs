@@ -9,18 +9,18 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Timers of a node with many streams fire at multiples of this, so that they share wake-ups and requests.
 const ALIGNMENT: Duration = Duration::from_secs(1);
-/// How many of its longest intervals an idle worker may put off maintenance.
+/// An idle worker may defer maintenance for this many idle intervals.
 const MAINTENANCE_INTERVALS: u32 = 10;
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// How long an idle worker may put off maintenance; zero on a node with few streams.
+/// How long an idle worker may defer maintenance; zero on a node with few streams.
 pub fn max_maintenance_delay(client: &Client) -> Duration {
     client.idle_interval() * MAINTENANCE_INTERVALS
 }
 
-/// How long an idle worker puts off its checks: as long as it has been idle, up to the client's
-/// [idle interval](Client::idle_interval).
+/// Delays an idle worker's checks by as long as it has been idle, up to the client's [idle
+/// interval](Client::idle_interval).
 pub struct IdleBackoff {
     client: Client,
     active_at: Instant,

@@ -21,6 +21,7 @@ pub struct Pool {
 }
 
 /// Permits from a pool, released on drop.
+// rename: PoolPermit
 pub type Taken = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl Pool {
@@ -29,68 +30,73 @@ impl Pool {
         Self { open: Arc::new(Semaphore::new(open)), reserve: Arc::new(Semaphore::new(reserve)) }
     }
 
-    /// Waits for `many` permits. `few` limits the caller's concurrent uses of the reserve. `None` on shutdown.
-    pub async fn take(&self, few: &Arc<Semaphore>, many: u32) -> Option<Taken> {
+    /// Waits for `count` permits. `reserve_limit` bounds the caller's concurrent uses of the reserve. `None` on
+    /// shutdown.
+    // rename: acquire
+    pub async fn take(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<Taken> {
         let reserved = async {
-            let few = Arc::clone(few).acquire_owned().await.ok()?;
-            Some((few, Some(Arc::clone(&self.reserve).acquire_many_owned(many).await.ok()?)))
+            let reserve_limit = Arc::clone(reserve_limit).acquire_owned().await.ok()?;
+            Some((reserve_limit, Some(Arc::clone(&self.reserve).acquire_many_owned(count).await.ok()?)))
         };
         tokio::select! {
             biased;
-            open = Arc::clone(&self.open).acquire_many_owned(many) => Some((open.ok()?, None)),
+            open = Arc::clone(&self.open).acquire_many_owned(count) => Some((open.ok()?, None)),
             reserved = reserved => reserved,
         }
     }
 
-    /// Takes `many` permits if they are free.
-    pub fn try_take(&self, few: &Arc<Semaphore>, many: u32) -> Option<Taken> {
-        if let Ok(open) = Arc::clone(&self.open).try_acquire_many_owned(many) {
+    /// Takes `count` permits if they are free.
+    // rename: try_acquire
+    pub fn try_take(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<Taken> {
+        if let Ok(open) = Arc::clone(&self.open).try_acquire_many_owned(count) {
             return Some((open, None));
         }
-        let few = Arc::clone(few).try_acquire_owned().ok()?;
-        Some((few, Some(Arc::clone(&self.reserve).try_acquire_many_owned(many).ok()?)))
+        let reserve_limit = Arc::clone(reserve_limit).try_acquire_owned().ok()?;
+        Some((reserve_limit, Some(Arc::clone(&self.reserve).try_acquire_many_owned(count).ok()?)))
     }
 }
 
 /// One peer's permit, released on drop.
+// rename: QuotaPermit
 pub type Share = (OwnedSemaphorePermit, Taken);
 
 /// A total limit and a limit for each peer.
 #[derive(Debug)]
 pub struct Quotas {
-    all: Pool,
-    /// The limit for each peer.
-    each: usize,
+    total: Pool,
+    per_peer: usize,
     /// Each peer's free permits: overall, and from the reserve.
     by_peer: Mutex<HashMap<PublicKey, [Arc<Semaphore>; 2]>>,
 }
 
 impl Quotas {
-    /// `all` permits in total, and `each` for one peer.
-    pub fn new(all: usize, each: usize) -> Self {
-        let reserve = all / RESERVE_DIVISOR;
-        Self { all: Pool::new(all - reserve, reserve), each, by_peer: Mutex::default() }
+    pub fn new(total: usize, per_peer: usize) -> Self {
+        let reserve = total / RESERVE_DIVISOR;
+        Self { total: Pool::new(total - reserve, reserve), per_peer, by_peer: Mutex::default() }
     }
 
-    fn of(&self, peer: PublicKey) -> [Arc<Semaphore>; 2] {
+    fn semaphores(&self, peer: PublicKey) -> [Arc<Semaphore>; 2] {
         let mut peers = self.by_peer.lock();
         peers.retain(|_, [own, _]| Arc::strong_count(own) > 1);
-        let new = || [self.each, self.each / PEER_RESERVE_DIVISOR].map(|most| Arc::new(Semaphore::new(most)));
+        let new =
+            || [self.per_peer, self.per_peer / PEER_RESERVE_DIVISOR].map(|permits| Arc::new(Semaphore::new(permits)));
         peers.entry(peer).or_insert_with(new).clone()
     }
 
     /// Waits for a permit. `None` on shutdown.
+    // rename: acquire
     pub async fn take(&self, peer: PublicKey) -> Option<Share> {
-        let [own, few] = self.of(peer);
+        let [own, reserve_limit] = self.semaphores(peer);
         let own = own.acquire_owned().await.ok()?;
-        Some((own, self.all.take(&few, 1).await?))
+        Some((own, self.total.take(&reserve_limit, 1).await?))
     }
 
     /// Takes a permit if one is free.
+    // rename: try_acquire
     pub fn try_take(&self, peer: PublicKey) -> Option<Share> {
-        let [own, few] = self.of(peer);
+        let [own, reserve_limit] = self.semaphores(peer);
         let own = own.try_acquire_owned().ok()?;
-        Some((own, self.all.try_take(&few, 1)?))
+        Some((own, self.total.try_take(&reserve_limit, 1)?))
     }
 }
 
@@ -99,37 +105,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_node_leaves_room_for_others() {
-        let shares = Quotas::new(3, 2);
+    fn one_peer_cannot_exhaust_the_total() {
+        let quotas = Quotas::new(3, 2);
         let peer = |fill| PublicKey::from(p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key());
-        let mut first: Vec<Share> = (0..2).filter_map(|_| shares.try_take(peer(1))).collect();
-        assert_eq!((first.len(), shares.try_take(peer(1)).is_none()), (2, true));
-        let other = shares.try_take(peer(2));
-        assert!(other.is_some() && shares.try_take(peer(3)).is_none(), "that was the last one");
+        let mut first: Vec<Share> = (0..2).filter_map(|_| quotas.try_take(peer(1))).collect();
+        assert_eq!((first.len(), quotas.try_take(peer(1)).is_none()), (2, true));
+        let other = quotas.try_take(peer(2));
+        assert!(other.is_some() && quotas.try_take(peer(3)).is_none(), "the total is exhausted");
         first.pop();
-        assert!(shares.try_take(peer(3)).is_some(), "one is free again");
+        assert!(quotas.try_take(peer(3)).is_some(), "a permit was released");
     }
 
     #[test]
-    fn a_few_that_keep_all_they_may_leave_each_other_one_something() {
-        let shares = Quotas::new(64, 16);
+    fn reserve_serves_peers_after_the_open_permits_are_taken() {
+        let quotas = Quotas::new(64, 16);
         let peer = |fill| PublicKey::from(p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key());
         let mut taken = Vec::new();
         let mut take_all = |fill| {
             let before = taken.len();
-            taken.extend(std::iter::from_fn(|| shares.try_take(peer(fill))));
+            taken.extend(std::iter::from_fn(|| quotas.try_take(peer(fill))));
             taken.len() - before
         };
         assert_eq!([1, 2, 3, 4, 5].map(&mut take_all), [16, 16, 16, 2, 2]);
     }
 
     #[tokio::test]
-    async fn whoever_waits_takes_what_is_there_first() {
-        let (pool, few) = (Pool::new(1, 2), Arc::new(Semaphore::new(1)));
-        let open = pool.take(&few, 1).await;
-        let reserved = pool.take(&few, 2).await;
-        assert!(reserved.is_some() && pool.try_take(&few, 1).is_none());
-        let (next, ()) = tokio::join!(pool.take(&few, 1), async { drop(open) });
+    async fn waiter_takes_the_first_free_permit() {
+        let (pool, reserve_limit) = (Pool::new(1, 2), Arc::new(Semaphore::new(1)));
+        let open = pool.take(&reserve_limit, 1).await;
+        let reserved = pool.take(&reserve_limit, 2).await;
+        assert!(reserved.is_some() && pool.try_take(&reserve_limit, 1).is_none());
+        let (next, ()) = tokio::join!(pool.take(&reserve_limit, 1), async { drop(open) });
         assert!(next.is_some());
     }
 }

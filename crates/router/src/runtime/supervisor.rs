@@ -32,6 +32,7 @@ const TRANSIENT_GRACE: Duration = Duration::from_millis(1_500);
 const BACKGROUND_GRACE: Duration = Duration::from_secs(30);
 
 /// A background task. Boxing it here keeps callers from compiling the data path again.
+// rename: BoxedTask
 pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Exponential backoff from 100 ms to 5 s, without a retry limit.
@@ -39,20 +40,20 @@ pub fn backoff() -> Delays {
     Backoff::new(MIN_BACKOFF, MAX_BACKOFF).start()
 }
 
-/// Retries a background operation until it succeeds, with delays up to `max_delay`. Short outages of NATS or a bucket are
-/// reported elsewhere, so only a lasting failure is logged, once.
+/// Retries a background operation until it succeeds, with delays up to `max_delay`. Short outages of NATS or a bucket
+/// are reported elsewhere, so only a persistent failure is logged, once.
 pub async fn retry<T, E, F>(what: &str, max_delay: Duration, mut attempt: impl FnMut() -> F) -> T
 where
     E: Display,
     F: Future<Output = Result<T, E>>,
 {
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut has_warned = false;
     let mut backoff = Backoff::new(MIN_BACKOFF, max_delay).start();
     loop {
         match attempt().await {
             Ok(done) => return done,
-            Err(error) if !has_warned && begun.elapsed() >= BACKGROUND_GRACE => {
+            Err(error) if !has_warned && started.elapsed() >= BACKGROUND_GRACE => {
                 has_warned = true;
                 warn!(code = "background_task_failed", %error, "{what}; retrying with backoff");
             }
@@ -64,9 +65,8 @@ where
 
 /// A publication or a subscription.
 pub trait Supervised: Send + Sync {
-    /// Its status.
     fn status(&self) -> &EntryStatus;
-    /// Stops its worker.
+    /// Cancelling it stops the worker.
     fn stop(&self) -> &CancellationToken;
 }
 
@@ -123,24 +123,24 @@ pub trait Worker: Send {
 pub async fn run(mut worker: impl Worker) {
     let (status, stop) = (worker.entry().status().clone(), worker.entry().stop().clone());
     // A separate task, so that a hung worker's failure is still logged.
-    tokio::spawn(remind(status.clone(), stop.clone()));
+    tokio::spawn(log_reminders(status.clone(), stop.clone()));
     let mut policy = RetryPolicy::default();
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         let outcome = tokio::select! {
             () = stop.cancelled() => break,
             outcome = worker.attempt() => outcome,
         };
         worker.suspend();
         let Err(failure) = outcome;
-        let (pause, diagnostic) = policy.after(begun.elapsed(), worker.classify_error(&failure));
+        let (delay, diagnostic) = policy.next(started.elapsed(), worker.classify_error(&failure));
         match diagnostic {
             Some(diagnostic) => status.waiting(diagnostic),
             None => debug!(parent: status.span(), error = %failure, "attempt ended; retrying"),
         }
         tokio::select! {
             () = stop.cancelled() => break,
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(delay) => {}
         }
     }
     worker.suspend();
@@ -160,19 +160,19 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// The delay after an attempt that ran for `lasted`, and what to report.
-    fn after(&mut self, lasted: Duration, action: RetryAction) -> (Duration, Option<Diagnostic>) {
-        if lasted > MAX_BACKOFF {
+    /// The delay after an attempt that ran for `duration`, and the error to report.
+    fn next(&mut self, duration: Duration, action: RetryAction) -> (Duration, Option<Diagnostic>) {
+        if duration > MAX_BACKOFF {
             *self = Self::default();
         }
         match action {
             RetryAction::Immediately => (Duration::ZERO, None),
             RetryAction::Soon => (MIN_BACKOFF, None),
             RetryAction::Transient(diagnostic) => {
-                let pause = self.backoff.next_delay();
+                let delay = self.backoff.next_delay();
                 let before = self.transient_for;
-                self.transient_for += pause;
-                (pause, (before >= TRANSIENT_GRACE).then_some(diagnostic))
+                self.transient_for += delay;
+                (delay, (before >= TRANSIENT_GRACE).then_some(diagnostic))
             }
             RetryAction::Backoff(diagnostic) => (self.backoff.next_delay(), Some(diagnostic)),
             RetryAction::Yield(diagnostic) => (YIELD_DELAY, Some(diagnostic)),
@@ -180,8 +180,8 @@ impl RetryPolicy {
     }
 }
 
-/// Logs a lasting failure every minute.
-async fn remind(status: EntryStatus, stop: CancellationToken) {
+/// Logs a persistent failure every minute.
+async fn log_reminders(status: EntryStatus, stop: CancellationToken) {
     let mut tick = tokio::time::interval(REMINDER_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -192,29 +192,30 @@ async fn remind(status: EntryStatus, stop: CancellationToken) {
     }
 }
 
-/// Makes the running entries match the wanted ones, and returns them in that order. An entry that `is` a wanted one keeps
-/// running and is passed to `keep`; the rest are stopped. `begin` starts a new one, or returns `None` if it cannot.
+/// Makes the running entries match the wanted ones, and returns them in that order. An entry that `matches` a wanted
+/// one keeps running and is passed to `update`; the rest are stopped. `start` creates a new one, or returns `None` if
+/// it cannot.
 pub fn reconcile<W, T: Supervised>(
     before: &[Arc<T>],
     wanted: &[W],
-    is: impl Fn(&T, &W) -> bool,
-    keep: impl Fn(&T, &W),
-    begin: impl Fn(&W) -> Option<Arc<T>>,
+    matches: impl Fn(&T, &W) -> bool,
+    update: impl Fn(&T, &W),
+    start: impl Fn(&W) -> Option<Arc<T>>,
 ) -> Vec<Arc<T>> {
-    let same = |entry: &W| before.iter().find(|running| is(running, entry));
-    let kept: Vec<&Arc<T>> = wanted.iter().filter_map(same).collect();
+    let existing = |entry: &W| before.iter().find(|running| matches(running, entry));
+    let kept: Vec<&Arc<T>> = wanted.iter().filter_map(existing).collect();
     // Stop first: a new entry may take over from an old one.
-    for gone in before.iter().filter(|running| !kept.iter().any(|kept| Arc::ptr_eq(running, kept))) {
-        gone.stop().cancel();
+    for removed in before.iter().filter(|running| !kept.iter().any(|kept| Arc::ptr_eq(running, kept))) {
+        removed.stop().cancel();
     }
-    let go_on = |entry: &W| match same(entry) {
-        Some(same) => {
-            keep(same, entry);
-            Some(Arc::clone(same))
+    let update_or_start = |entry: &W| match existing(entry) {
+        Some(existing) => {
+            update(existing, entry);
+            Some(Arc::clone(existing))
         }
-        None => begin(entry),
+        None => start(entry),
     };
-    wanted.iter().filter_map(go_on).collect()
+    wanted.iter().filter_map(update_or_start).collect()
 }
 
 #[cfg(test)]

@@ -25,9 +25,9 @@ pub struct PeerTimeout;
 /// Runs a peer operation with a timeout.
 pub async fn within<T, E: From<StreamError> + From<PeerTimeout>>(
     limit: Duration,
-    something: impl Future<Output = Result<T, StreamError>>,
+    operation: impl Future<Output = Result<T, StreamError>>,
 ) -> Result<T, E> {
-    match tokio::time::timeout(limit, something).await {
+    match tokio::time::timeout(limit, operation).await {
         Ok(outcome) => outcome.map_err(E::from),
         Err(_) => Err(PeerTimeout.into()),
     }

@@ -84,7 +84,7 @@ pub fn subscription(status: &EntryStatus, report: &Report, kind: Kind, name: Str
         gone: losses.gone(),
         unreplicable: losses.not_replicable,
         losses,
-        refused: report.refused.iter().sum(),
+        refused: report.rejections.iter().sum(),
         refused_by_reason: rejections(report),
         restarts: report.restarts,
         held_deletes: false,
@@ -143,13 +143,13 @@ fn errors(report: &Report) -> EntryErrors {
         last_error_code: last.map(|last| last.diagnostic.code().to_owned()),
         last_error_remedy: last.map(|last| last.diagnostic.remedy().to_owned()),
         last_error_at: last.map(|last| rfc3339(last.at)),
-        troubles: report.troubles.iter().map(|(cause, count)| (cause.code().to_owned(), count)).collect(),
+        troubles: report.errors.iter().map(|(cause, count)| (cause.code().to_owned(), count)).collect(),
         ..EntryErrors::default()
     }
 }
 
 fn losses(report: &Report) -> model::Losses {
-    let Report { lost, unclear: possible, .. } = *report;
+    let Report { lost, possibly_lost: possible, .. } = *report;
     let exact = |count: u64, possible: u64| (possible == 0).then_some(count);
     model::Losses {
         gone_before_signing: exact(lost.unsealed, possible.unsealed),
@@ -161,6 +161,6 @@ fn losses(report: &Report) -> model::Losses {
 }
 
 fn rejections(report: &Report) -> BTreeMap<String, u64> {
-    let counts = Rejection::ALL.iter().zip(report.refused).filter(|(_, count)| *count > 0);
+    let counts = Rejection::ALL.iter().zip(report.rejections).filter(|(_, count)| *count > 0);
     counts.map(|((_, reason), count)| ((*reason).to_owned(), count)).collect()
 }

@@ -1,4 +1,4 @@
-//! Building blocks for the conditions that degrade health while the node keeps running.
+//! Helpers for conditions: errors that degrade health while an entry keeps running.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::diagnostic::{Diagnostic, ErrorCode};
 
-/// A lasting error is logged again this often.
-pub(super) const REPEAT: Duration = Duration::from_secs(60);
+/// The interval at which a persistent error is logged again.
+pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a loss degrades health. Nothing undoes a loss, so only time clears it.
 const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
 
@@ -30,10 +30,10 @@ impl Recent {
     }
 }
 
-/// One entry for each code: the first diagnostic, and how many more there are.
-pub fn summarize<'a>(troubles: impl Iterator<Item = &'a Diagnostic>) -> Vec<Diagnostic> {
+/// One diagnostic for each error code: the first, with the number of further ones.
+pub fn summarize<'a>(diagnostics: impl Iterator<Item = &'a Diagnostic>) -> Vec<Diagnostic> {
     let mut by_cause: BTreeMap<ErrorCode, (&Diagnostic, usize)> = BTreeMap::new();
-    for diagnostic in troubles {
+    for diagnostic in diagnostics {
         by_cause.entry(diagnostic.cause()).and_modify(|(_, more)| *more += 1).or_insert((diagnostic, 0));
     }
     let summary = |(first, more): (&Diagnostic, usize)| match more {

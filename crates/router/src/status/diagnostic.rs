@@ -1,8 +1,8 @@
-//! What an operator can run into, as types: every reason why something waits, fails or is refused has a [`ErrorCode`], and
-//! every cause has a name that stays and the next thing to do.
+//! Errors as operators see them. A [`Diagnostic`] is a message with an [`ErrorCode`], which has a stable name and a
+//! remedy.
 //!
-//! Errors of the crates below become a [`Diagnostic`] here, by matches that leave nothing out; those of this crate do so
-//! beside their types. No text is looked into.
+//! Errors of the lower crates are mapped to codes here, by exhaustive matches and never by their text. The router's own
+//! errors are mapped beside their types.
 
 use std::fmt;
 
@@ -18,61 +18,60 @@ mod nats;
 
 pub use codes::ErrorCode;
 
-/// Something that went wrong: what is behind it, and one sentence.
+/// An error code and a one-sentence message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
     cause: ErrorCode,
-    words: String,
+    message: String,
     /// Whether it is about an entry that rhio derives from a collection.
     is_of_collection: bool,
 }
 
 impl Diagnostic {
-    /// A trouble with its sentence.
-    pub fn new(cause: ErrorCode, words: impl Into<String>) -> Self {
-        Self { cause, words: words.into(), is_of_collection: false }
+    pub fn new(cause: ErrorCode, message: impl Into<String>) -> Self {
+        Self { cause, message: message.into(), is_of_collection: false }
     }
 
-    /// What is behind it.
     pub fn cause(&self) -> ErrorCode {
         self.cause
     }
 
-    /// Its name in the API and in metrics.
+    /// The code's name in the API and in metrics.
     pub fn code(&self) -> &'static str {
         self.cause.code()
     }
 
-    /// The next thing to do.
+    /// The suggested fix.
     pub fn remedy(&self) -> &'static str {
         if self.is_of_collection { self.cause.collection_remedy() } else { self.cause.remedy() }
     }
 
-    /// Says whether it is about a collection's publication or subscription, which have other remedies.
+    /// Marks it as belonging to a collection's publication or subscription, which have other remedies.
     #[must_use]
     pub(crate) fn of_collection(self, is_of_collection: bool) -> Self {
         Self { is_of_collection, ..self }
     }
 
-    /// Whether another one only has other numbers in its sentence, if that differs at all.
+    /// Whether both have the same code and, apart from numbers, the same message.
+    // rename: is_similar
     pub fn is_like(&self, other: &Self) -> bool {
-        self.cause == other.cause && without_digits(&self.words) == without_digits(&other.words)
+        self.cause == other.cause && without_digits(&self.message) == without_digits(&other.message)
     }
 
-    /// The same trouble, told in a sentence about where it was met.
+    /// Replaces the message and keeps the code.
     #[must_use]
-    pub fn with_message(self, words: impl Into<String>) -> Self {
-        Self { words: words.into(), ..self }
+    pub fn with_message(self, message: impl Into<String>) -> Self {
+        Self { message: message.into(), ..self }
     }
 }
 
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.words)
+        f.write_str(&self.message)
     }
 }
 
-/// How often each cause was met.
+/// A counter for each error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErrorCounts(Box<[u64]>);
 
@@ -83,14 +82,13 @@ impl Default for ErrorCounts {
 }
 
 impl ErrorCounts {
-    /// Counts one more.
     pub fn count(&mut self, cause: ErrorCode) {
         if let Some(count) = self.0.get_mut(cause.index()) {
             *count += 1;
         }
     }
 
-    /// Those that were met.
+    /// The codes whose count is not zero.
     pub fn iter(&self) -> impl Iterator<Item = (ErrorCode, u64)> + '_ {
         ErrorCode::ALL.iter().copied().zip(self.0.iter().copied()).filter(|(_, count)| *count > 0)
     }
@@ -121,8 +119,8 @@ impl From<&StreamError> for ErrorCode {
 }
 
 impl From<&Unconnected> for ErrorCode {
-    fn from(why: &Unconnected) -> Self {
-        if why.is_refusal() { Self::RefusesUs } else { Self::NotConnected }
+    fn from(reason: &Unconnected) -> Self {
+        if reason.is_refusal() { Self::RefusesUs } else { Self::NotConnected }
     }
 }
 
@@ -149,7 +147,7 @@ impl From<&BucketError> for ErrorCode {
     }
 }
 
-/// An error that has a cause becomes a trouble in its own words.
+/// Any error that maps to a code becomes a diagnostic with the error's message.
 impl<E: fmt::Display> From<&E> for Diagnostic
 where
     for<'a> ErrorCode: From<&'a E>,

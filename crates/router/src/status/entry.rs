@@ -1,4 +1,5 @@
-//! The in-memory status of a publication or subscription.
+//! The in-memory status of an entry, that is, a publication or a subscription. Its workers record state, counters and
+//! errors here, and state changes and errors are logged with rate limits.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -10,16 +11,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
 
-use super::conditions::{REPEAT, Recent};
+use super::conditions::{LOG_INTERVAL, Recent};
 use super::diagnostic::{Diagnostic, ErrorCode, ErrorCounts};
 use super::losses::{Absence, Losses, Unlogged, reasons};
 use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
 
-/// At most this many errors about single items are logged per [`REPEAT`].
+/// At most this many errors about single items are logged per [`LOG_INTERVAL`].
 const MAX_LOGGED_ERRORS: u64 = 10;
-/// At most this many changes to waiting are logged per [`REPEAT`]. A flapping entry is reported once.
+/// At most this many changes to waiting are logged per [`LOG_INTERVAL`]. A flapping entry is reported once.
 const MAX_CHANGES: u64 = 5;
-/// How long an altered message degrades health after a subscriber last asked for it. Subscribers retry every few seconds.
+/// How long an altered message degrades health after a subscriber last requested it. Subscribers retry every few
+/// seconds.
 const ALTERED_WINDOW: Duration = Duration::from_secs(15);
 
 fn not_started() -> Diagnostic {
@@ -44,16 +46,16 @@ struct Inner {
     label: Option<String>,
     /// While it is paused, its failures are neither logged nor shown as its state.
     is_paused: bool,
-    /// Why it cannot work, although its worker has met no error.
+    /// An outage of a dependency that the worker itself has not run into.
     outage: Option<Diagnostic>,
     /// When the lag was last known to be zero.
-    whole: Option<SystemTime>,
+    caught_up_at: Option<SystemTime>,
     /// When the author announced the oldest missing item, if that is known.
-    missing: Option<SystemTime>,
+    missing_since: Option<SystemTime>,
     /// The source timestamp of the last applied record.
     newest: Option<SystemTime>,
     /// When the current failure was last logged.
-    logged: Option<Instant>,
+    logged_at: Option<Instant>,
     losses: Losses,
     /// Whether it belongs to a collection, which recovers lost messages from other members.
     is_repaired: bool,
@@ -62,8 +64,7 @@ struct Inner {
     /// The last report of another client's write to an exclusive destination.
     foreign_write: Option<Diagnostic>,
     foreign_writes: Recent,
-    /// When the entry was created.
-    made: Instant,
+    created_at: Instant,
     /// Throttles errors about single items.
     error_log: Throttle<Instant>,
     /// Throttles changes to waiting.
@@ -78,7 +79,7 @@ impl Inner {
 
     fn report(&self) -> Report {
         let age = || {
-            let since = self.missing.or(self.whole.max(self.newest))?;
+            let since = self.missing_since.or(self.caught_up_at.max(self.newest))?;
             Some(SystemTime::now().duration_since(since).unwrap_or_default())
         };
         let lag_age = match self.report.lag.messages {
@@ -96,7 +97,7 @@ impl Inner {
 
     /// Whether it has made progress recently. The first listing of a large bucket lasts until its objects are hashed.
     fn has_recent_progress(&self) -> bool {
-        self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < REPEAT))
+        self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < LOG_INTERVAL))
     }
 
     fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
@@ -111,7 +112,7 @@ impl Inner {
         conditions.extend(self.report.last_error.as_ref().filter(is_altered).map(|last| last.diagnostic.clone()));
         if !self.is_paused
             && self.report.state == State::Starting
-            && now.saturating_duration_since(self.made) >= REPEAT
+            && now.saturating_duration_since(self.created_at) >= LOG_INTERVAL
             && !self.has_recent_progress()
         {
             conditions.push(not_started());
@@ -119,26 +120,26 @@ impl Inner {
         conditions
     }
 
-    fn count_refusal(&mut self, why: Rejection) {
+    fn add_rejection(&mut self, why: Rejection) {
         let index = Rejection::ALL.iter().position(|(reason, _)| *reason == why);
-        if let Some(count) = index.and_then(|index| self.report.refused.get_mut(index)) {
+        if let Some(count) = index.and_then(|index| self.report.rejections.get_mut(index)) {
             *count += 1;
         }
     }
 
-    fn note_error(&mut self, diagnostic: &Diagnostic) {
-        self.report.troubles.count(diagnostic.cause());
-        self.note_lasting(diagnostic);
+    fn count_error(&mut self, diagnostic: &Diagnostic) {
+        self.report.errors.count(diagnostic.cause());
+        self.set_last_error(diagnostic);
     }
 
-    fn note_lasting(&mut self, diagnostic: &Diagnostic) {
+    fn set_last_error(&mut self, diagnostic: &Diagnostic) {
         self.report.last_error = Some(LastError { diagnostic: diagnostic.clone(), at: SystemTime::now() });
     }
 
-    /// Returns whether it is to be logged.
+    /// Records an error about one item. Returns whether to log it.
     fn record_error(&mut self, diagnostic: &Diagnostic) -> bool {
         let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
-        self.note_error(diagnostic);
+        self.count_error(diagnostic);
         let now = Instant::now();
         if diagnostic.cause() == ErrorCode::StreamNotExclusive {
             self.foreign_write = Some(diagnostic.clone());
@@ -160,37 +161,37 @@ impl EntryStatus {
             verified: Count::default(),
             sent: Count::default(),
             lost: Lost::default(),
-            unclear: Lost::default(),
+            possibly_lost: Lost::default(),
             lag: Lag::default(),
             lag_age: None,
             end: None,
             last_progress: None,
             last_error: None,
-            troubles: ErrorCounts::default(),
-            refused: [0; Rejection::ALL.len()],
+            errors: ErrorCounts::default(),
+            rejections: [0; Rejection::ALL.len()],
             restarts: 0,
             announced: 0,
             writes: 0,
             failed_writes: 0,
         };
-        let made = Instant::now();
+        let created_at = Instant::now();
         let inner = Inner {
             report,
             label: None,
             is_paused: false,
             outage: None,
-            whole: None,
-            missing: None,
+            caught_up_at: None,
+            missing_since: None,
             newest: None,
-            logged: None,
+            logged_at: None,
             losses: Losses::default(),
             is_repaired: false,
             cleanup_failure: None,
             foreign_write: None,
             foreign_writes: Recent::default(),
-            made,
-            error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, REPEAT),
-            change_log: Throttle::with_burst(MAX_CHANGES, REPEAT),
+            created_at,
+            error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, LOG_INTERVAL),
+            change_log: Throttle::with_burst(MAX_CHANGES, LOG_INTERVAL),
         };
         Self { id: id.into(), name: name.into(), span, inner: Arc::new(Mutex::new(inner)), denied: Default::default() }
     }
@@ -199,12 +200,11 @@ impl EntryStatus {
         change(&mut self.inner.lock())
     }
 
-    /// A snapshot.
     pub fn report(&self) -> Report {
         self.with(|inner| inner.report())
     }
 
-    /// What degrades health besides the state [`State::Waiting`].
+    /// The errors that degrade health, apart from the state [`State::Waiting`].
     pub fn conditions(&self) -> Vec<Diagnostic> {
         self.with(|inner| inner.conditions(Instant::now()))
     }
@@ -246,7 +246,7 @@ impl EntryStatus {
         }
     }
 
-    /// The entry's name.
+    /// Describes the entry in health problems.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -256,7 +256,7 @@ impl EntryStatus {
         &self.span
     }
 
-    /// Marks it active.
+    // rename: set_active
     pub fn active(&self) {
         let (before, is_flapping) = self.with(|inner| {
             let before = std::mem::replace(&mut inner.report.state, State::Active);
@@ -280,7 +280,7 @@ impl EntryStatus {
     pub(crate) fn set_outage(&self, outage: Option<Diagnostic>) {
         self.with(|inner| {
             if let Some(diagnostic) = outage.as_ref().filter(|_| inner.outage.is_none()) {
-                inner.note_error(diagnostic);
+                inner.count_error(diagnostic);
             }
             inner.outage = outage;
         });
@@ -309,13 +309,15 @@ impl EntryStatus {
     }
 
     /// Whether it waits because the state stream is full.
+    // rename: is_state_full
     pub fn lacks_room(&self) -> bool {
         let full =
             |diagnostic: &Diagnostic| matches!(diagnostic.cause(), ErrorCode::StateFull | ErrorCode::NatsStorageFull);
         self.with(|inner| matches!(&inner.report.state, State::Waiting(diagnostic) if full(diagnostic)))
     }
 
-    /// Marks it waiting. A new cause is logged at once, and a lasting one every minute.
+    /// Sets the state to waiting. A new error is logged at once, and a persistent one every minute.
+    // rename: set_waiting
     pub fn waiting(&self, diagnostic: Diagnostic) {
         if matches!(diagnostic.cause(), ErrorCode::NotPublished | ErrorCode::RefusesUs) {
             self.set_denied(true);
@@ -328,15 +330,15 @@ impl EntryStatus {
             };
             let new = before.is_none_or(|before| !before.is_like(&diagnostic));
             if before.is_some_and(|before| before.cause() == diagnostic.cause()) {
-                inner.note_lasting(&diagnostic);
+                inner.set_last_error(&diagnostic);
             } else {
-                inner.note_error(&diagnostic);
+                inner.count_error(&diagnostic);
             }
             inner.report.state = State::Waiting(diagnostic.clone());
             inner.report.lag = Lag::default();
-            let due = new && !inner.is_flapping() || inner.logged.is_none_or(|at| at.elapsed() > REPEAT);
+            let due = new && !inner.is_flapping() || inner.logged_at.is_none_or(|at| at.elapsed() > LOG_INTERVAL);
             if due {
-                inner.logged = Some(Instant::now());
+                inner.logged_at = Some(Instant::now());
             }
             due && !inner.is_paused
         });
@@ -350,16 +352,17 @@ impl EntryStatus {
     }
 
     /// Logs again that it is waiting or still starting, once a minute. Call it from a task that the failure cannot block.
+    // rename: log_reminder
     pub fn remind(&self) {
-        if let Some(diagnostic) = self.due(Instant::now()) {
+        if let Some(diagnostic) = self.due_reminder(Instant::now()) {
             self.log_waiting(&diagnostic);
         }
         self.log_losses();
     }
 
-    /// Logs what was lost, subject to the rate limit.
+    /// Logs pending losses, subject to the rate limit.
     fn log_losses(&self) {
-        let (mut lost, Unlogged { skipped, unclear, deletes }) =
+        let (mut lost, Unlogged { skipped, possibly_lost, deletes }) =
             self.with(|inner| inner.losses.take_unlogged(Instant::now()));
         let gone = lost.unsealed.saturating_add(lost.unfetched);
         if gone > 0 && self.with(|inner| inner.is_repaired) {
@@ -399,7 +402,7 @@ impl EntryStatus {
                  source may remain here"
             );
         }
-        for (at_most, why) in reasons(unclear) {
+        for (at_most, why) in reasons(possibly_lost) {
             info!(
                 parent: self.span(),
                 code = "messages_possibly_lost",
@@ -412,7 +415,7 @@ impl EntryStatus {
     }
 
     /// The failure to log again now, if any.
-    fn due(&self, now: Instant) -> Option<Diagnostic> {
+    fn due_reminder(&self, now: Instant) -> Option<Diagnostic> {
         self.with(|inner| {
             let diagnostic = match &inner.report.state {
                 _ if inner.is_paused => return None,
@@ -421,15 +424,16 @@ impl EntryStatus {
                 State::Starting if inner.has_recent_progress() => return None,
                 State::Starting => not_started(),
             };
-            let told = inner.logged.unwrap_or(inner.made);
-            (now.saturating_duration_since(told) >= REPEAT).then(|| {
-                inner.logged = Some(now);
+            let logged = inner.logged_at.unwrap_or(inner.created_at);
+            (now.saturating_duration_since(logged) >= LOG_INTERVAL).then(|| {
+                inner.logged_at = Some(now);
                 diagnostic
             })
         })
     }
 
     /// Reports an error about one item, such as an object, while the rest continues. Logging is rate-limited.
+    // rename: report_error
     pub fn diagnostic(&self, diagnostic: &Diagnostic) {
         let diagnostic = &diagnostic.clone().of_collection(self.is_repaired());
         if self.with(|inner| inner.record_error(diagnostic)) {
@@ -440,6 +444,7 @@ impl EntryStatus {
     }
 
     /// Counts signed or applied items.
+    // rename: count_done
     pub fn progress(&self, done: Count) {
         self.with(|inner| {
             inner.report.done += done;
@@ -458,26 +463,31 @@ impl EntryStatus {
     }
 
     /// Counts a signed operation.
+    // rename: count_operation
     pub fn sealed_operation(&self) {
         self.with(|inner| inner.report.operations += 1);
     }
 
     /// Counts verified items.
+    // rename: count_verified
     pub fn verified(&self, count: Count) {
         self.with(|inner| inner.report.verified += count);
     }
 
     /// Counts items sent to a peer.
+    // rename: count_sent
     pub fn sent(&self, count: Count) {
         self.with(|inner| inner.report.sent += count);
     }
 
-    /// Records are lost. That is a warning, and degrades health for a while.
+    /// Counts lost records. They are logged as a warning, and degrade health for a while.
+    // rename: count_lost
     pub fn lost(&self, lost: Lost) {
         self.missing(lost, Absence::Loss);
     }
 
-    /// Counts absent records. Those that `absence` does not excuse are [lost](Self::lost).
+    /// Counts absent records. Those that `absence` does not explain are [lost](Self::count_lost).
+    // rename: count_absent
     pub fn missing(&self, lost: Lost, absence: Absence) {
         if lost.items() == 0 {
             return;
@@ -493,23 +503,26 @@ impl EntryStatus {
     }
 
     /// Counts an object that the author deleted before it was replicated.
+    // rename: count_missed_object
     pub fn missed_object(&self) {
         self.with(|inner| inner.report.lost = inner.report.lost.plus(Lost { unfetched: 1, ..Lost::default() }));
     }
 
     /// Counts an upper bound of further lost records.
-    pub fn may_have_lost(&self, unclear: Lost) {
-        if unclear.items() == 0 || self.is_repaired() {
+    // rename: count_possibly_lost
+    pub fn may_have_lost(&self, possibly_lost: Lost) {
+        if possibly_lost.items() == 0 || self.is_repaired() {
             return;
         }
         self.with(|inner| {
-            inner.report.unclear = inner.report.unclear.plus(unclear);
-            inner.losses.add_unclear(unclear);
+            inner.report.possibly_lost = inner.report.possibly_lost.plus(possibly_lost);
+            inner.losses.add_possibly_lost(possibly_lost);
         });
         self.log_losses();
     }
 
     /// Counts absent KV messages, any of which may have been a delete marker.
+    // rename: count_possibly_missed_deletes
     pub fn may_have_missed_deletes(&self, count: u64) {
         if count > 0 {
             self.with(|inner| inner.losses.add_deletes(count));
@@ -527,6 +540,7 @@ impl EntryStatus {
 
     /// Counts a record that cannot be replicated. Applications can produce many, so the log names a few and gives a count
     /// each minute.
+    // rename: count_unreplicable
     pub fn unreplicable(&self, why: &str) {
         self.diagnostic(&Diagnostic::new(ErrorCode::Unreplicable, why));
         self.lost(Lost { unreplicable: 1, ..Lost::default() });
@@ -542,155 +556,43 @@ impl EntryStatus {
 
     /// Sets when the author announced the oldest missing item.
     pub fn set_missing_since(&self, missing: Option<SystemTime>) {
-        self.with(|inner| inner.missing = missing);
+        self.with(|inner| inner.missing_since = missing);
     }
 
-    /// Sets the lag.
     pub fn set_lag(&self, lag: Lag) {
         self.with(|inner| {
             inner.report.lag = lag;
             if lag.messages == Some(0) {
-                inner.whole = Some(SystemTime::now());
+                inner.caught_up_at = Some(SystemTime::now());
             }
         });
     }
 
     /// Counts data rejected from a peer.
+    // rename: count_rejection
     pub fn refused(&self, why: Rejection, diagnostic: &Diagnostic) {
         self.with(|inner| {
-            inner.count_refusal(why);
-            inner.note_error(diagnostic);
+            inner.add_rejection(why);
+            inner.count_error(diagnostic);
         });
     }
 
     /// Counts one item rejected from a peer. Returns whether to log it, under the rate limit of
-    /// [`diagnostic`](Self::diagnostic).
+    /// [`report_error`](Self::report_error).
+    // rename: count_item_rejection
     pub fn refused_part(&self, why: Rejection, diagnostic: &Diagnostic) -> bool {
         self.with(|inner| {
-            inner.count_refusal(why);
+            inner.add_rejection(why);
             inner.record_error(diagnostic)
         })
     }
 
     /// Counts a restart after a stall.
+    // rename: count_restart
     pub fn restarted(&self) {
         self.with(|inner| inner.report.restarts += 1);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use rhio_core::id::LogId;
-
-    use super::*;
-
-    fn lag(messages: Option<u64>) -> Lag {
-        Lag { messages, bytes: None }
-    }
-
-    #[test]
-    fn the_age_of_a_lag_is_unknown_until_something_bounds_it() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        assert_eq!(entry.report().lag_age, None);
-        entry.set_lag(lag(Some(3)));
-        assert_eq!(entry.report().lag_age, None, "how old they are, nobody knows");
-        entry.set_lag(lag(Some(0)));
-        assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
-        entry.set_lag(lag(Some(1)));
-        assert!(entry.report().lag_age.is_some_and(|age| age < Duration::from_secs(60)));
-        entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is away"));
-        assert_eq!((entry.report().lag_age, entry.report().lag), (None, Lag::default()));
-    }
-
-    #[test]
-    fn what_waits_is_told_again_each_minute_and_so_is_what_does_not_begin() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        let (begun, second) = (Instant::now(), Duration::from_secs(1));
-        let told = |at: u32| entry.due(begun + at * second);
-        assert_eq!(told(50), None);
-        assert_eq!(told(61).map(|diagnostic| diagnostic.cause()), Some(ErrorCode::NotStarted));
-        assert_eq!((told(62), told(120)), (None, None));
-        assert!(told(122).is_some());
-        entry.progress(Count::default());
-        assert_eq!(told(200), None, "it has begun");
-        entry.active();
-        assert_eq!(told(300), None);
-        entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is away"));
-        assert_eq!(told(50), None, "it was just said");
-        assert_eq!(told(400), Some(Diagnostic::new(ErrorCode::NotConnected, "the author is away")));
-        assert_eq!(told(459), None);
-    }
-
-    #[test]
-    fn what_begins_to_wait_all_the_time_is_told_of_a_few_times_and_then_each_minute() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        let is_told = || {
-            let before = entry.with(|inner| inner.logged);
-            entry.active();
-            entry.waiting(Diagnostic::new(ErrorCode::StreamFullBytes, "full"));
-            entry.with(|inner| inner.logged) != before
-        };
-        assert_eq!((0..20).filter(|_| is_told()).count(), MAX_CHANGES as usize);
-        assert_eq!(entry.due(Instant::now() + REPEAT), Some(Diagnostic::new(ErrorCode::StreamFullBytes, "full")));
-    }
-
-    #[test]
-    fn what_is_applied_bounds_the_age_of_what_is_missing() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        let end = LogEnd { log: LogId::from_bytes([1; 32]), head: None, total: Count::default(), source: Some(1) };
-        entry.set_end(end, Some(SystemTime::now() - Duration::from_secs(3600)));
-        entry.set_lag(lag(Some(5)));
-        let age = entry.report().lag_age.unwrap();
-        assert!((3600..3700).contains(&age.as_secs()), "{age:?}");
-        // The author's clock may be ahead of ours.
-        entry.set_end(end, Some(SystemTime::now() + Duration::from_secs(3600)));
-        assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
-    }
-
-    #[test]
-    fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        let causes = |after: Duration| {
-            let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
-            conditions.iter().map(Diagnostic::cause).collect::<Vec<_>>()
-        };
-        assert_eq!((causes(Duration::ZERO), causes(REPEAT)), (vec![], vec![ErrorCode::NotStarted]));
-        entry.active();
-        assert_eq!(causes(REPEAT), []);
-        entry.diagnostic(&Diagnostic::new(ErrorCode::StreamAltered, "message 2"));
-        assert_eq!(causes(Duration::ZERO), [ErrorCode::StreamAltered]);
-    }
-
-    #[test]
-    fn refusals_are_counted_by_reason() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        let diagnostic = Diagnostic::new(ErrorCode::Violation, "no");
-        entry.refused(Rejection::Digest, &diagnostic);
-        entry.refused_part(Rejection::Other, &diagnostic);
-        assert_eq!(entry.report().refused, [0, 0, 1, 0, 1]);
-    }
-
-    #[test]
-    fn troubles_are_counted_by_cause_and_one_that_lasts_counts_once() {
-        let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
-        let away = |words: &str| Diagnostic::new(ErrorCode::NotConnected, words);
-        entry.waiting(away("not connected"));
-        entry.waiting(away("not connected, still"));
-        entry.waiting(Diagnostic::new(ErrorCode::StreamMissing, "no stream"));
-        entry.waiting(away("not connected"));
-        entry.active();
-        entry.waiting(away("not connected"));
-        entry.diagnostic(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
-        entry.unreplicable("a message");
-        let counts: Vec<_> = entry.report().troubles.iter().collect();
-        let expected = [
-            (ErrorCode::StreamMissing, 1),
-            (ErrorCode::Unreplicable, 1),
-            (ErrorCode::NotConnected, 3),
-            (ErrorCode::KeyTaken, 1),
-        ];
-        assert_eq!(counts, expected);
-        let last = entry.report().last_error.unwrap().diagnostic;
-        assert_eq!((last.code(), last.to_string().as_str()), ("message-not-replicable", "a message"));
-    }
-}
+mod tests;

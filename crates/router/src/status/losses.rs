@@ -1,4 +1,4 @@
-//! Tells losses from messages that are absent by design, and decides what is logged and shown of each.
+//! Distinguishes lost messages from those that are absent by design, and rate-limits the log lines about both.
 
 use std::time::Duration;
 
@@ -7,13 +7,13 @@ use rhio_core::log::operation::Head;
 use rhio_core::messages::subscriber::applier::Lost;
 use tokio::time::Instant;
 
-use super::conditions::{REPEAT, Recent};
+use super::conditions::{LOG_INTERVAL, Recent};
 use super::diagnostic::{Diagnostic, ErrorCode};
 
 /// Why messages that do not arrive may be absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absence {
-    /// Nothing excuses it: they are lost.
+    /// They are lost.
     Loss,
     /// They are history from before the publication or the subscriber first began.
     History,
@@ -22,7 +22,7 @@ pub enum Absence {
 }
 
 impl Absence {
-    /// The part that is a loss. Nothing excuses a message that can't be replicated.
+    /// The part that counts as lost. Messages that cannot be replicated always do.
     fn loss(self, missing: Lost) -> Lost {
         match self {
             Self::Loss => missing,
@@ -32,7 +32,7 @@ impl Absence {
     }
 }
 
-/// What may be absent from one subscriber's pull of one log.
+/// Classifies the absent messages in one subscriber's pull of one log.
 #[derive(Clone, Copy, Debug)]
 pub struct AbsenceRule {
     /// The last operation that is history to the subscriber.
@@ -48,7 +48,7 @@ impl AbsenceRule {
         Self { history_through: is_new.then(|| head.map_or(OpSeq(0), |head| head.seq)), removes_by_design }
     }
 
-    /// What it means when messages of this operation are absent.
+    /// Why messages of this operation may be absent.
     pub fn of(self, operation: OpSeq) -> Absence {
         match self.history_through {
             Some(last) if operation <= last => Absence::History,
@@ -58,14 +58,13 @@ impl AbsenceRule {
     }
 }
 
-/// What was counted since the last log lines.
+/// Counts that have not been logged yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Unlogged {
     /// Absent by design.
     pub skipped: u64,
-    /// Perhaps lost.
-    pub unclear: Lost,
-    /// Perhaps KV delete markers.
+    pub possibly_lost: Lost,
+    /// Absent KV messages, any of which may have been a delete marker.
     pub deletes: u64,
 }
 
@@ -78,10 +77,10 @@ pub(super) struct Losses {
     unreplicable: Recent,
 }
 
-/// The first line of a loss often counts only its first message, so the second follows this soon.
+/// The first log line about a loss often counts only one message, so the second follows after this short delay.
 const FOLLOW_UP: Duration = Duration::from_secs(4);
 
-/// What waits to be logged: at once, again after [`FOLLOW_UP`], and then once in [`REPEAT`] while it goes on.
+/// Counts to log: at once, again after [`FOLLOW_UP`], and then every [`LOG_INTERVAL`] while they grow.
 #[derive(Debug, Default)]
 struct Throttled<T> {
     pending: T,
@@ -94,8 +93,8 @@ impl<T: Default + PartialEq> Throttled<T> {
         if self.next.is_some_and(|next| now < next) || self.pending == T::default() {
             return T::default();
         }
-        let is_first = self.next.is_none_or(|next| now >= next + REPEAT);
-        self.next = Some(now + if is_first { FOLLOW_UP } else { REPEAT });
+        let is_first = self.next.is_none_or(|next| now >= next + LOG_INTERVAL);
+        self.next = Some(now + if is_first { FOLLOW_UP } else { LOG_INTERVAL });
         std::mem::take(&mut self.pending)
     }
 }
@@ -109,16 +108,16 @@ impl Losses {
         self.unreplicable.add(lost.unreplicable, now);
     }
 
-    pub(super) fn add_unclear(&mut self, unclear: Lost) {
-        self.notice.pending.unclear = self.notice.pending.unclear.plus(unclear);
+    pub(super) fn add_possibly_lost(&mut self, possibly_lost: Lost) {
+        self.notice.pending.possibly_lost = self.notice.pending.possibly_lost.plus(possibly_lost);
     }
 
     pub(super) fn add_deletes(&mut self, count: u64) {
         self.notice.pending.deletes = self.notice.pending.deletes.saturating_add(count);
     }
 
-    /// What is to be logged now: certain losses, and the rest. Each has its own rate limit, so that a notice never delays a
-    /// warning.
+    /// The counts to log now: certain losses, and the rest. Each has its own rate limit, so that a notice never delays
+    /// a warning.
     pub(super) fn take_unlogged(&mut self, now: Instant) -> (Lost, Unlogged) {
         (self.warning.take(now), self.notice.take(now))
     }
@@ -136,7 +135,7 @@ impl Losses {
     }
 }
 
-/// What was lost, each with the reason.
+/// The counts that are not zero, each with its reason.
 pub(super) fn reasons(lost: Lost) -> impl Iterator<Item = (u64, &'static str)> {
     let Lost { unsealed, unfetched, unreplicable } = lost;
     let all = [
@@ -154,7 +153,7 @@ mod tests {
     const MISSING: Lost = Lost { unsealed: 1, unfetched: 10, unreplicable: 0 };
 
     #[test]
-    fn only_what_nothing_excuses_is_a_warning_and_a_condition() {
+    fn only_real_losses_warn_and_degrade_health() {
         for (absence, lost) in [(Absence::Loss, 11), (Absence::Retention, 1), (Absence::History, 0)] {
             let (mut losses, now) = (Losses::default(), Instant::now());
             losses.add(MISSING, absence, now);
@@ -176,8 +175,8 @@ mod tests {
         let follow_up = now + FOLLOW_UP;
         assert_eq!(losses.take_unlogged(follow_up).0.items(), 22);
         losses.add(MISSING, Absence::Loss, follow_up);
-        assert_eq!(losses.take_unlogged(follow_up + REPEAT / 2).0.items(), 0);
-        assert_eq!(losses.take_unlogged(follow_up + REPEAT).0.items(), 11);
+        assert_eq!(losses.take_unlogged(follow_up + LOG_INTERVAL / 2).0.items(), 0);
+        assert_eq!(losses.take_unlogged(follow_up + LOG_INTERVAL).0.items(), 11);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What is counted besides the entries of [`status`](crate::status). `docs/reference/metrics.md` names every metric.
+//! The router's Prometheus counters and histograms. The daemon derives per-entry metrics from the status.
+//! `docs/reference/metrics.md` lists all of them.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, exponential_buckets,
@@ -8,39 +9,39 @@ use prometheus::{
 
 use rhio_net::links::{Counters, TurnedAway};
 
-/// Counters and histograms. Their registry gives them out as they are now.
+/// Counters and histograms, and the registry that gathers them.
 #[derive(Debug)]
 pub struct Metrics {
-    /// All of them.
     pub registry: Registry,
     /// From an operation's signature to the state stream's acknowledgement.
+    // rename: sign_seconds
     pub seal_seconds: Histogram,
     /// From a batch's arrival to its commit.
     pub apply_seconds: Histogram,
-    /// From a message's time in the author's stream to its commit here.
+    /// From a message's timestamp in the author's stream to its commit here.
     pub replication_seconds: Histogram,
-    /// Transfers that ended, by direction and outcome.
+    /// Finished transfers, by direction and outcome.
     pub transfers: IntCounterVec,
-    /// Bytes of contents that were moved, by direction.
+    /// Object bytes transferred, by direction.
     pub transfer_bytes: IntCounterVec,
-    /// How long transfers took that ended well, by direction.
+    /// The duration of successful transfers, by direction.
     pub transfer_seconds: HistogramVec,
     /// Objects that were repaired after a delayed request had changed them.
     pub object_repairs: IntCounter,
-    /// Connections that were refused, by whom.
+    /// Refused connections, by the side that refused.
     pub connections_refused: IntCounterVec,
-    /// Spans of traces, by what became of them.
+    /// Trace spans, by outcome.
     pub spans: IntCounterVec,
 }
 
 impl Metrics {
-    /// All of them, at zero.
+    /// Registers all metrics. Fails only if two have the same name.
     pub fn new() -> Result<Self, prometheus::Error> {
         let registry = Registry::new();
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {
             register_histogram_with_registry!(HistogramOpts::new(name, help).buckets(buckets), registry)
         };
-        // 250 µs to 4 s, and for what may be days old 1 ms to 12 days.
+        // 250 µs to 4 s for processing, and 1 ms to 12 days for the age of messages.
         let (work, age) = (exponential_buckets(0.000_25, 2.0, 15)?, exponential_buckets(0.001, 4.0, 16)?);
         let transfer = exponential_buckets(0.01, 4.0, 10)?;
         let metrics = Self {
@@ -92,12 +93,12 @@ impl Metrics {
             )?,
             registry,
         };
-        metrics.begin_at_zero();
+        metrics.initialize_series();
         Ok(metrics)
     }
 
-    /// A counter that is not there yet looks to an alert as if it could not rise.
-    fn begin_at_zero(&self) {
+    /// Creates every series at zero, because an alert misses the first increase of a series that was absent.
+    fn initialize_series(&self) {
         for direction in ["import", "send", "receive"] {
             for outcome in ["done", "failed"] {
                 self.transfers.with_label_values(&[direction, outcome]);
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_is_used_once_and_counters_begin_at_zero() {
+    fn names_are_unique_and_counters_start_at_zero() {
         let metrics = Metrics::new().unwrap();
         let text = prometheus::TextEncoder::new().encode_to_string(&metrics.registry.gather()).unwrap();
         assert!(text.contains("rhio_transfers_total{direction=\"send\",outcome=\"failed\"} 0"), "{text}");

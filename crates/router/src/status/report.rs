@@ -1,4 +1,4 @@
-//! A snapshot of a publication's or subscription's status.
+//! The state and counters that a publication or subscription records, before they are formatted for the API.
 
 use std::time::{Duration, SystemTime};
 
@@ -22,18 +22,17 @@ pub enum State {
     Paused,
 }
 
-/// What is known of a subscription's lag.
+/// A subscription's lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
     /// Records, or a catalog's entries, that the author has and this node has not applied; `None` while unknown.
     pub messages: Option<u64>,
-    /// Canonical bytes, or bytes of objects, of what the author has signed of that; `None` while it has signed nothing
-    /// of it.
+    /// The size of the signed part of those, in canonical or object bytes; `None` while none of them is signed.
     pub bytes: Option<u64>,
 }
 
 impl Lag {
-    /// The lag of several logs; unknown if there is none, or if that of any is.
+    /// The sum over several logs; unknown if there is no log, or if any lag is unknown.
     pub fn sum(lags: impl Iterator<Item = Self>) -> Self {
         let add = |one: Option<u64>, other: Option<u64>| Some(one?.saturating_add(other?));
         lags.reduce(|sum, lag| Self { messages: add(sum.messages, lag.messages), bytes: add(sum.bytes, lag.bytes) })
@@ -50,15 +49,13 @@ impl Lag {
 /// Why data from a peer was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// A protocol violation.
     Protocol,
     /// An operation that its author did not sign.
     Signature,
-    /// A record or an object that is not what was signed.
+    /// A record or an object that does not match its signed digest.
     Digest,
     /// An operation that is not the next one of its log.
     Order,
-    /// Anything else.
     Other,
 }
 
@@ -84,7 +81,7 @@ impl From<&Violation> for Rejection {
 }
 
 impl Rejection {
-    /// All of them, with their names in metrics.
+    /// Every reason, with its label in metrics.
     pub const ALL: [(Self, &'static str); 5] = [
         (Self::Protocol, "protocol"),
         (Self::Signature, "signature"),
@@ -97,7 +94,6 @@ impl Rejection {
 /// The durable end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
-    /// The log.
     pub log: LogId,
     /// Its last operation.
     pub head: Option<Head>,
@@ -107,19 +103,15 @@ pub struct LogEnd {
     pub source: Option<u64>,
 }
 
-/// The most recent error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastError {
-    /// The error.
     pub diagnostic: Diagnostic,
-    /// When it occurred.
     pub at: SystemTime,
 }
 
 /// Counters and state of one entry.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Its state.
     pub state: State,
     /// Signed, or applied.
     pub done: Count,
@@ -132,8 +124,7 @@ pub struct Report {
     /// Lost records, by cause. An author counts a loss once for each subscriber that it notifies.
     pub lost: Lost,
     /// An upper bound of further losses: it is unknown whether these matched the filter.
-    pub unclear: Lost,
-    /// The lag.
+    pub possibly_lost: Lost,
     pub lag: Lag,
     /// An upper bound of the age of the oldest missing item; zero without lag, `None` while unknown.
     pub lag_age: Option<Duration>,
@@ -141,12 +132,11 @@ pub struct Report {
     pub end: Option<LogEnd>,
     /// When a record was last signed or applied.
     pub last_progress: Option<SystemTime>,
-    /// The most recent error.
     pub last_error: Option<LastError>,
-    /// Errors by code; a lasting one counts once.
-    pub troubles: ErrorCounts,
+    /// Errors by code; a persistent one counts once.
+    pub errors: ErrorCounts,
     /// Rejections, in the order of [`Rejection::ALL`].
-    pub refused: [u64; Rejection::ALL.len()],
+    pub rejections: [u64; Rejection::ALL.len()],
     /// Restarts after a stall.
     pub restarts: u64,
     /// Object versions in the catalog entries that a subscription has received.
@@ -162,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_of_what_is_not_signed_yet_are_unknown_and_not_0() {
+    fn unsigned_lag_has_unknown_bytes() {
         assert_eq!(Lag::new(0, 0, Some(5)), Lag { messages: Some(5), bytes: None });
         assert_eq!(Lag::new(2, 70, Some(5)), Lag { messages: Some(7), bytes: Some(70) });
         assert_eq!(Lag::new(0, 0, Some(0)), Lag { messages: Some(0), bytes: Some(0) });

@@ -1,8 +1,8 @@
-//! Tracing: a message's way through both nodes is one OpenTelemetry trace, when that is switched on.
+//! OpenTelemetry tracing: the path of a batch through the author and its subscribers is one trace.
 //!
-//! A batch's trace is named by its operation's hash ([`ids`]), so nothing is sent between nodes for it. The author emits
-//! the root span, others name it as the parent of theirs. There is no span per message. While tracing is off, every call
-//! here is one branch. `docs/operations/tracing.md` says what the spans mean.
+//! The trace id derives from the operation's hash ([`ids`]), so no context is sent between nodes. The author emits the
+//! root span, and other nodes use it as their spans' parent. There is no span per message. While tracing is off, each
+//! call here costs one branch. `docs/operations/tracing.md` describes the spans.
 
 mod ids;
 
@@ -26,12 +26,12 @@ use super::Count;
 use super::metrics::Metrics;
 pub use ids::{Context, Sample, TRACEPARENT, root_id, span_id, trace_id};
 
-/// Contexts of messages that a batch's span links to, at most.
+/// The maximum number of message contexts that a batch's span links to.
 const MAX_LINKS: usize = 32;
-/// OpenTelemetry's flag for what is sampled.
+/// The W3C trace flag `sampled`.
 const SAMPLED: u32 = 1;
 
-/// Where the node's tasks tell what a batch went through. Shared by reference count.
+/// Records the stages of batches as spans. The default records nothing. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Traces(Option<Arc<Tracer>>);
 
@@ -52,100 +52,104 @@ pub struct Received {
 }
 
 impl Traces {
-    /// Traces this share of batches. The spans go into a queue, from which somebody sends them.
+    /// Traces a sample of the batches. An exporter drains the `spans` queue.
     pub fn new(sample: Sample, spans: mpsc::Sender<Span>, metrics: Arc<Metrics>) -> Self {
         Self(Some(Arc::new(Tracer { sample, spans, metrics })))
     }
 
-    /// The tracer, when this operation's batch is traced.
+    /// The tracer, if this operation's batch is sampled.
     fn of(&self, hash: &OpHash) -> Option<&Tracer> {
         self.0.as_deref().filter(|tracer| tracer.sample.takes(hash))
     }
 
-    /// The author's state stream has acknowledged an operation that was signed at this instant.
-    pub fn sealed(&self, log: &LogDescriptor, sealed: &SignedBatch, signed: Instant) {
-        let Some(tracer) = self.of(&sealed.operation.hash()) else { return };
-        let (operation, clock) = (&sealed.operation, Clock::now());
+    /// Records that the state stream has acknowledged an operation that was signed at `signed`.
+    // rename: signed
+    pub fn sealed(&self, log: &LogDescriptor, batch: &SignedBatch, signed: Instant) {
+        let Some(tracer) = self.of(&batch.operation.hash()) else { return };
+        let (operation, clock) = (&batch.operation, Clock::now());
         let (signed, end) = (clock.at(signed), clock.nanos);
-        let (links, more) = links(&sealed.records);
-        let mut attributes = about(operation);
+        let (links, dropped) = links(&batch.records);
+        let mut attributes = operation_attributes(operation);
         attributes.extend([
             text("rhio.publication", log.source().map_or("", |source| source.filter.as_str())),
             text("rhio.stream", log.source().map_or("", |source| source.stream.as_str())),
-            number("rhio.records", sealed.records.len() as u64),
+            number("rhio.records", batch.records.len() as u64),
             number("rhio.bytes", operation.body().content.amount().bytes),
         ]);
         tracer.emit(Span {
             span_id: root_id(&operation.hash()).to_vec(),
             links,
-            dropped_links_count: more,
-            // Another machine's clock says when the message came into the stream.
-            ..span(operation.hash(), "rhio.batch", SpanKind::Producer, (operation.first().time.min(signed), end))
-                .with(attributes)
+            dropped_links_count: dropped,
+            // The message's timestamp comes from the NATS server's clock, which may be ahead.
+            ..span(operation.hash(), "rhio.batch", SpanKind::Producer, operation.first().time.min(signed), end)
+                .with_attributes(attributes)
         });
         tracer.emit(
-            span(operation.hash(), "rhio.seal", SpanKind::Internal, (signed, end))
-                .below(&root_id(&operation.hash()), false),
+            span(operation.hash(), "rhio.seal", SpanKind::Internal, signed, end)
+                .child_of(&root_id(&operation.hash()), false),
         );
     }
 
-    /// An operation was handed to the connection with a subscriber, who waited since `begun`.
-    pub fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, sent: Count) {
+    /// Records that an operation was written to a subscriber's connection, starting at `started`.
+    pub fn sent(&self, operation: &Operation, peer: &PublicKey, started: Instant, sent: Count) {
         let Some(tracer) = self.of(&operation.hash()) else { return };
         let clock = Clock::now();
-        let mut attributes = about(operation);
+        let mut attributes = operation_attributes(operation);
         attributes.push(text("rhio.peer", peer));
-        attributes.extend(counted(sent));
+        attributes.extend(count_attributes(sent));
         tracer.emit(
-            span(operation.hash(), "rhio.send", SpanKind::Internal, (clock.at(begun), clock.nanos))
-                .with(attributes)
-                .below(&root_id(&operation.hash()), false),
+            span(operation.hash(), "rhio.send", SpanKind::Internal, clock.at(started), clock.nanos)
+                .with_attributes(attributes)
+                .child_of(&root_id(&operation.hash()), false),
         );
     }
 
-    /// An operation that arrived at this instant is verified.
+    /// Records that an operation which arrived at `arrived` is verified. `None` if it is not sampled.
     pub fn received(
         &self,
         operation: &Operation,
-        into: &str,
+        stream: &str,
         arrived: Instant,
         present: Count,
     ) -> Option<Box<Received>> {
         self.of(&operation.hash())?;
-        let mut attributes = about(operation);
-        attributes.extend([text("rhio.author", operation.author()), text("rhio.stream", into)]);
-        attributes.extend(counted(present));
+        let mut attributes = operation_attributes(operation);
+        attributes.extend([text("rhio.author", operation.author()), text("rhio.stream", stream)]);
+        attributes.extend(count_attributes(present));
         let verified = Instant::now();
         Some(Box::new(Received { hash: operation.hash(), attributes, arrived, verified, stored: None }))
     }
 
-    /// The state stream has acknowledged the commit of an operation that was begun at this instant.
+    /// Records that the state stream has acknowledged the checkpoint that was started at `committing`.
     pub fn applied(&self, received: Received, committing: Instant) {
         let Some(tracer) = self.of(&received.hash) else { return };
         let Received { hash, attributes, arrived, verified, stored } = received;
-        let (clock, own) = (Clock::now(), span_id());
+        let (clock, parent_id) = (Clock::now(), span_id());
         let stored = stored.unwrap_or(committing);
-        let whole = span(hash, "rhio.receive", SpanKind::Consumer, (clock.at(arrived), clock.nanos));
-        tracer.emit(Span { span_id: own.to_vec(), ..whole.with(attributes).below(&root_id(&hash), true) });
-        for (name, begin, end) in [
+        let parent = span(hash, "rhio.receive", SpanKind::Consumer, clock.at(arrived), clock.nanos);
+        tracer.emit(Span {
+            span_id: parent_id.to_vec(),
+            ..parent.with_attributes(attributes).child_of(&root_id(&hash), true)
+        });
+        for (name, start, end) in [
             ("rhio.verify", clock.at(arrived), clock.at(verified)),
             ("rhio.apply", clock.at(verified), clock.at(stored)),
             ("rhio.commit", clock.at(committing), clock.nanos),
         ] {
-            tracer.emit(span(hash, name, SpanKind::Internal, (begin, end)).below(&own, false));
+            tracer.emit(span(hash, name, SpanKind::Internal, start, end).child_of(&parent_id, false));
         }
     }
 }
 
 impl Received {
-    /// The local stream has acknowledged every record.
+    /// Records that the destination stream has acknowledged every record.
     pub fn stored(&mut self) {
         self.stored = Some(Instant::now());
     }
 }
 
 impl Tracer {
-    /// Queues a span. When there is no room it is dropped: nothing waits for a collector.
+    /// Queues a span, or drops it if the queue is full: replication never waits for a collector.
     fn emit(&self, span: Span) {
         if self.spans.try_send(span).is_err() {
             self.metrics.spans.with_label_values(&["dropped"]).inc();
@@ -153,7 +157,7 @@ impl Tracer {
     }
 }
 
-/// Turns instants into times.
+/// Converts monotonic instants to Unix time.
 struct Clock {
     instant: Instant,
     /// Nanoseconds since the Unix epoch.
@@ -172,34 +176,33 @@ impl Clock {
     }
 }
 
-/// A span of an operation's trace, without a parent.
-fn span(operation: OpHash, name: &str, kind: SpanKind, (begin, end): (u64, u64)) -> Span {
+/// A span of an operation's trace, without a parent. Times are in Unix nanoseconds.
+fn span(operation: OpHash, name: &str, kind: SpanKind, start: u64, end: u64) -> Span {
     Span {
         trace_id: trace_id(&operation).to_vec(),
         span_id: span_id().to_vec(),
         flags: SAMPLED | SpanFlags::ContextHasIsRemoteMask as u32,
         name: name.to_owned(),
         kind: kind.into(),
-        start_time_unix_nano: begin,
+        start_time_unix_nano: start,
         end_time_unix_nano: end,
         ..Span::default()
     }
 }
 
-/// How a span is put together.
-trait Build {
-    /// With these attributes.
-    fn with(self, attributes: Vec<KeyValue>) -> Self;
-    /// With this parent, which may be another node's.
-    fn below(self, parent: &[u8; 8], remote: bool) -> Self;
+/// Builder methods for a span.
+trait SpanExt {
+    fn with_attributes(self, attributes: Vec<KeyValue>) -> Self;
+    /// `remote`: another node emits the parent.
+    fn child_of(self, parent: &[u8; 8], remote: bool) -> Self;
 }
 
-impl Build for Span {
-    fn with(self, attributes: Vec<KeyValue>) -> Self {
+impl SpanExt for Span {
+    fn with_attributes(self, attributes: Vec<KeyValue>) -> Self {
         Self { attributes, ..self }
     }
 
-    fn below(self, parent: &[u8; 8], remote: bool) -> Self {
+    fn child_of(self, parent: &[u8; 8], remote: bool) -> Self {
         let flags = self.flags | if remote { SpanFlags::ContextIsRemoteMask as u32 } else { 0 };
         Self { parent_span_id: parent.to_vec(), flags, ..self }
     }
@@ -209,7 +212,7 @@ fn attribute(key: &str, value: Value) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
 }
 
-/// A text about something, as spans have it.
+/// A string attribute.
 pub fn text(key: &str, value: impl Display) -> KeyValue {
     attribute(key, Value::StringValue(value.to_string()))
 }
@@ -218,24 +221,24 @@ fn number(key: &str, value: u64) -> KeyValue {
     attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 
-/// Which operation it is about.
-fn about(operation: &Operation) -> Vec<KeyValue> {
+/// The attributes that identify an operation.
+fn operation_attributes(operation: &Operation) -> Vec<KeyValue> {
     vec![text("rhio.log", operation.log()), number("rhio.operation", operation.seq().0)]
 }
 
-fn counted(count: Count) -> [KeyValue; 2] {
+fn count_attributes(count: Count) -> [KeyValue; 2] {
     [number("rhio.records", count.messages), number("rhio.bytes", count.bytes)]
 }
 
-/// Links to the spans in which messages were published, each once, and how many were too many.
+/// Links to the distinct spans in which the messages were published, and the number that exceeded [`MAX_LINKS`].
 fn links(records: &[SourceRecord]) -> (Vec<Link>, u32) {
     let mut contexts: Vec<Context> = Vec::new();
-    let mut more = 0;
+    let mut dropped = 0;
     for context in records.iter().filter_map(|record| context(&record.record)) {
         if contexts.contains(&context) {
             continue;
         }
-        if contexts.len() < MAX_LINKS { contexts.push(context) } else { more += 1 }
+        if contexts.len() < MAX_LINKS { contexts.push(context) } else { dropped += 1 }
     }
     let link = |context: &Context| Link {
         trace_id: context.trace.to_vec(),
@@ -243,10 +246,10 @@ fn links(records: &[SourceRecord]) -> (Vec<Link>, u32) {
         flags: u32::from(context.flags),
         ..Link::default()
     };
-    (contexts.iter().map(link).collect(), more)
+    (contexts.iter().map(link).collect(), dropped)
 }
 
-/// The context that a message carries.
+/// The trace context in a message's headers.
 fn context(record: &CanonicalRecord) -> Option<Context> {
     headers::get(record.headers(), TRACEPARENT).and_then(Context::parse)
 }
@@ -276,8 +279,8 @@ mod tests {
         let headers: Vec<String> = (1..=MAX_LINKS + 3).map(traceparent).collect();
         let mut records: Vec<SourceRecord> = headers.iter().map(|text| record(&[("Traceparent", text)])).collect();
         records.push(record(&[("a", "b"), ("traceparent", &headers[0])]));
-        let (links, more) = links(&records);
-        assert_eq!((links.len(), more), (MAX_LINKS, 3));
+        let (links, dropped) = links(&records);
+        assert_eq!((links.len(), dropped), (MAX_LINKS, 3));
         assert_eq!(
             (hex::encode(&links[0].trace_id), hex::encode(&links[0].span_id)),
             (format!("{:032x}", 2), format!("{:016x}", 1))
@@ -286,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_dropped_and_counted() {
+    fn spans_are_dropped_and_counted_when_the_queue_is_full() {
         let metrics = Arc::new(Metrics::new().unwrap());
         let (spans, _queue) = mpsc::channel(2);
         let tracer = Tracer { sample: Sample::ALL, spans, metrics: Arc::clone(&metrics) };
@@ -295,10 +298,10 @@ mod tests {
     }
 
     #[test]
-    fn times_lie_as_the_instants_do() {
+    fn instants_convert_to_unix_time() {
         let clock = Clock::now();
         let earlier = clock.instant - Duration::from_millis(5);
         assert_eq!((clock.nanos - clock.at(earlier), clock.at(clock.instant)), (5_000_000, clock.nanos));
-        assert_eq!(clock.at(clock.instant + Duration::from_secs(1)), clock.nanos, "nothing lies in the future");
+        assert_eq!(clock.at(clock.instant + Duration::from_secs(1)), clock.nanos, "future instants are clamped");
     }
 }

@@ -6,12 +6,12 @@ use super::*;
 use crate::status::State;
 use crate::status::diagnostic::ErrorCode;
 
-struct Work {
+struct Entry {
     status: EntryStatus,
     stop: CancellationToken,
 }
 
-impl Work {
+impl Entry {
     fn new(name: &str) -> Arc<Self> {
         Arc::new(Self {
             status: EntryStatus::new(String::new(), name.to_owned(), tracing::Span::none()),
@@ -20,7 +20,7 @@ impl Work {
     }
 }
 
-impl Supervised for Work {
+impl Supervised for Entry {
     fn status(&self) -> &EntryStatus {
         &self.status
     }
@@ -34,37 +34,37 @@ fn diagnostic() -> Diagnostic {
     Diagnostic::new(ErrorCode::NatsSilent, "it hangs")
 }
 
-/// The waits after attempts that lasted so many milliseconds, and whether each was told of.
+/// For attempts with these durations in milliseconds: the delay after each, and whether it was reported.
 fn policy(attempts: impl IntoIterator<Item = (u64, RetryAction)>) -> Vec<(u128, bool)> {
     let mut policy = RetryPolicy::default();
-    let after = |(lasted, action)| {
-        let (pause, told) = policy.after(Duration::from_millis(lasted), action);
-        (pause.as_millis(), told.is_some())
+    let after = |(duration, action)| {
+        let (delay, reported) = policy.next(Duration::from_millis(duration), action);
+        (delay.as_millis(), reported.is_some())
     };
     attempts.into_iter().map(after).collect()
 }
 
 #[test]
-fn waits_grow_to_a_bound_and_begin_anew_after_what_worked() {
-    let lasted = [0, 0, 0, 0, 0, 0, 0, 0, 6000, 0];
-    let backoff = policy(lasted.map(|lasted| (lasted, RetryAction::Backoff(diagnostic()))));
-    assert_eq!(backoff, [100, 200, 400, 800, 1600, 3200, 5000, 5000, 100, 200].map(|wait| (wait, true)));
+fn backoff_is_capped_and_resets_after_a_long_attempt() {
+    let duration = [0, 0, 0, 0, 0, 0, 0, 0, 6000, 0];
+    let backoff = policy(duration.map(|duration| (duration, RetryAction::Backoff(diagnostic()))));
+    assert_eq!(backoff, [100, 200, 400, 800, 1600, 3200, 5000, 5000, 100, 200].map(|delay| (delay, true)));
 }
 
 #[test]
-fn each_verdict_has_its_wait_and_its_word() {
+fn each_retry_action_has_its_delay_and_report() {
     let quiet = [RetryAction::Immediately, RetryAction::Soon, RetryAction::Soon].map(|action| (0, action));
     assert_eq!(policy(quiet), [(0, false), (100, false), (100, false)]);
-    // For a moment it may be; longer it is worth a word; and for a moment again after what worked.
-    let passing = [0, 0, 0, 0, 0, 6000].map(|lasted| (lasted, RetryAction::Transient(diagnostic())));
+    // A transient failure is reported only after the grace period, which a long attempt resets.
+    let transient = [0, 0, 0, 0, 0, 6000].map(|duration| (duration, RetryAction::Transient(diagnostic())));
     let expected = [(100, false), (200, false), (400, false), (800, false), (1600, true), (100, false)];
-    assert_eq!(policy(passing), expected);
+    assert_eq!(policy(transient), expected);
     assert_eq!(policy([(0, RetryAction::Yield(diagnostic()))]), [(10_000, true)]);
 }
 
-/// Fails once, and hangs then.
+/// Fails once, then hangs.
 struct Hangs {
-    work: Arc<Work>,
+    work: Arc<Entry>,
     attempts: Arc<AtomicU32>,
     suspended: Arc<AtomicU32>,
 }
@@ -93,8 +93,8 @@ impl Worker for Hangs {
 }
 
 #[tokio::test]
-async fn what_hangs_keeps_its_trouble_and_ends_when_it_is_stopped() {
-    let (work, attempts, suspended) = (Work::new("w"), Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
+async fn hung_worker_keeps_its_error_and_can_be_stopped() {
+    let (work, attempts, suspended) = (Entry::new("w"), Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
     let worker = Hangs { work: Arc::clone(&work), attempts: Arc::clone(&attempts), suspended: Arc::clone(&suspended) };
     let task = tokio::spawn(run(worker));
     while attempts.load(Ordering::Relaxed) < 2 {
@@ -107,15 +107,15 @@ async fn what_hangs_keeps_its_trouble_and_ends_when_it_is_stopped() {
 }
 
 #[test]
-fn what_is_wanted_stays_or_begins_and_the_rest_is_stopped() {
-    let (a, b) = (Work::new("a"), Work::new("b"));
+fn reconcile_keeps_starts_and_stops_entries() {
+    let (a, b) = (Entry::new("a"), Entry::new("b"));
     let kept = Mutex::new(Vec::new());
     let after = reconcile(
         &[Arc::clone(&a), Arc::clone(&b)],
         &["c", "b", "impossible"],
         |work, wanted| work.status.name() == *wanted,
         |_, wanted| kept.lock().push(*wanted),
-        |wanted| (*wanted != "impossible").then(|| Work::new(wanted)),
+        |wanted| (*wanted != "impossible").then(|| Entry::new(wanted)),
     );
     let names: Vec<_> = after.iter().map(|work| work.status.name()).collect();
     assert_eq!((names, kept.into_inner()), (vec!["c", "b"], vec!["b"]));

@@ -1,19 +1,19 @@
 //! The error codes, each with its meaning and remedy.
 
-/// Makes the enum and its table of one list, so that no cause can be without a code, a meaning or a remedy.
-macro_rules! causes {
+/// Generates the enum and its tables from one list, so that every variant has a code, a meaning and a remedy.
+macro_rules! error_codes {
     ($($cause:ident: $code:literal => $meaning:literal, $remedy:literal;)*) => {
-        /// What is behind a trouble.
+        /// The cause of an error, as the API, the metrics and the log report it.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ErrorCode {
             $(#[doc = $meaning] $cause,)*
         }
 
         impl ErrorCode {
-            /// All of them.
+            /// Every code, in the order of declaration.
             pub const ALL: &[Self] = &[$(Self::$cause,)*];
 
-            /// Its name in the API and in metrics: kebab-case. It stays when the words change.
+            /// Its stable kebab-case name in the API and in metrics.
             pub fn code(self) -> &'static str {
                 match self {
                     $(Self::$cause => $code,)*
@@ -27,7 +27,7 @@ macro_rules! causes {
                 }
             }
 
-            /// The next thing to do.
+            /// The suggested fix.
             pub fn remedy(self) -> &'static str {
                 match self {
                     $(Self::$cause => $remedy,)*
@@ -37,7 +37,7 @@ macro_rules! causes {
     };
 }
 
-causes! {
+error_codes! {
     // NATS
 
     NatsUnreachable: "nats-unreachable" =>
@@ -221,7 +221,7 @@ causes! {
         "The subscription has `consumers`, but the author's publication shares none.",
         "on the author, add 'consumers' to the publication; or remove it from this subscription";
 
-    // What rhio keeps in NATS
+    // The state stream
 
     StateFailed: "state-failed" =>
         "A request to rhio's state stream failed.",
@@ -256,7 +256,7 @@ causes! {
         "stop that replica if it is frozen; keep the NATS server's write_deadline at 10s or less, and run no process \
          without 'ha' under this key";
 
-    // Other nodes
+    // Peers
 
     NotConnected: "peer-not-connected" =>
         "There is no connection to the peer.",
@@ -486,7 +486,7 @@ causes! {
         "A copy is not deleted while its subscription is paused.",
         "resume the subscription (rhio resume)";
 
-    // Blobs that messages name
+    // Blobs that messages refer to
 
     BlobNoBucket: "blob-no-bucket" =>
         "A message references a blob, but there is no bucket to store it in.",
@@ -565,12 +565,12 @@ causes! {
 }
 
 impl ErrorCode {
-    /// The cause with this name, as another rhio says it.
+    /// Parses a code's name.
     pub fn find(code: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|cause| cause.code() == code)
     }
 
-    /// Where it is in [`ALL`](Self::ALL).
+    /// Its index in [`ALL`](Self::ALL).
     pub(super) fn index(self) -> usize {
         self as usize
     }

@@ -3,7 +3,7 @@
 use super::ErrorCode;
 
 impl ErrorCode {
-    /// The next thing to do when a collection's replication has this error.
+    /// The suggested fix when a collection's replication has this error.
     pub fn collection_remedy(self) -> &'static str {
         match self {
             Self::StreamMissing => {

@@ -1,4 +1,4 @@
-//! What NATS says, as causes.
+//! Maps the errors of `rhio_nats` to error codes.
 
 use rhio_nats::connect::ConnectError;
 use rhio_nats::fault::{Limit, ServerFault, Setting};
@@ -13,16 +13,17 @@ use rhio_nats::survey::{self, Retention, StreamFacts};
 use super::{Diagnostic, ErrorCode};
 
 impl Diagnostic {
-    /// What a stream that is published does to its readers one day, though it works now.
+    /// A warning if a source stream deletes inactive consumers, which loses messages during a long outage of rhio.
+    // rename: inactive_threshold
     pub fn foreseen(stream: &StreamFacts) -> Option<Self> {
-        let within = stream.waits_for()?;
-        let words = format!(
-            "stream '{}' deletes rhio's consumer after {within:?} of inactivity (inactive_threshold in \
+        let threshold = stream.waits_for()?;
+        let message = format!(
+            "stream '{}' deletes rhio's consumer after {threshold:?} of inactivity (inactive_threshold in \
              consumer_limits); if rhio is down for longer, pending messages and those published until it returns are \
              lost",
             stream.name
         );
-        Some(Self::new(ErrorCode::StreamForgetsConsumers, words))
+        Some(Self::new(ErrorCode::StreamForgetsConsumers, message))
     }
 
     /// Why a publication of this stream cannot have `consumers`; `None` if it can.
@@ -37,7 +38,7 @@ impl Diagnostic {
     }
 }
 
-/// What a refusal of NATS means for a stream; `otherwise` where it is about this stream alone.
+/// The code for a server error on a source or destination stream. `otherwise` is for errors without a specific code.
 fn of_fault(fault: ServerFault, otherwise: ErrorCode) -> ErrorCode {
     match fault {
         ServerFault::Missing => ErrorCode::StreamMissing,
@@ -60,7 +61,7 @@ fn of_fault(fault: ServerFault, otherwise: ErrorCode) -> ErrorCode {
     }
 }
 
-/// The same for rhio's own stream, whose limits are not the local stream's.
+/// The same for the state stream, whose limits must not be mistaken for those of a source or destination.
 fn of_state_fault(fault: ServerFault) -> ErrorCode {
     match fault {
         ServerFault::Unsuited(Setting::MaxBytes) => return ErrorCode::StateMaxBytes,
@@ -202,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_that_the_state_stream_meets_is_named_and_never_taken_for_the_local_streams() {
+    fn state_stream_limits_have_their_own_codes() {
         for (limit, cause) in [
             (Limit::MessageSize, ErrorCode::StateMessageSize),
             (Limit::Consumers, ErrorCode::StreamFullConsumers),

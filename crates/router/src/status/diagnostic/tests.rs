@@ -9,7 +9,7 @@ use rhio_nats::state::StateError;
 use super::*;
 
 #[test]
-fn every_cause_has_a_remedy_and_a_code_of_its_own() {
+fn codes_are_unique_and_have_a_remedy() {
     let mut codes = BTreeSet::new();
     for (index, cause) in ErrorCode::ALL.iter().enumerate() {
         let code = cause.code();
@@ -31,19 +31,19 @@ fn every_meaning_is_a_sentence() {
 }
 
 #[test]
-fn every_cause_is_counted_by_itself() {
-    let mut tally = ErrorCounts::default();
-    assert_eq!(tally.iter().count(), 0);
+fn codes_are_counted_separately() {
+    let mut counts = ErrorCounts::default();
+    assert_eq!(counts.iter().count(), 0);
     for cause in ErrorCode::ALL {
-        tally.count(*cause);
+        counts.count(*cause);
     }
-    tally.count(ErrorCode::Internal);
-    assert_eq!(tally.iter().count(), ErrorCode::ALL.len());
-    assert!(tally.iter().all(|(cause, count)| count == if cause == ErrorCode::Internal { 2 } else { 1 }));
+    counts.count(ErrorCode::Internal);
+    assert_eq!(counts.iter().count(), ErrorCode::ALL.len());
+    assert!(counts.iter().all(|(cause, count)| count == if cause == ErrorCode::Internal { 2 } else { 1 }));
 }
 
 fn forbidden(why: Denied) -> BucketError {
-    // The words of a server that are easily taken for another trouble.
+    // This message could be mistaken for a missing bucket.
     BucketError::Forbidden {
         bucket: "b".to_owned(),
         why,
@@ -52,7 +52,7 @@ fn forbidden(why: Denied) -> BucketError {
 }
 
 #[test]
-fn what_operators_run_into_has_an_answer() {
+fn common_errors_have_a_code_and_a_remedy() {
     let stream = || "s".to_owned();
     let unreachable = ConnectError::Unreachable { servers: "localhost:4222".to_owned(), reason: "refused".to_owned() };
     let full =
@@ -60,8 +60,8 @@ fn what_operators_run_into_has_an_answer() {
     let not_captured = SinkError::NotCaptured { stream: stream(), subject: "a".to_owned(), subjects: "b".to_owned() };
     let refused = StreamError::Refused { code: CloseCode::Refused, reason: "no".to_owned() };
     let [crowded, expired] = ["maximum subscriptions exceeded", "User Authentication Expired"]
-        .map(|words| SinkError::Lost(Lost::Server(words.to_owned())));
-    for (diagnostic, code, answer) in [
+        .map(|message| SinkError::Lost(Lost::Server(message.to_owned())));
+    for (diagnostic, code, remedy) in [
         (Diagnostic::from(&unreachable), "nats-unreachable", "nats.endpoint"),
         (Diagnostic::from(&crowded), "nats-crowded", "limit"),
         (Diagnostic::from(&expired), "nats-credentials", "nats.credentials"),
@@ -80,18 +80,18 @@ fn what_operators_run_into_has_an_answer() {
         (Diagnostic::from(&forbidden(Denied::Clock)), "s3-clock", "clock"),
     ] {
         assert_eq!(diagnostic.code(), code, "{diagnostic}");
-        assert!(diagnostic.remedy().contains(answer), "{diagnostic}: {}", diagnostic.remedy());
+        assert!(diagnostic.remedy().contains(remedy), "{diagnostic}: {}", diagnostic.remedy());
     }
 }
 
 #[test]
-fn a_trouble_keeps_its_words_and_may_be_told_in_others() {
+fn diagnostic_message_can_be_replaced() {
     let error = BucketError::Missing("b".to_owned());
     let diagnostic = Diagnostic::from(&error);
     assert_eq!(diagnostic.to_string(), error.to_string());
-    let told = diagnostic.with_message("local bucket 'b' does not exist");
+    let replaced = diagnostic.with_message("local bucket 'b' does not exist");
     assert_eq!(
-        (told.cause(), told.to_string().as_str()),
+        (replaced.cause(), replaced.to_string().as_str()),
         (ErrorCode::BucketMissing, "local bucket 'b' does not exist")
     );
 }

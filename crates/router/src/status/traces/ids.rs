@@ -1,14 +1,15 @@
-//! What names a batch's trace, and which batches are traced: pure, and the same on every node.
+//! Trace and span ids, and W3C `traceparent` headers. Every node derives the same trace id and root span id from an
+//! operation's hash.
 
 #![expect(clippy::indexing_slicing, reason = "a hash is longer than any id")]
 
 use rhio_core::id::OpHash;
 pub use rhio_core::settings::traces::{Sample, trace_id};
 
-/// Domain of the root span's id.
+/// Domain separator for the root span's id.
 const ROOT: &[u8] = b"rhio trace root";
 
-/// The span that the author emits for an operation, and that other nodes name as their spans' parent.
+/// The id of the span that the author emits for an operation, which is the parent of other nodes' spans.
 pub fn root_id(operation: &OpHash) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(ROOT).update(operation.as_bytes());
@@ -19,28 +20,25 @@ fn first<const N: usize>(bytes: &[u8; 32]) -> [u8; N] {
     std::array::from_fn(|i| bytes[i])
 }
 
-/// The id of any other span.
+/// A random id for any other span.
 pub fn span_id() -> [u8; 8] {
-    // All zero means none.
+    // Zero is not a valid id.
     fastrand::u64(1..).to_be_bytes()
 }
 
-/// A span of somebody else's, as a W3C `traceparent` header names it.
+/// An application's span, from a W3C `traceparent` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Context {
-    /// Its trace.
     pub trace: [u8; 16],
-    /// The span.
     pub span: [u8; 8],
-    /// The header's flags.
     pub flags: u8,
 }
 
-/// Name of the header, compared without regard to case.
+/// The header's name, which is case-insensitive.
 pub const TRACEPARENT: &str = "traceparent";
 
 impl Context {
-    /// Reads `version-trace-span-flags`. Later versions may append fields; what is no valid header is nothing.
+    /// Parses `version-trace-span-flags`. Later versions may append fields. `None` if it is invalid.
     pub fn parse(value: &[u8]) -> Option<Self> {
         let (head, rest) = value.split_at_checked(55)?;
         let mut parts = head.split(|byte| *byte == b'-');
@@ -48,17 +46,17 @@ impl Context {
         let trace = field::<16>(parts.next()?)?;
         let span = field::<8>(parts.next()?)?;
         let flags = field::<1>(parts.next()?)?;
-        let whole = match version {
+        let has_valid_end = match version {
             [0] => rest.is_empty(),
             [0xff] => false,
             _ => rest.first().is_none_or(|byte| *byte == b'-'),
         };
-        let known = trace != [0; 16] && span != [0; 8];
-        (parts.next().is_none() && whole && known).then_some(Self { trace, span, flags: flags[0] })
+        let has_ids = trace != [0; 16] && span != [0; 8];
+        (parts.next().is_none() && has_valid_end && has_ids).then_some(Self { trace, span, flags: flags[0] })
     }
 }
 
-/// Lower case hex digits, exactly as many as needed.
+/// Decodes exactly `2 * N` lowercase hex digits.
 fn field<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     let lower = text.iter().all(|byte| !byte.is_ascii_uppercase());
@@ -73,7 +71,7 @@ mod tests {
         OpHash::from_bytes([byte; 32])
     }
 
-    /// Other nodes derive the same: these values never change. The roots were computed by b3sum.
+    /// Other nodes derive the same values, so they must never change. The roots were computed with b3sum.
     #[test]
     fn ids_of_known_hashes() {
         let hash = OpHash::from_bytes(std::array::from_fn(|i| i as u8));
@@ -88,21 +86,21 @@ mod tests {
     }
 
     #[test]
-    fn a_share_takes_its_part_and_a_smaller_one_a_part_of_it() {
-        let share = |share| Sample::of(share).unwrap();
+    fn sampling_is_proportional_and_nested() {
+        let ratio = |ratio| Sample::of(ratio).unwrap();
         let hashes: Vec<OpHash> =
             (0..10_000u32).map(|i| OpHash::from_bytes(*blake3::hash(&i.to_be_bytes()).as_bytes())).collect();
-        let taken = |sample: Sample| hashes.iter().filter(|hash| sample.takes(hash)).count();
-        assert_eq!((taken(share(0.0)), taken(share(1.0)), taken(Sample::ALL)), (0, 10_000, 10_000));
-        assert!((900..1100).contains(&taken(share(0.1))), "{}", taken(share(0.1)));
-        let (less, more) = (share(0.1), share(0.4));
+        let sampled = |sample: Sample| hashes.iter().filter(|hash| sample.takes(hash)).count();
+        assert_eq!((sampled(ratio(0.0)), sampled(ratio(1.0)), sampled(Sample::ALL)), (0, 10_000, 10_000));
+        assert!((900..1100).contains(&sampled(ratio(0.1))), "{}", sampled(ratio(0.1)));
+        let (less, more) = (ratio(0.1), ratio(0.4));
         assert!(hashes.iter().all(|hash| !less.takes(hash) || more.takes(hash)));
         // The largest and the smallest trace id.
-        assert!(Sample::ALL.takes(&hash(0xff)) && !share(0.999).takes(&hash(0xff)) && share(0.001).takes(&hash(0)));
+        assert!(Sample::ALL.takes(&hash(0xff)) && !ratio(0.999).takes(&hash(0xff)) && ratio(0.001).takes(&hash(0)));
     }
 
     #[test]
-    fn only_numbers_from_0_to_1_are_shares() {
+    fn sample_ratio_must_be_between_0_and_1() {
         for text in ["0", "1", "1.0", "0.25", "1e-3"] {
             assert!(text.parse::<Sample>().is_ok(), "{text}");
         }
@@ -113,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_traceparent_is_read_as_w3c_says() {
+    fn traceparent_is_parsed_as_specified() {
         let good = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
         let context = Context::parse(good.as_bytes()).unwrap();
         assert_eq!(hex::encode(context.trace), "0af7651916cd43dd8448eb211c80319c");

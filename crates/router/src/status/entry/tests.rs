@@ -1,0 +1,117 @@
+
+use rhio_core::id::LogId;
+
+use super::*;
+
+fn lag(messages: Option<u64>) -> Lag {
+    Lag { messages, bytes: None }
+}
+
+#[test]
+fn lag_age_is_unknown_without_a_bound() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    assert_eq!(entry.report().lag_age, None);
+    entry.set_lag(lag(Some(3)));
+    assert_eq!(entry.report().lag_age, None, "nothing bounds the age");
+    entry.set_lag(lag(Some(0)));
+    assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
+    entry.set_lag(lag(Some(1)));
+    assert!(entry.report().lag_age.is_some_and(|age| age < Duration::from_secs(60)));
+    entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is offline"));
+    assert_eq!((entry.report().lag_age, entry.report().lag), (None, Lag::default()));
+}
+
+#[test]
+fn waiting_or_slow_start_is_logged_every_minute() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let (begun, second) = (Instant::now(), Duration::from_secs(1));
+    let logged = |at: u32| entry.due_reminder(begun + at * second);
+    assert_eq!(logged(50), None);
+    assert_eq!(logged(61).map(|diagnostic| diagnostic.cause()), Some(ErrorCode::NotStarted));
+    assert_eq!((logged(62), logged(120)), (None, None));
+    assert!(logged(122).is_some());
+    entry.progress(Count::default());
+    assert_eq!(logged(200), None, "it has made progress");
+    entry.active();
+    assert_eq!(logged(300), None);
+    entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is offline"));
+    assert_eq!(logged(50), None, "it was just logged");
+    assert_eq!(logged(400), Some(Diagnostic::new(ErrorCode::NotConnected, "the author is offline")));
+    assert_eq!(logged(459), None);
+}
+
+#[test]
+fn flapping_entry_is_rate_limited() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let is_logged = || {
+        let before = entry.with(|inner| inner.logged_at);
+        entry.active();
+        entry.waiting(Diagnostic::new(ErrorCode::StreamFullBytes, "full"));
+        entry.with(|inner| inner.logged_at) != before
+    };
+    assert_eq!((0..20).filter(|_| is_logged()).count(), MAX_CHANGES as usize);
+    assert_eq!(
+        entry.due_reminder(Instant::now() + LOG_INTERVAL),
+        Some(Diagnostic::new(ErrorCode::StreamFullBytes, "full"))
+    );
+}
+
+#[test]
+fn last_applied_record_bounds_the_lag_age() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let end = LogEnd { log: LogId::from_bytes([1; 32]), head: None, total: Count::default(), source: Some(1) };
+    entry.set_end(end, Some(SystemTime::now() - Duration::from_secs(3600)));
+    entry.set_lag(lag(Some(5)));
+    let age = entry.report().lag_age.unwrap();
+    assert!((3600..3700).contains(&age.as_secs()), "{age:?}");
+    // The author's clock may be ahead of ours.
+    entry.set_end(end, Some(SystemTime::now() + Duration::from_secs(3600)));
+    assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
+}
+
+#[test]
+fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let causes = |after: Duration| {
+        let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
+        conditions.iter().map(Diagnostic::cause).collect::<Vec<_>>()
+    };
+    assert_eq!((causes(Duration::ZERO), causes(LOG_INTERVAL)), (vec![], vec![ErrorCode::NotStarted]));
+    entry.active();
+    assert_eq!(causes(LOG_INTERVAL), []);
+    entry.diagnostic(&Diagnostic::new(ErrorCode::StreamAltered, "message 2"));
+    assert_eq!(causes(Duration::ZERO), [ErrorCode::StreamAltered]);
+}
+
+#[test]
+fn rejections_are_counted_by_reason() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let diagnostic = Diagnostic::new(ErrorCode::Violation, "no");
+    entry.refused(Rejection::Digest, &diagnostic);
+    entry.refused_part(Rejection::Other, &diagnostic);
+    assert_eq!(entry.report().rejections, [0, 0, 1, 0, 1]);
+}
+
+#[test]
+fn errors_are_counted_by_code_and_a_persistent_one_counts_once() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let offline = |message: &str| Diagnostic::new(ErrorCode::NotConnected, message);
+    entry.waiting(offline("not connected"));
+    entry.waiting(offline("not connected, still"));
+    entry.waiting(Diagnostic::new(ErrorCode::StreamMissing, "no stream"));
+    entry.waiting(offline("not connected"));
+    entry.active();
+    entry.waiting(offline("not connected"));
+    entry.diagnostic(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
+    entry.unreplicable("a message");
+    let counts: Vec<_> = entry.report().errors.iter().collect();
+    let expected = [
+        (ErrorCode::StreamMissing, 1),
+        (ErrorCode::Unreplicable, 1),
+        (ErrorCode::NotConnected, 3),
+        (ErrorCode::KeyTaken, 1),
+    ];
+    assert_eq!(counts, expected);
+    let last = entry.report().last_error.unwrap().diagnostic;
+    assert_eq!((last.code(), last.to_string().as_str()), ("message-not-replicable", "a message"));
+}
