@@ -119,6 +119,6 @@ fn observe(config: &Config, me: PublicKey, port: &Port) -> Result<Arc<Overview>>
     overview.configure(config);
     overview.checks.name(Subject::Network, listens.join(", "));
     summary::expect(&overview.checks, config);
-    overview.checks.note(&Subject::Network, Ok(()));
+    overview.checks.record(&Subject::Network, Ok(()));
     Ok(Arc::new(overview))
 }

@@ -1,5 +1,5 @@
-//! Notices when files change. Their content is compared, because in Kubernetes a path leads through symbolic links that are
-//! swapped, and no event tells of that.
+//! Detects changes to files by polling their content. In Kubernetes a path leads through symbolic links that are
+//! swapped, which causes no file system event.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,20 +22,20 @@ pub struct FileWatcher {
 }
 
 impl FileWatcher {
-    /// Takes what is there now as seen.
+    /// Starts from the current content.
     pub fn new(path: Option<PathBuf>, every: Duration) -> Self {
         let seen = path.as_deref().and_then(read);
         Self::since(path, seen, every)
     }
 
-    /// Takes as seen what was read before: what has been written since then counts as a change.
+    /// Starts from content that was read earlier, so that any later write counts as a change.
     pub fn since(path: Option<PathBuf>, seen: Option<Hash>, every: Duration) -> Self {
         let mut interval = tokio::time::interval(every);
         interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         Self { seen: path.map(|path| (path, seen)).into_iter().collect(), unsettled: None, interval }
     }
 
-    /// Watches these files from now on, and takes new ones as seen. Returns whether there are new ones.
+    /// Replaces the watched files, and starts new ones from their current content. Returns whether there are new ones.
     pub fn watch(&mut self, paths: impl Iterator<Item = PathBuf>) -> bool {
         let before = std::mem::take(&mut self.seen);
         for path in paths {
@@ -50,8 +50,8 @@ impl FileWatcher {
         *self.seen.get(path)?
     }
 
-    /// Takes what is there now as seen, because it is about to be loaded. Otherwise a file that is loaded on a signal and
-    /// changed back before the next poll would never be loaded again.
+    /// Marks the current content as seen, because it is about to be loaded. Otherwise a file that is loaded on a signal
+    /// and changed back before the next poll would never be loaded again.
     pub fn mark_seen(&mut self) {
         (self.seen, self.unsettled) = (self.poll(), None);
     }

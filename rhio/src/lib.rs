@@ -1,4 +1,4 @@
-//! rhio's daemon as a library: what `main.rs` puts together, and what integration tests look at.
+//! rhio's daemon and CLI as a library, for `main.rs` and the integration tests.
 
 #![forbid(unsafe_code)]
 

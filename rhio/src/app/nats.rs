@@ -52,7 +52,7 @@ impl Connection {
             fail_fast = false;
         };
         adopt(&client, replica_id);
-        checks.note(&Subject::Nats, Ok(()));
+        checks.record(&Subject::Nats, Ok(()));
         let mut retry = Retry::new(checks, Subject::State);
         loop {
             match StateStore::open(&client, &config.state, me).await {
@@ -124,18 +124,18 @@ impl<'a> Retry<'a> {
         }
     }
 
-    async fn after(&mut self, diagnostic: Diagnostic, words: String) {
+    async fn after(&mut self, diagnostic: Diagnostic, message: String) {
         let code = diagnostic.code();
-        if words != self.last_error {
+        if message != self.last_error {
             self.throttle.reset();
         }
         if self.throttle.allow(Instant::now()) {
-            error!(code = code, "{words}; retrying");
+            error!(code = code, "{message}; retrying");
         } else {
-            debug!(code, "{words}; retrying");
+            debug!(code, "{message}; retrying");
         }
-        self.last_error = words;
-        self.checks.note(&self.subject, Err(diagnostic));
+        self.last_error = message;
+        self.checks.record(&self.subject, Err(diagnostic));
         tokio::time::sleep(self.backoff.next_delay()).await;
     }
 }

@@ -41,7 +41,7 @@ pub struct Node {
     checks: Option<AbortOnDropHandle<()>>,
 }
 
-/// What becomes of a client.
+/// What a reload does with a client.
 enum Step<T> {
     Keep,
     /// It takes the new credentials.
@@ -119,7 +119,7 @@ impl Node {
                 self.apply(replica, plan).await?;
             }
             health.pending(&pending);
-            // Last, so that whoever sees the revision also sees its entries and what is still pending.
+            // Set last, so that a client that sees the revision also sees its entries and pending changes.
             self.overview.reload.set_revision(self.applied.config.revision.clone());
             if is_starting {
                 info!(code = "running", "rhio is running");

@@ -24,7 +24,7 @@ pub struct Update {
     pub why: Option<&'static str>,
 }
 
-/// How the way to a server differs between two revisions.
+/// How the connection settings of a server differ between two revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     None,

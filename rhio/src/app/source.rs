@@ -58,7 +58,7 @@ impl<'a> Source<'a> {
                     ControlEvent::Stop(signal) => return signal,
                     ControlEvent::Reload(why) => (why, false),
                 },
-                // An invalid configuration does not tell which files it names, and one of them may be all that is missing.
+                // The files that an invalid configuration names are unknown, and creating one of them may fix it.
                 () = tokio::time::sleep(POLL), if is_invalid => (FILE_CHANGED, true),
             };
             let outcome = self.load();

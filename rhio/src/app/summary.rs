@@ -76,7 +76,7 @@ pub fn reloaded(config: &Config, why: &str) {
     );
 }
 
-/// Names the servers, streams and buckets that the health checks look at.
+/// Sets the servers, streams and buckets that the health checks cover.
 pub fn expect(checks: &Checks, config: &Config) {
     let servers: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
     checks.name(Subject::Nats, servers.join(", "));

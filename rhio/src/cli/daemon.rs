@@ -17,7 +17,8 @@ use crate::{app, node_key, relay};
 
 /// The log target of startup events.
 const TARGET: &str = "rhio";
-/// Threads for tasks, at most. A pod without a limit sees all cores of its host, and the allocator keeps memory for each thread.
+/// The maximum number of worker threads. A pod without a limit sees all cores of its host, and the allocator keeps
+/// memory for each thread.
 const MAX_WORKERS: usize = 8;
 
 pub fn run(cli: &Invocation) -> ExitCode {
@@ -71,8 +72,7 @@ fn load_key(loaded: &Loaded, json: bool) -> Result<SigningKey, ExitCode> {
     Ok(identity.signing_key().clone())
 }
 
-/// Many systems let a program have 1024 files and connections until it asks for more. Objects on their way into buckets alone
-/// may need more.
+/// Raises the soft limit on open files. It is often 1024, and object transfers alone may need more.
 fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -118,7 +118,7 @@ where
     let signals = runtime.block_on(watching).map_err(|error| failed(&error, json))?;
     raise_file_limit();
     let outcome = runtime.block_on(start(signals));
-    // Tasks of libraries may still sit in a system call.
+    // Tasks of libraries may still be blocked in a system call.
     runtime.shutdown_timeout(Duration::from_millis(500));
     outcome.map_err(|error| {
         tracing::error!(target: TARGET, code = "startup_failed", "failed to start: {error:#}");

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_status_takes() {
+    fn status_options_are_parsed() {
         let parsed = |line: &[&str]| match Cli::try_parse_from(line) {
             Ok(Cli { command: Some(Command::Status(args)), options }) => Some(args.options(options.json)),
             _ => None,

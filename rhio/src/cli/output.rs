@@ -8,7 +8,7 @@ use rhio_api::model::Failure;
 
 use crate::terminal;
 
-/// Columns where there is no terminal.
+/// The width without a terminal.
 const WIDTH: usize = 80;
 /// Wider than this, lines are hard to follow.
 const MAX_WIDTH: usize = 160;

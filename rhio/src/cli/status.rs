@@ -105,7 +105,7 @@ fn show(reply: &StatusReply, wanted: Wanted<'_>, options: &StatusOptions) -> io:
     out.write_all(render(&reply.status, &View { width, colour: colour(), before: None }).as_bytes())
 }
 
-/// Shows it until a signal comes.
+/// Refreshes the status until a signal arrives.
 async fn watch(poller: &mut StatusPoller<'_>, wanted: Wanted<'_>, options: &StatusOptions) -> ExitCode {
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
@@ -145,7 +145,7 @@ async fn watch(poller: &mut StatusPoller<'_>, wanted: Wanted<'_>, options: &Stat
     }
 }
 
-/// Where the status is drawn again and again. Without a terminal, each drawing is a block of its own.
+/// Redraws the status in place. Without a terminal, each refresh is appended as a block.
 struct Screen {
     cleared: bool,
 }
@@ -165,10 +165,10 @@ impl Screen {
     }
 }
 
-/// As many lines as there is room for, each clearing what was to its right.
+/// The lines that fit the screen, each clearing the rest of its row.
 fn drawn(text: &str, height: usize) -> String {
     let lines: Vec<_> = text.lines().collect();
-    // The line behind the last one is where the cursor stands.
+    // The cursor needs the row after the last line.
     let room = height.saturating_sub(1).max(1);
     if lines.len() <= room {
         return lines.iter().map(|line| format!("{line}\x1b[K\n")).collect();
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_drawn_fits_the_screen() {
+    fn output_is_truncated_to_the_screen() {
         assert_eq!(drawn("a\nb\n", 3), "a\x1b[K\nb\x1b[K\n");
         assert_eq!(
             drawn("a\nb\nc\nd\n", 4),

@@ -1,4 +1,5 @@
-//! Looks at what the node needs, all the time, so that an answer about its health costs nothing and is never old.
+//! Health checks of the node's dependencies. They run in the background, so a health request sends no request of its
+//! own and gets a recent result.
 //!
 //! S3 requests may be billed, so a healthy bucket's check reuses a recent listing until any request to that bucket fails.
 //! With many streams, a stream's check likewise reuses a recent poll.
@@ -21,21 +22,21 @@ use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode};
 
 use super::s3_retries::RetryTracker;
 
-/// Time between two looks.
-const PERIOD: Duration = Duration::from_secs(3);
-/// How long an answer may take.
-const DEADLINE: Duration = Duration::from_secs(3);
-/// A result that is older counts for nothing: whoever looks must be stuck.
-const STALE: Duration = Duration::from_secs(20);
-/// Requests under way at once to look at streams and buckets.
-const MAX_TOGETHER: usize = 32;
+/// The interval between checks.
+const INTERVAL: Duration = Duration::from_secs(3);
+/// The timeout of one check.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// An older result is reported as unknown, because the checking task must be stuck.
+const MAX_AGE: Duration = Duration::from_secs(20);
+/// The maximum number of checks in flight.
+const MAX_IN_FLIGHT: usize = 32;
 
-/// What is looked at.
+/// A dependency that is checked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The NATS server and its JetStream.
     Nats,
-    /// rhio's own stream.
+    /// The state stream.
     State,
     /// The UDP port.
     Network,
@@ -46,7 +47,7 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// What kind of thing it is, as metrics have it.
+    /// Its `check` label in metrics.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Nats => "nats",
@@ -67,7 +68,7 @@ struct Probe {
     checked: Option<tokio::time::Instant>,
     /// What a bucket is checked for.
     uses: Vec<BucketUse>,
-    /// They have changed since the last check.
+    /// The uses have changed since the last check.
     has_new_uses: bool,
     /// A subscription creates this stream.
     is_creatable: bool,
@@ -80,7 +81,7 @@ impl Probe {
     }
 }
 
-/// The results. Cheap to clone.
+/// The latest result of each check. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Checks {
     probes: Arc<RwLock<BTreeMap<Subject, Probe>>>,
@@ -89,7 +90,8 @@ pub struct Checks {
 }
 
 impl Checks {
-    /// What is to be looked at besides NATS, the state stream and the network. Results of the rest are dropped.
+    /// Sets the streams and buckets to check, besides NATS, the state stream and the network. Drops the results of any
+    /// others.
     pub fn expect(&self, streams: BTreeSet<String>, buckets: BTreeMap<String, Vec<BucketUse>>) {
         let mut probes = self.probes.write();
         let streams = streams.into_iter().map(Subject::Stream);
@@ -122,17 +124,17 @@ impl Checks {
         self.names.write().insert(subject, name);
     }
 
-    /// Notes what a look showed.
-    pub fn note(&self, subject: &Subject, result: Result<(), Diagnostic>) {
+    /// Records the result of a check.
+    pub fn record(&self, subject: &Subject, result: Result<(), Diagnostic>) {
         let mut probes = self.probes.write();
-        // What is not expected any more is not looked at.
+        // A reload may have removed it while it was checked.
         let Some(probe) = probes.get_mut(subject) else { return };
         let now = SystemTime::now();
         probe.ok = Some(result.is_ok());
         probe.at = Some(now);
         probe.checked = Some(tokio::time::Instant::now());
-        if let Err(trouble) = result {
-            probe.error = Some(LastError { diagnostic: trouble, at: now });
+        if let Err(diagnostic) = result {
+            probe.error = Some(LastError { diagnostic, at: now });
         }
     }
 
@@ -145,7 +147,7 @@ impl Checks {
                 Subject::Stream(name) | Subject::Bucket(name) => name.clone(),
                 other => names.get(other).cloned().unwrap_or_else(|| other.kind().to_owned()),
             };
-            let stale = probe.checked.is_some_and(|checked| checked.elapsed() > STALE);
+            let stale = probe.checked.is_some_and(|checked| checked.elapsed() > MAX_AGE);
             let state = match probe.ok {
                 Some(true) if !stale => CheckState::Ok,
                 Some(false) if !stale => CheckState::Failing,
@@ -196,88 +198,89 @@ pub struct Dependencies {
 }
 
 /// Runs the checks until dropped.
-pub async fn run(needed: Dependencies, checks: Checks) {
-    let mut tick = tokio::time::interval(PERIOD);
+pub async fn run(dependencies: Dependencies, checks: Checks) {
+    let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut retries = RetryTracker::default();
     loop {
-        let problem = needed.buckets.stats().and_then(|stats| retries.sample(&stats, tokio::time::Instant::now()));
+        let problem =
+            dependencies.buckets.stats().and_then(|stats| retries.sample(&stats, tokio::time::Instant::now()));
         *checks.s3_retries.write() = problem;
         tick.tick().await;
-        look(&needed, &checks).await;
+        check_all(&dependencies, &checks).await;
     }
 }
 
-async fn look(needed: &Dependencies, checks: &Checks) {
+async fn check_all(dependencies: &Dependencies, checks: &Checks) {
     let subjects = checks.subjects();
     // A standby has no pollers, so the streams count too.
     let streams = subjects.iter().filter(|subject| matches!(subject, Subject::Stream(_))).count();
-    let interval = idle_interval(streams).max(needed.client.idle_interval());
-    let stream_max_age = if interval.is_zero() { interval } else { interval + PERIOD };
-    for some in subjects.chunks(MAX_TOGETHER) {
-        join_all(some.iter().map(|subject| async {
-            let probe = tokio::time::timeout(DEADLINE, probe(needed, checks, subject, stream_max_age));
-            let result = probe.await.unwrap_or_else(|_| Err(silent(needed, subject)));
-            checks.note(subject, result);
+    let interval = idle_interval(streams).max(dependencies.client.idle_interval());
+    let stream_max_age = if interval.is_zero() { interval } else { interval + INTERVAL };
+    for batch in subjects.chunks(MAX_IN_FLIGHT) {
+        join_all(batch.iter().map(|subject| async {
+            let probe = tokio::time::timeout(TIMEOUT, probe(dependencies, checks, subject, stream_max_age));
+            let result = probe.await.unwrap_or_else(|_| Err(timeout_error(dependencies, subject)));
+            checks.record(subject, result);
         }))
         .await;
     }
 }
 
-fn silent(needed: &Dependencies, subject: &Subject) -> Diagnostic {
+fn timeout_error(dependencies: &Dependencies, subject: &Subject) -> Diagnostic {
     let cause = match subject {
         Subject::Nats | Subject::State | Subject::Stream(_) => ErrorCode::NatsSilent,
         Subject::Bucket(_) => ErrorCode::BucketUnavailable,
         Subject::Network => ErrorCode::NoSocket,
     };
-    let retry = needed
+    let retry = dependencies
         .buckets
         .stats()
         .and_then(|stats| stats.last_retry)
-        .filter(|(at, _)| matches!(subject, Subject::Bucket(_)) && at.elapsed().is_ok_and(|age| age <= DEADLINE));
+        .filter(|(at, _)| matches!(subject, Subject::Bucket(_)) && at.elapsed().is_ok_and(|age| age <= TIMEOUT));
     let retry = retry.map(|(_, error)| format!("; last error: {error}")).unwrap_or_default();
-    Diagnostic::new(cause, format!("health check timed out after {} s{retry}", DEADLINE.as_secs()))
+    Diagnostic::new(cause, format!("health check timed out after {} s{retry}", TIMEOUT.as_secs()))
 }
 
 async fn probe(
-    needed: &Dependencies,
+    dependencies: &Dependencies,
     checks: &Checks,
     subject: &Subject,
     stream_max_age: Duration,
 ) -> Result<(), Diagnostic> {
     match subject {
-        // Whether JetStream answers, the state stream shows.
-        Subject::Nats => connected(needed),
+        // The check of the state stream covers JetStream.
+        Subject::Nats => connected(dependencies),
         Subject::State => {
-            connected(needed)?;
-            let result = needed.state.look().await;
+            connected(dependencies)?;
+            let result = dependencies.state.look().await;
             if result.is_err() {
                 // On an idle node nothing else recreates a deleted stream. The next check reports what still fails.
-                let _ = Box::pin(needed.state.ensure()).await;
+                let _ = Box::pin(dependencies.state.ensure()).await;
             }
             result.map_err(|error| (&error).into())
         }
         Subject::Network => Ok(()),
         Subject::Stream(name) => {
-            connected(needed)?;
-            let found = Survey::new(&needed.client, DEADLINE).check_stream(name, stream_max_age).await;
+            connected(dependencies)?;
+            let found = Survey::new(&dependencies.client, TIMEOUT).check_stream(name, stream_max_age).await;
             found.map_err(|error| (&error).into())
         }
         Subject::Bucket(name) => {
             let (uses, has_passed) = checks.begin_bucket_check(subject);
-            let max_age = has_passed.then(|| polling::max_check_age(needed.poll_interval));
-            needed.buckets.check(name, &uses, max_age).await
+            let max_age = has_passed.then(|| polling::max_check_age(dependencies.poll_interval));
+            dependencies.buckets.check(name, &uses, max_age).await
         }
     }
 }
 
-/// A client without a connection waits for one, so nothing is asked of it.
-fn connected(needed: &Dependencies) -> Result<(), Diagnostic> {
-    if needed.client.is_connected() {
+/// Fails at once without a connection, because a request would wait for one.
+fn connected(dependencies: &Dependencies) -> Result<(), Diagnostic> {
+    if dependencies.client.is_connected() {
         return Ok(());
     }
-    Err(match needed.client.refusal() {
-        Some(words) => Diagnostic::new(ErrorCode::NatsCredentials, words),
+    Err(match dependencies.client.refusal() {
+        Some(message) => Diagnostic::new(ErrorCode::NatsCredentials, message),
         None => Diagnostic::new(ErrorCode::NatsLost, "not connected to NATS"),
     })
 }
@@ -290,9 +293,9 @@ mod tests {
     async fn a_result_expires_although_the_system_clock_does_not_advance() {
         let checks = Checks::default();
         checks.expect(BTreeSet::new(), BTreeMap::new());
-        checks.note(&Subject::Nats, Ok(()));
+        checks.record(&Subject::Nats, Ok(()));
         assert_eq!(checks.list()[0].1.state, CheckState::Ok);
-        tokio::time::advance(STALE + PERIOD).await;
+        tokio::time::advance(MAX_AGE + INTERVAL).await;
         assert_eq!(checks.list()[0].1.state, CheckState::Unknown);
     }
 
@@ -300,14 +303,14 @@ mod tests {
     fn a_result_is_kept_while_it_is_expected() {
         let checks = Checks::default();
         let stream = Subject::Stream("s".to_owned());
-        checks.note(&stream, Ok(()));
-        assert!(checks.list().is_empty(), "nobody expects it");
+        checks.record(&stream, Ok(()));
+        assert!(checks.list().is_empty(), "an unexpected result is dropped");
         checks.expect(["s".to_owned()].into(), BTreeMap::new());
         let state = |checks: &Checks| checks.list().into_iter().find(|(s, _)| *s == stream).map(|(_, c)| c.state);
         assert_eq!(state(&checks), Some(CheckState::Unknown));
-        checks.note(&stream, Err(Diagnostic::new(ErrorCode::StreamMissing, "gone")));
+        checks.record(&stream, Err(Diagnostic::new(ErrorCode::StreamMissing, "gone")));
         assert_eq!(state(&checks), Some(CheckState::Failing));
-        checks.note(&stream, Ok(()));
+        checks.record(&stream, Ok(()));
         let (_, check) = checks.list().into_iter().find(|(s, _)| *s == stream).unwrap();
         assert_eq!((check.state, check.last_error.as_deref()), (CheckState::Ok, Some("gone")));
         checks.expect(BTreeSet::new(), BTreeMap::new());

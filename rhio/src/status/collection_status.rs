@@ -71,7 +71,8 @@ fn member(status: MemberStatus) -> CollectionMember {
     }
 }
 
-/// What degrades health, each with what it is about. A rejected delta does not: it blocks nothing, and stays for ever.
+/// The errors that degrade health, each with the name of what it affects. A rejected delta is not one: it blocks
+/// nothing, and is never removed.
 pub fn conditions(collection: &CollectionStatus) -> impl Iterator<Item = (String, Diagnostic)> {
     // A name without a key makes the members differ from every other site's, whatever the configurations say.
     let has_unresolved = collection.members.iter().any(|member| member.state == MemberState::Unresolved.as_str());

@@ -7,13 +7,13 @@ use rhio_router::{Diagnostic, ErrorCode};
 /// Characters of a configuration error that are shown. The log has all of it.
 const MAX_ERROR_CHARS: usize = 500;
 
-/// One of them.
+/// An error that degrades health.
 #[derive(Clone, Debug)]
 pub struct Condition {
-    /// What it is about, such as `configuration`.
+    /// What it affects, such as `configuration`.
     pub what: String,
-    /// What is wrong.
-    pub trouble: Diagnostic,
+    /// The error.
+    pub diagnostic: Diagnostic,
 }
 
 /// How the configuration file differs from what is in effect.
@@ -37,8 +37,8 @@ impl ReloadStatus {
             let more = if lines.next().is_some() { " (see the log for more errors)" } else { "" };
             Diagnostic::new(ErrorCode::ReloadRefused, format!("failed to reload: {first}{more}"))
         });
-        let words = format!("changed keys need a restart to take effect: {}", needs_restart.join(", "));
-        let restart = (!needs_restart.is_empty()).then(|| Diagnostic::new(ErrorCode::RestartRequired, words));
+        let message = format!("changed keys need a restart to take effect: {}", needs_restart.join(", "));
+        let restart = (!needs_restart.is_empty()).then(|| Diagnostic::new(ErrorCode::RestartRequired, message));
         let mut reload = self.0.lock();
         (reload.refused, reload.restart) = (refused, restart);
     }
@@ -67,6 +67,6 @@ impl ReloadStatus {
 
 /// All conditions that hold now: the configuration's, and the router's.
 pub fn collect(reload: &ReloadStatus, router: &[(String, Diagnostic)]) -> Vec<Condition> {
-    let configuration = reload.conditions().into_iter().map(|trouble| ("configuration".to_owned(), trouble));
-    configuration.chain(router.iter().cloned()).map(|(what, trouble)| Condition { what, trouble }).collect()
+    let configuration = reload.conditions().into_iter().map(|diagnostic| ("configuration".to_owned(), diagnostic));
+    configuration.chain(router.iter().cloned()).map(|(what, diagnostic)| Condition { what, diagnostic }).collect()
 }

@@ -1,4 +1,4 @@
-//! The verdict on the node, and what is wrong in words: pure.
+//! Derives the node's health, readiness and list of problems from its checks and status. No IO.
 
 use std::sync::Arc;
 
@@ -12,36 +12,36 @@ use rhio_router::ErrorCode;
 use super::checks::Subject;
 use super::conditions::Condition;
 
-/// The code of what was not looked at yet.
-const NOT_KNOWN: &str = "not-known-yet";
+/// The error code of a check without a recent result.
+const UNKNOWN_CODE: &str = "not-known-yet";
 /// Addresses that are listed for an unreachable peer.
 const MAX_ADDRESSES: usize = 4;
 
-/// Everything that a verdict rests on.
+/// The inputs of [`evaluate`].
 #[derive(Debug)]
-pub struct Evidence<'a> {
-    /// Results of looking.
+pub struct Inputs<'a> {
+    /// The latest result of each health check.
     pub checks: &'a [(Subject, Check)],
-    /// What the node offers.
+    /// The publications.
     pub publications: &'a [Publication],
-    /// What it wants.
+    /// The subscriptions.
     pub subscriptions: &'a [Subscription],
-    /// Known nodes.
+    /// The known and the connected peers.
     pub peers: &'a [Peer],
-    /// Proofs that authors have signed two versions of a log, found lately.
+    /// Recently detected log forks.
     pub forks: &'a [Arc<Fork>],
-    /// What else needs an operator, or has lost data.
+    /// Further errors that need an operator, or that report lost data.
     pub conditions: &'a [Condition],
 }
 
-/// Judges.
-pub fn judge(evidence: &Evidence) -> Health {
+/// Computes the health. An entry's error is omitted if a failing check or an offline author explains it.
+pub fn evaluate(inputs: &Inputs) -> Health {
     let find = |wanted: &Subject| {
-        let found = evidence.checks.iter().find(|(subject, _)| subject == wanted);
+        let found = inputs.checks.iter().find(|(subject, _)| subject == wanted);
         found.map_or_else(|| unknown(wanted.kind()), |(_, check)| check.clone())
     };
     let all = |wanted: fn(&Subject) -> bool| {
-        evidence.checks.iter().filter(|(subject, _)| wanted(subject)).map(|(_, check)| check.clone()).collect()
+        inputs.checks.iter().filter(|(subject, _)| wanted(subject)).map(|(_, check)| check.clone()).collect()
     };
     let (nats, state, network) = (find(&Subject::Nats), find(&Subject::State), find(&Subject::Network));
     let streams: Vec<Check> = all(|subject| matches!(subject, Subject::Stream(_)));
@@ -56,39 +56,40 @@ pub fn judge(evidence: &Evidence) -> Health {
         }
     }
     problems.extend(failing("UDP port", &network));
-    problems.extend(evidence.forks.iter().map(|fork| forked(fork, evidence.peers)));
+    problems.extend(inputs.forks.iter().map(|fork| forked(fork, inputs.peers)));
     for bucket in &buckets {
         problems.extend(failing("bucket", bucket));
     }
-    let dead = [&nats, &state, &network].iter().any(|check| check.state != CheckState::Ok);
-    let works = |check: &Check| check.state == CheckState::Ok;
-    let ready = !dead && streams.iter().chain(&buckets).all(works);
+    let is_down = [&nats, &state, &network].iter().any(|check| check.state != CheckState::Ok);
+    let is_ok = |check: &Check| check.state == CheckState::Ok;
+    let ready = !is_down && streams.iter().chain(&buckets).all(is_ok);
 
-    let unconnected = evidence.peers.iter().filter(|peer| peer.wanted && !peer.connected);
-    let away: Vec<&Peer> = unconnected.filter(|peer| !is_reached_via_replica(peer, evidence.subscriptions)).collect();
+    let unconnected = inputs.peers.iter().filter(|peer| peer.wanted && !peer.connected);
+    let offline: Vec<&Peer> = unconnected.filter(|peer| !is_reached_via_replica(peer, inputs.subscriptions)).collect();
     if nats.state == CheckState::Ok {
-        problems.extend(away.iter().map(|peer| not_connected(peer)));
-        let is_away = |author: &str| away.iter().any(|peer| peer.public_key == author);
-        let broken = |local: Option<&String>, checks: &[Check]| {
-            local.is_some_and(|local| checks.iter().any(|check| check.name == *local && !works(check)))
+        problems.extend(offline.iter().map(|peer| not_connected(peer)));
+        let is_offline = |author: &str| offline.iter().any(|peer| peer.public_key == author);
+        let is_failing = |local: Option<&String>, checks: &[Check]| {
+            local.is_some_and(|local| checks.iter().any(|check| check.name == *local && !is_ok(check)))
         };
-        for entry in evidence.subscriptions {
-            let told = is_away(&entry.author)
-                || broken(entry.stream.as_ref(), &streams)
-                || broken(entry.bucket.as_ref(), &buckets);
+        for entry in inputs.subscriptions {
+            let is_explained = is_offline(&entry.author)
+                || is_failing(entry.stream.as_ref(), &streams)
+                || is_failing(entry.bucket.as_ref(), &buckets);
             let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
             let what = format!("subscription{label} to '{}' of {}", entry.name, entry.author_title());
-            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !told));
+            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained));
         }
-        for entry in evidence.publications {
-            let told = broken(entry.stream.as_ref(), &streams) || broken(entry.bucket.as_ref(), &buckets);
+        for entry in inputs.publications {
+            let is_explained =
+                is_failing(entry.stream.as_ref(), &streams) || is_failing(entry.bucket.as_ref(), &buckets);
             let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
             let what = format!("publication{label} of '{}'", entry.name);
-            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !told));
+            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained));
         }
     }
-    problems.extend(evidence.conditions.iter().map(degrading));
-    let status = match (dead, problems.is_empty() && ready) {
+    problems.extend(inputs.conditions.iter().map(degrading));
+    let status = match (is_down, problems.is_empty() && ready) {
         (true, _) => Verdict::Error,
         (false, true) => Verdict::Running,
         (false, false) => Verdict::Degraded,
@@ -102,7 +103,7 @@ pub fn is_reached_via_replica(peer: &Peer, subscriptions: &[Subscription]) -> bo
     to_peer.peek().is_some() && to_peer.all(|entry| entry.via_replica)
 }
 
-/// The part of it that `/readyz` tells.
+/// The response of `/readyz`.
 pub fn readiness(health: &Health, config_revision: Option<String>) -> Readiness {
     let reasons = health.problems.iter().filter(|problem| problem.blocks_readiness).cloned().collect();
     Readiness { ready: health.ready, reasons, config_revision }
@@ -126,7 +127,7 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
         CheckState::Unknown => Some(Problem {
             what,
             problem: "no recent health check result".to_owned(),
-            code: NOT_KNOWN.to_owned(),
+            code: UNKNOWN_CODE.to_owned(),
             remedy: "wait a few seconds; rhio is starting or busy".to_owned(),
             blocks_readiness: true,
         }),
@@ -149,17 +150,17 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
     }
 }
 
-/// What is behind a trouble that is known by its code; a newer program may have codes that this one has not.
+/// Parses an error code. A newer release may send codes that this one lacks.
 fn cause(code: Option<&String>) -> ErrorCode {
     code.and_then(|code| ErrorCode::find(code)).unwrap_or(ErrorCode::Internal)
 }
 
-fn degrading(Condition { what, trouble }: &Condition) -> Problem {
+fn degrading(Condition { what, diagnostic }: &Condition) -> Problem {
     Problem {
         what: what.clone(),
-        problem: trouble.to_string(),
-        code: trouble.code().to_owned(),
-        remedy: trouble.remedy().to_owned(),
+        problem: diagnostic.to_string(),
+        code: diagnostic.code().to_owned(),
+        remedy: diagnostic.remedy().to_owned(),
         blocks_readiness: false,
     }
 }
@@ -236,7 +237,7 @@ mod tests {
 
     fn check(name: &str, state: CheckState, error: Option<(&str, ErrorCode)>) -> Check {
         let last_error_code = error.map(|(_, cause)| cause.code().to_owned());
-        Check { state, last_error: error.map(|(words, _)| words.to_owned()), last_error_code, ..unknown(name) }
+        Check { state, last_error: error.map(|(message, _)| message.to_owned()), last_error_code, ..unknown(name) }
     }
 
     fn checks(nats: CheckState, stream: CheckState) -> Vec<(Subject, Check)> {
@@ -280,19 +281,19 @@ mod tests {
         }
     }
 
-    fn judged(checks: &[(Subject, Check)], peers: &[Peer]) -> Health {
-        judge(&Evidence { checks, publications: &[], subscriptions: &[], peers, forks: &[], conditions: &[] })
+    fn health_with(checks: &[(Subject, Check)], peers: &[Peer]) -> Health {
+        evaluate(&Inputs { checks, publications: &[], subscriptions: &[], peers, forks: &[], conditions: &[] })
     }
 
     #[test]
-    fn everything_works() {
-        let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[peer(true)]);
+    fn passing_checks_are_healthy() {
+        let health = health_with(&checks(CheckState::Ok, CheckState::Ok), &[peer(true)]);
         assert_eq!((health.status, health.ready, health.problems.len()), (Verdict::Running, true, 0));
     }
 
     #[test]
-    fn without_nats_nothing_works_and_the_rest_is_not_told() {
-        let health = judged(&checks(CheckState::Failing, CheckState::Failing), &[peer(false)]);
+    fn nats_outage_hides_dependent_problems() {
+        let health = health_with(&checks(CheckState::Failing, CheckState::Failing), &[peer(false)]);
         assert_eq!((health.status, health.ready), (Verdict::Error, false));
         let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
         assert!(problem.what.contains("localhost:4222") && problem.remedy.contains("nats.endpoint"), "{problem:?}");
@@ -301,52 +302,54 @@ mod tests {
 
     #[test]
     fn a_missing_stream_is_not_ready_and_names_the_command() {
-        let health = judged(&checks(CheckState::Ok, CheckState::Failing), &[]);
+        let health = health_with(&checks(CheckState::Ok, CheckState::Failing), &[]);
         assert_eq!((health.status, health.ready), (Verdict::Degraded, false));
         assert!(health.problems[0].remedy.contains("nats stream add 's'"), "{:?}", health.problems);
     }
 
     #[test]
-    fn a_peer_that_is_away_degrades_and_leaves_the_node_ready() {
-        let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[peer(false)]);
+    fn offline_peer_degrades_health_but_not_readiness() {
+        let health = health_with(&checks(CheckState::Ok, CheckState::Ok), &[peer(false)]);
         assert_eq!((health.status, health.ready, health.problems.len()), (Verdict::Degraded, true, 1));
         assert!(readiness(&health, None).reasons.is_empty());
         assert!(health.problems[0].remedy.contains("UDP"), "{:?}", health.problems);
-        let named =
-            judged(&checks(CheckState::Ok, CheckState::Ok), &[Peer { name: Some("hamburg".into()), ..peer(false) }]);
+        let named = health_with(
+            &checks(CheckState::Ok, CheckState::Ok),
+            &[Peer { name: Some("hamburg".into()), ..peer(false) }],
+        );
         let Problem { what, problem, .. } = &named.problems[0];
         assert_eq!((what.as_str(), problem.as_str()), ("node hamburg", "not connected (dialled b:9102)"));
     }
 
     #[test]
-    fn a_node_that_refuses_us_is_not_taken_for_a_firewall() {
+    fn refusal_by_a_peer_is_not_reported_as_a_firewall() {
         let code = Some(ErrorCode::RefusesUs.code().to_owned());
         let refused = Peer { last_error: Some("closed by the peer: access refused".to_owned()), code, ..peer(false) };
-        let health = judged(&checks(CheckState::Ok, CheckState::Ok), &[refused]);
+        let health = health_with(&checks(CheckState::Ok, CheckState::Ok), &[refused]);
         assert!(health.problems[0].problem.contains("refused by the peer"), "{:?}", health.problems);
         assert!(health.problems[0].remedy.contains("rhio id"), "{:?}", health.problems);
     }
 
     #[test]
-    fn a_wrong_key_is_not_taken_for_a_missing_bucket() {
-        let words = "bucket 'b' refuses access: The access key Id you provided does not exist in our records.";
+    fn invalid_credentials_are_not_reported_as_a_missing_bucket() {
+        let message = "bucket 'b' refuses access: The access key Id you provided does not exist in our records.";
         let mut checks = checks(CheckState::Ok, CheckState::Ok);
-        for (cause, answer) in
+        for (cause, remedy) in
             [(ErrorCode::S3Credentials, "s3.credentials"), (ErrorCode::BucketMissing, "create the bucket")]
         {
-            let bucket = (Subject::Bucket("b".to_owned()), check("b", CheckState::Failing, Some((words, cause))));
+            let bucket = (Subject::Bucket("b".to_owned()), check("b", CheckState::Failing, Some((message, cause))));
             checks.truncate(4);
             checks.push(bucket);
-            let health = judged(&checks, &[]);
+            let health = health_with(&checks, &[]);
             let [problem] = &health.problems[..] else { panic!("{:?}", health.problems) };
             assert_eq!(problem.code, cause.code());
-            assert!(problem.remedy.contains(answer), "{problem:?}");
+            assert!(problem.remedy.contains(remedy), "{problem:?}");
         }
     }
 
     #[test]
-    fn before_the_first_look_nothing_is_claimed() {
-        let health = judged(&[], &[]);
+    fn node_is_not_ready_before_the_first_check() {
+        let health = health_with(&[], &[]);
         assert_eq!((health.status, health.ready), (Verdict::Error, false));
         assert!(!health.problems.is_empty());
     }

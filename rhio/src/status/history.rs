@@ -1,4 +1,5 @@
-//! The last minutes of every publication and subscription, so that a page that is opened now has something to plot.
+//! Five minutes of samples of every publication and subscription, for the dashboard's plots and for estimates of the
+//! time remaining.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
@@ -21,15 +22,15 @@ pub struct Sample {
     pub messages: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// Messages or objects missing.
+    /// The lag in messages or objects.
     pub lag: Option<u64>,
-    /// How old the oldest missing one is at most.
+    /// An upper bound on the lag in seconds.
     pub lag_seconds: Option<f64>,
     /// A subscription's [backlog](super::progress::Progress) while it is active.
     pub backlog: Option<u64>,
 }
 
-/// The samples.
+/// A ring of samples for each entry.
 #[derive(Debug, Default)]
 pub struct Recorder {
     inner: Mutex<Inner>,
@@ -42,7 +43,7 @@ struct Inner {
 }
 
 impl Recorder {
-    /// Adds a sample of every entry that there is; what is left out is forgotten.
+    /// Adds one sample for each entry, and drops the series of entries that have none.
     pub fn record(&self, now: SystemTime, samples: impl IntoIterator<Item = (String, Sample)>) {
         let mut inner = self.inner.lock();
         let mut before = std::mem::take(&mut inner.series);
@@ -66,7 +67,7 @@ impl Recorder {
         Some((backlog, since_newest.as_secs_f64() + age as f64 * INTERVAL.as_secs_f64()))
     }
 
-    /// All of it.
+    /// The response of `/api/v1/history`.
     pub fn history(&self) -> History {
         let inner = self.inner.lock();
         let series = inner.series.iter().map(|(id, samples)| Series {
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn five_minutes_are_kept_of_what_is_there() {
+    fn history_is_bounded_and_drops_removed_entries() {
         let recorder = Recorder::default();
         for messages in 0..200 {
             let both = [("a", messages), ("b", messages)]

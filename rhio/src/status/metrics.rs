@@ -1,7 +1,7 @@
-//! The answer of `/metrics`, in Prometheus's text format. `docs/reference/metrics.md` says what each one means.
+//! Renders `/metrics` in Prometheus's text format. `docs/reference/metrics.md` describes each metric.
 //!
-//! Counters and histograms of [`Metrics`](rhio_router::Metrics) are given out as they are. Everything that the status
-//! tells as well comes from there, read at the moment of asking, so that both say the same.
+//! The counters and histograms of [`Metrics`](rhio_router::Metrics) are exported unchanged. All other metrics are
+//! derived from the status at each scrape, so that the two agree.
 
 use std::collections::BTreeMap;
 
@@ -19,22 +19,22 @@ use super::overview::Overview;
 use super::role::{Role, RoleState};
 use crate::telemetry::logging;
 
-/// The content type of the answer.
+/// The content type of the response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 const ENTRY: &[&str] = &["kind", "name", "local"];
 const SUBSCRIPTION: &[&str] = &["kind", "name", "local", "author"];
 
-/// Collects one answer.
+/// Collects the metrics of one scrape.
 struct Page {
     registry: Registry,
 }
 
 impl Page {
-    fn add<C: Collector + Clone + 'static>(&self, made: prometheus::Result<C>) -> prometheus::Result<C> {
-        let made = made?;
-        self.registry.register(Box::new(made.clone()))?;
-        Ok(made)
+    fn add<C: Collector + Clone + 'static>(&self, collector: prometheus::Result<C>) -> prometheus::Result<C> {
+        let collector = collector?;
+        self.registry.register(Box::new(collector.clone()))?;
+        Ok(collector)
     }
 
     fn gauge(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<GaugeVec> {
@@ -53,10 +53,10 @@ impl Page {
     }
 }
 
-/// Writes all metrics as they are now.
+/// Renders the current value of every metric.
 ///
 /// # Errors
-/// When two of them have one name.
+/// When two metrics have the same name.
 pub fn render(overview: &Overview) -> prometheus::Result<String> {
     let page = Page { registry: Registry::new() };
     let status = overview.snapshot();
@@ -78,8 +78,8 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     // One without a bucket has only the prefix.
     subscriptions.iter_mut().for_each(|entry| entry.bucket = entry.bucket_path().or_else(|| entry.prefix.clone()));
     published(&page, &publications)?;
-    standing(&page, &subscriptions)?;
-    subscribed(&page, &subscriptions)?;
+    subscription_states(&page, &subscriptions)?;
+    subscription_counters(&page, &subscriptions)?;
     consumers(&page, &subscriptions)?;
     lost(&page, &publications, &subscriptions)?;
     peers(&page, &known, &subscriptions)?;
@@ -106,7 +106,7 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
         verdict.with_label_values(&[&format!("{status:?}")]).set(flag(status == health.status));
     }
     let problems = page.gauge("rhio_problems", "Current health problems, by error code", &["code"])?;
-    // One series is always there, so that the metric is known before anything happened.
+    // One series always exists, so that the metric is exported before the first problem.
     problems.with_label_values(&[ErrorCode::Internal.code()]).set(0.0);
     for problem in &health.problems {
         problems.with_label_values(&[&problem.code]).inc();
@@ -133,7 +133,7 @@ fn role(page: &Page, state: &RoleState) -> prometheus::Result<()> {
     Ok(())
 }
 
-/// What the system says of the process; nothing where it says nothing.
+/// Process metrics from `/proc`. Those that cannot be read are absent.
 fn process(page: &Page) -> prometheus::Result<()> {
     page.add(logging::dropped_lines_metric())?;
     let Ok(me) = procfs::process::Process::myself() else { return Ok(()) };
@@ -155,17 +155,17 @@ fn kind(kind: Kind) -> &'static str {
     }
 }
 
-fn flag(yes: bool) -> f64 {
-    if yes { 1.0 } else { 0.0 }
+fn flag(is_set: bool) -> f64 {
+    if is_set { 1.0 } else { 0.0 }
 }
 
 const STATES: [(EntryState, &str); 3] =
     [(EntryState::Starting, "starting"), (EntryState::Active, "active"), (EntryState::Waiting, "waiting")];
 
-/// Troubles by code. One is always there, so that the metric is known before anything happened.
-fn met(troubles: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u64)> {
-    let met = troubles.iter().map(|(code, count)| (code.as_str(), *count));
-    [(ErrorCode::Internal.code(), 0)].into_iter().chain(met)
+/// Error counts by code. One series always exists, so that the metric is exported before the first error.
+fn error_counts(errors: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u64)> {
+    let counts = errors.iter().map(|(code, count)| (code.as_str(), *count));
+    [(ErrorCode::Internal.code(), 0)].into_iter().chain(counts)
 }
 
 fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Result<()> {
@@ -174,15 +174,15 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
         "1 for the current state of a publication, 0 for the others",
         &["kind", "name", "local", "state"],
     )?;
-    let sealed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", ENTRY)?;
-    let sealed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", ENTRY)?;
+    let signed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", ENTRY)?;
+    let signed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", ENTRY)?;
     let operations = page.counter("rhio_sealed_operations_total", "Operations signed and stored", ENTRY)?;
     let sent = page.counter("rhio_sent_messages_total", "Messages or catalog entries sent to peers", ENTRY)?;
     let sent_bytes = page.counter("rhio_sent_bytes_total", "Bytes sent to peers", ENTRY)?;
     let bad = page.counter("rhio_unreplicable_messages_total", "Messages that cannot be replicated", ENTRY)?;
     let pending = page.gauge("rhio_publication_pending_messages", "Messages or objects not yet signed", ENTRY)?;
     let readers = page.gauge("rhio_publication_readers", "Connected subscribers", ENTRY)?;
-    let troubles =
+    let errors =
         page.counter("rhio_publication_troubles_total", "Errors, by error code", &["kind", "name", "local", "code"])?;
     let progress = page.gauge(
         "rhio_publication_last_progress_timestamp_seconds",
@@ -196,8 +196,8 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
             let labels = [labels[0], labels[1], labels[2], name];
             states.with_label_values(&labels).set(flag(publication.state == state));
         }
-        sealed.with_label_values(&labels).inc_by(publication.sealed.messages);
-        sealed_bytes.with_label_values(&labels).inc_by(publication.sealed.bytes);
+        signed.with_label_values(&labels).inc_by(publication.sealed.messages);
+        signed_bytes.with_label_values(&labels).inc_by(publication.sealed.bytes);
         operations.with_label_values(&labels).inc_by(publication.sealed_operations);
         sent.with_label_values(&labels).inc_by(publication.sent.messages);
         sent_bytes.with_label_values(&labels).inc_by(publication.sent.bytes);
@@ -208,8 +208,8 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
             pending.with_label_values(&labels).set(waiting as f64);
         }
         let with = |code| [labels[0], labels[1], labels[2], code];
-        for (code, count) in met(&publication.errors.troubles) {
-            troubles.with_label_values(&with(code)).inc_by(count);
+        for (code, count) in error_counts(&publication.errors.troubles) {
+            errors.with_label_values(&with(code)).inc_by(count);
         }
         readers.with_label_values(&labels).set(publication.readers.len() as f64);
         set_time(&progress, &labels, publication.last_progress.as_deref());
@@ -217,7 +217,7 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
     Ok(())
 }
 
-/// What does not come. A reason whose number is not known is absent; the bound is there all the same.
+/// Lost messages. A reason with an unknown count is absent; the upper bound is always exported.
 fn lost(
     page: &Page,
     publications: &[model::Publication],
@@ -257,7 +257,7 @@ fn reasons(losses: model::Losses) -> impl Iterator<Item = (&'static str, u64)> {
     all.into_iter().filter_map(|(reason, count)| Some((reason, count?)))
 }
 
-/// What names a subscription in metrics: its kind, name, local stream or bucket, and author.
+/// A subscription's labels: its kind, name, local stream or bucket, and author.
 fn labels(subscription: &model::Subscription) -> [&str; 4] {
     let local = subscription.stream.as_ref().or(subscription.bucket.as_ref()).map_or("", String::as_str);
     // An author that has not joined has no key yet, and its name keeps the series apart.
@@ -265,12 +265,13 @@ fn labels(subscription: &model::Subscription) -> [&str; 4] {
     [kind(subscription.kind), subscription.name.as_str(), local, author]
 }
 
-fn with<'a>([kind, name, local, author]: [&'a str; 4], last: &'a str) -> [&'a str; 5] {
+fn with<'a>(labels: [&'a str; 4], last: &'a str) -> [&'a str; 5] {
+    let [kind, name, local, author] = labels;
     [kind, name, local, author, last]
 }
 
-/// How subscriptions are, and how far behind.
-fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+/// The state and lag of subscriptions.
+fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let states = page.gauge(
         "rhio_subscription_state",
         "1 for the current state of a subscription, 0 for the others",
@@ -328,8 +329,8 @@ fn standing(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::R
     Ok(())
 }
 
-/// What subscriptions have done, and what went wrong.
-fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+/// The progress and error counters of subscriptions.
+fn subscription_counters(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let counter = |name: &str, help: &str| page.counter(name, help, SUBSCRIPTION);
     let verified = counter("rhio_verified_messages_total", "Messages or catalog entries verified")?;
     let verified_bytes = counter("rhio_verified_bytes_total", "Bytes verified")?;
@@ -340,7 +341,7 @@ fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus:
     let split =
         |name: &str, help: &str, by: &'static str| page.counter(name, help, &["kind", "name", "local", "author", by]);
     let refused = split("rhio_refused_total", "Rejections of data from the publisher, by reason", "reason")?;
-    let troubles = split("rhio_subscription_troubles_total", "Errors, by error code", "code")?;
+    let errors = split("rhio_subscription_troubles_total", "Errors, by error code", "code")?;
     for subscription in subscriptions {
         let labels = labels(subscription);
         let counts = [
@@ -360,8 +361,8 @@ fn subscribed(page: &Page, subscriptions: &[model::Subscription]) -> prometheus:
             let count = subscription.refused_by_reason.get(reason).copied().unwrap_or_default();
             refused.with_label_values(&with(labels, reason)).inc_by(count);
         }
-        for (code, count) in met(&subscription.errors.troubles) {
-            troubles.with_label_values(&with(labels, code)).inc_by(count);
+        for (code, count) in error_counts(&subscription.errors.troubles) {
+            errors.with_label_values(&with(labels, code)).inc_by(count);
         }
     }
     Ok(())
@@ -423,7 +424,7 @@ fn peers(page: &Page, peers: &[model::Peer], subscriptions: &[model::Subscriptio
     let saved =
         page.counter("rhio_peer_saved_bytes_total", "Bytes that the peer did not have to send", &["peer", "method"])?;
     let connects = page.counter("rhio_peer_connects_total", "Connections established with the peer", &["peer"])?;
-    // Strangers of an open network can make any number of keys.
+    // In an open network, unknown peers could create any number of series.
     for peer in peers.iter().filter(|peer| peer.configured) {
         let label = [peer.public_key.get(..10).unwrap_or_default()];
         is_connected.with_label_values(&label).set(flag(peer.connected));
@@ -432,8 +433,8 @@ fn peers(page: &Page, peers: &[model::Peer], subscriptions: &[model::Subscriptio
         if let Some(seconds) = peer.round_trip_seconds {
             rtt.with_label_values(&label).set(seconds);
         }
-        if let Some(way) = peer.path {
-            relayed.with_label_values(&label).set(flag(way == model::Way::Relayed));
+        if let Some(path_kind) = peer.path {
+            relayed.with_label_values(&label).set(flag(path_kind == model::Way::Relayed));
         }
         if let Some(share) = peer.loss {
             loss.with_label_values(&label).set(share);

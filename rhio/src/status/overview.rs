@@ -1,4 +1,5 @@
-//! Assembles the node's status.
+//! [`Overview`] holds everything that the HTTP server and the NATS service read: the current router, the health checks,
+//! the role and the reloadable settings. It assembles the node's status from them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -20,7 +21,7 @@ use super::checks::Checks;
 use super::collection_status;
 use super::conditions::{self, ReloadStatus};
 use super::gateway_traffic::GatewayTraffic;
-use super::health::{self, Evidence};
+use super::health::{self, Inputs};
 use super::history::{INTERVAL, Recorder, Sample};
 use super::operations;
 use super::progress::Progress;
@@ -29,26 +30,26 @@ use super::role::{Role, RoleStatus};
 use super::running::Running;
 use crate::validation;
 
-/// How long the state stream may take to answer what an answer needs.
-const DEADLINE: Duration = Duration::from_secs(2);
-/// Operations are counted again after this long: it costs two requests for each log.
-const COUNT_AGAIN: Duration = Duration::from_secs(2);
+/// The timeout for reading the state stream.
+const STATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the count of operations is cached. Counting costs two requests for each log.
+const COUNT_MAX_AGE: Duration = Duration::from_secs(2);
 /// Commands that run at once; more are refused.
 pub const MAX_COMMANDS: usize = 16;
 
-/// Where everything about the node can be asked, from the process's first moment on.
+/// The node's shared state. It exists from the start of the process, before there is a router.
 pub struct Overview {
     me: PublicKey,
     network_id: String,
     listens: Vec<String>,
     started: SystemTime,
-    /// What the node needs, and how that is.
+    /// The health checks of the node's dependencies.
     pub checks: Checks,
     /// The outcome of the last reload.
     pub reload: ReloadStatus,
     /// Whether this replica leads.
     pub role: RoleStatus,
-    /// The last minutes.
+    /// The recent history of each entry.
     pub recorder: Recorder,
     /// Counters.
     pub metrics: Arc<Metrics>,
@@ -59,7 +60,7 @@ pub struct Overview {
     running: RwLock<Option<Running>>,
     standby: RwLock<Option<(Client, SigningKey)>>,
     configured: RwLock<Arc<Configured>>,
-    counted: Mutex<Option<(Instant, Option<u64>)>>,
+    cached_count: Mutex<Option<(Instant, Option<u64>)>>,
 }
 
 /// The settings that a reload can change.
@@ -89,7 +90,7 @@ impl Configured {
 }
 
 impl Overview {
-    /// An overview of a node that has not begun.
+    /// The state of a node that has not started.
     pub fn new(me: PublicKey, network_id: String, listens: Vec<String>, metrics: Arc<Metrics>) -> Self {
         Self {
             me,
@@ -107,7 +108,7 @@ impl Overview {
             running: RwLock::default(),
             standby: RwLock::default(),
             configured: RwLock::default(),
-            counted: Mutex::default(),
+            cached_count: Mutex::default(),
         }
     }
 
@@ -288,7 +289,7 @@ impl Overview {
             let failure = error.map(|error| Diagnostic::new(ErrorCode::ValidatorFailed, error));
             conditions.extend(failure.map(|failure| ("validator".to_owned(), failure)));
         }
-        health::judge(&Evidence {
+        health::evaluate(&Inputs {
             checks: &checks,
             publications: &status.publications,
             subscriptions: &status.subscriptions,
@@ -298,7 +299,7 @@ impl Overview {
         })
     }
 
-    /// Everything.
+    /// The response of `/api/v1/status`.
     pub async fn status(&self) -> model::NodeStatus {
         let configured = self.configured();
         let (operations, under_replicated) =
@@ -346,45 +347,44 @@ impl Overview {
 
     /// How many operations the node holds.
     pub async fn operation_count(&self) -> model::OperationCount {
-        // Whoever asks meanwhile waits for the same answer.
-        let mut counted = self.counted.lock().await;
-        if let Some((at, count)) = *counted
-            && at.elapsed() < COUNT_AGAIN
+        // Concurrent callers wait for the same count.
+        let mut cached_count = self.cached_count.lock().await;
+        if let Some((at, count)) = *cached_count
+            && at.elapsed() < COUNT_MAX_AGE
         {
             return model::OperationCount { count };
         }
         let count = match self.running() {
-            Some(running) => tokio::time::timeout(DEADLINE, running.state.count_operations()).await,
+            Some(running) => tokio::time::timeout(STATE_TIMEOUT, running.state.count_operations()).await,
             None => return model::OperationCount { count: None },
         };
         let count = count.ok().and_then(Result::ok);
-        *counted = Some((Instant::now(), count));
+        *cached_count = Some((Instant::now(), count));
         model::OperationCount { count }
     }
 
-    /// Operations of a log behind operation `after`. `None` while the state stream does not answer.
+    /// A log's operations after `after`. `None` while the state stream is unavailable.
     pub async fn operations(&self, log: LogId, after: Option<OpSeq>, max: usize) -> Option<Vec<model::Operation>> {
         let state = self.running()?.state;
-        let held = tokio::time::timeout(DEADLINE, state.operations(log, after, max)).await.ok()?.ok()?;
-        Some(held.iter().map(operations::operation).collect())
+        let found = tokio::time::timeout(STATE_TIMEOUT, state.operations(log, after, max)).await.ok()?.ok()?;
+        Some(found.iter().map(operations::operation).collect())
     }
 
-    /// The first operations that are held of every log, at most `max` in all. `None` while the state stream does not
-    /// answer.
+    /// The first stored operations of every log, at most `max` in total. `None` while the state stream is unavailable.
     pub async fn first_operations(&self, max: usize) -> Option<Vec<model::Operation>> {
         let state = self.running()?.state;
         let read = async {
-            let mut held = Vec::new();
+            let mut found = Vec::new();
             for log in state.logs().await? {
-                if held.len() >= max {
+                if found.len() >= max {
                     break;
                 }
-                held.extend(state.operations(log, None, max - held.len()).await?);
+                found.extend(state.operations(log, None, max - found.len()).await?);
             }
-            Ok::<_, StateError>(held)
+            Ok::<_, StateError>(found)
         };
-        let held = tokio::time::timeout(DEADLINE, read).await.ok()?.ok()?;
-        Some(held.iter().map(operations::operation).collect())
+        let found = tokio::time::timeout(STATE_TIMEOUT, read).await.ok()?.ok()?;
+        Some(found.iter().map(operations::operation).collect())
     }
 
     /// A page of the known objects: see [`Router::objects`](rhio_router::Router::objects).
@@ -394,7 +394,7 @@ impl Overview {
     }
 }
 
-/// Keeps the last minutes, until stopped.
+/// Samples every entry into the history, until stopped.
 pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
     let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);

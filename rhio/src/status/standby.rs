@@ -56,12 +56,12 @@ pub fn add_no_leader(own: &mut Health, reason: String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::health::{Evidence, judge};
+    use crate::status::health::{Inputs, evaluate};
 
     fn with(status: Verdict, failing: &[&str]) -> Health {
         let none =
-            Evidence { checks: &[], publications: &[], subscriptions: &[], peers: &[], forks: &[], conditions: &[] };
-        let base = judge(&none);
+            Inputs { checks: &[], publications: &[], subscriptions: &[], peers: &[], forks: &[], conditions: &[] };
+        let base = evaluate(&none);
         let problem = |what: &&str| Problem { what: (*what).to_owned(), ..base.problems[0].clone() };
         Health { status, ready: failing.is_empty(), problems: failing.iter().map(problem).collect(), ..base.clone() }
     }

@@ -176,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_about_rhio_and_others_only_warn_where_rhio_does_not_speak_for_them() {
+    fn a_level_applies_to_rhio_and_libraries_keep_their_defaults() {
         assert_eq!(logged("INFO"), "acf");
         assert_eq!(logged("debug"), "abcf");
         assert_eq!(logged("Error"), "f");
     }
 
     #[test]
-    fn with_an_equals_sign_it_is_about_everything() {
+    fn a_level_with_an_equals_sign_applies_to_all_crates() {
         assert_eq!(logged("=TRACE"), "abcdefghijk");
         assert_eq!(logged("=warn"), "defhjk");
     }

@@ -2,7 +2,6 @@
 //!
 //! `docs/decisions/0012-traces.md` explains why this does not use `opentelemetry-otlp`.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,59 +25,59 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-/// Spans that wait to be sent, at most; what comes then is dropped.
-const QUEUE: usize = 4096;
+/// The capacity of the span queue. Further spans are dropped.
+const QUEUE_LEN: usize = 4096;
 /// How long the last spans may take to be sent when the process ends.
-const FLUSH: Duration = Duration::from_secs(2);
-/// Spans of one request, at most.
-const BATCH: usize = 512;
-/// How long a span may wait for others to come along.
-const GATHER: Duration = Duration::from_millis(500);
-/// How long a connection may take to come about.
-const CONNECT: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of spans in a request.
+const MAX_BATCH: usize = 512;
+/// How long a span may wait for its batch to fill.
+const LINGER: Duration = Duration::from_millis(500);
+/// The timeout for connecting.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request may take.
-const REQUEST: Duration = Duration::from_secs(10);
-/// Waits between attempts while the collector is away.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The backoff while the collector is unavailable.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// Bytes of an answer that are read, at most.
-const MAX_ANSWER: usize = 64 * 1024;
-/// How often dropped spans are worth a line.
-const DROPPED_LOG: Duration = Duration::from_secs(60);
+/// The maximum size of a response that is read, in bytes.
+const MAX_RESPONSE_LEN: usize = 64 * 1024;
+/// The minimum interval between warnings about dropped spans.
+const DROP_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The export of one process's spans.
 #[derive(Default)]
 pub struct Export(Option<(JoinHandle<()>, CancellationToken)>);
 
 impl Export {
-    /// Begins to export when the configuration says where to.
+    /// Starts the exporter, if tracing is configured.
     ///
     /// # Errors
-    /// When what it says can't be used.
+    /// When the configuration is unusable.
     pub fn start(config: Option<&Tracing>, me: PublicKey, metrics: &Arc<Metrics>) -> Result<(Traces, Self), String> {
         let Some(config) = config else { return Ok(Default::default()) };
         let exporter = Exporter::new(config, me, Arc::clone(metrics))?;
-        let (spans, queue) = mpsc::channel(QUEUE);
+        let (spans, queue) = mpsc::channel(QUEUE_LEN);
         let stop = CancellationToken::new();
         let task = tokio::spawn(exporter.run(queue, stop.clone()));
         info!(code = "otlp_enabled", endpoint = config.otlp_endpoint, "exporting traces over OTLP");
         Ok((Traces::new(config.sample, spans, Arc::clone(metrics)), Self(Some((task, stop)))))
     }
 
-    /// Sends what is left and ends; takes at most two seconds.
+    /// Flushes the queue and stops, within two seconds.
     pub async fn shutdown(self) {
         let Some((mut task, stop)) = self.0 else { return };
         stop.cancel();
-        if tokio::time::timeout(FLUSH, &mut task).await.is_err() {
+        if tokio::time::timeout(FLUSH_TIMEOUT, &mut task).await.is_err() {
             task.abort();
         }
     }
 }
 
-/// Why a request did not do.
+/// A failed request.
 struct SendFailure {
     reason: String,
-    /// Whether the same may go well later.
-    passing: bool,
+    /// Whether a retry may succeed.
+    is_transient: bool,
 }
 
 /// The task that sends.
@@ -88,22 +87,22 @@ struct Exporter {
     headers: HeaderMap,
     resource: Resource,
     metrics: Arc<Metrics>,
-    said: Said,
+    logged: LogState,
 }
 
-/// What the log was told.
-struct Said {
-    /// The collector is away or refuses; said once until it is not.
+/// What has been logged about failures and dropped spans.
+struct LogState {
+    /// A failure was logged, and no request has succeeded since.
     failing: bool,
     dropped: u64,
     drop_log: Throttle<Instant>,
 }
 
 impl Exporter {
-    /// An exporter that has not begun.
+    /// Builds the HTTP client.
     ///
     /// # Errors
-    /// When no client can be made, for the want of CAs for example.
+    /// When that fails, for example without system CAs.
     fn new(config: &Tracing, me: PublicKey, metrics: Arc<Metrics>) -> Result<Self, String> {
         let path = if config.otlp_endpoint.ends_with("/v1/traces") { "" } else { "/v1/traces" };
         let url = format!("{}{path}", config.otlp_endpoint).parse::<Url>().map_err(|error| error.to_string())?;
@@ -115,20 +114,20 @@ impl Exporter {
             headers.append(name, value);
         }
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
-        // The same as everywhere in this program; who has chosen before is not overruled.
+        // The provider that all of rhio uses. It fails harmlessly if one is installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(CONNECT)
-            .timeout(REQUEST)
-            // Headers with secrets are for one host.
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(REQUEST_TIMEOUT)
+            // A redirect could send secret headers to another host.
             .redirect(redirect::Policy::none())
             .no_proxy();
         if url.scheme() == "http" {
             // Without TLS the system's certificates need not exist.
             builder = builder.tls_certs_only([]);
         }
-        let client = builder.build().map_err(|error| words(&error))?;
+        let client = builder.build().map_err(|error| error_message(&error))?;
         let resource = Resource {
             attributes: vec![
                 text("service.name", "rhio"),
@@ -137,29 +136,29 @@ impl Exporter {
             ],
             ..Resource::default()
         };
-        let said = Said { failing: false, dropped: 0, drop_log: Throttle::new(DROPPED_LOG) };
-        Ok(Self { client, url, headers, resource, metrics, said })
+        let logged = LogState { failing: false, dropped: 0, drop_log: Throttle::new(DROP_LOG_INTERVAL) };
+        Ok(Self { client, url, headers, resource, metrics, logged })
     }
 
-    /// Sends whatever comes until it is told to stop; then what is left, once.
+    /// Exports batches until stopped, and then flushes the queue without retries.
     async fn run(mut self, mut spans: mpsc::Receiver<Span>, stop: CancellationToken) {
-        let mut left = None;
-        while let Some(batch) = gather(&mut spans, &stop).await {
-            left = self.deliver(batch, &stop).await;
+        let mut unsent = None;
+        while let Some(batch) = next_batch(&mut spans, &stop).await {
+            unsent = self.deliver(batch, &stop).await;
             if stop.is_cancelled() {
                 break;
             }
         }
         let mut batch = Vec::new();
         loop {
-            if let Some((body, count)) = left.take() {
+            if let Some((body, count)) = unsent.take() {
                 if let Err(failure) = self.send(body).await {
                     debug!("failed to flush spans at shutdown: {}", failure.reason);
                     return;
                 }
                 self.metrics.spans.with_label_values(&["exported"]).inc_by(count);
             }
-            while batch.len() < BATCH
+            while batch.len() < MAX_BATCH
                 && let Ok(span) = spans.try_recv()
             {
                 batch.push(span);
@@ -167,11 +166,11 @@ impl Exporter {
             if batch.is_empty() {
                 return;
             }
-            left = Some(self.encode(std::mem::take(&mut batch)));
+            unsent = Some(self.encode(std::mem::take(&mut batch)));
         }
     }
 
-    /// Sends a batch until it has arrived or is refused; gives it back when told to stop.
+    /// Retries a batch until it is accepted or permanently rejected. Returns it if stopped first.
     async fn deliver(&mut self, batch: Vec<Span>, stop: &CancellationToken) -> Option<(Bytes, u64)> {
         let (body, count) = self.encode(batch);
         let mut backoff = BACKOFF.start();
@@ -184,12 +183,12 @@ impl Exporter {
                 Ok(rejected) => {
                     self.metrics.spans.with_label_values(&["exported"]).inc_by(count.saturating_sub(rejected));
                     self.metrics.spans.with_label_values(&["dropped"]).inc_by(rejected.min(count));
-                    self.well();
+                    self.log_success();
                     return None;
                 }
                 Err(failure) => {
-                    self.ill(&failure.reason);
-                    if !failure.passing {
+                    self.log_failure(&failure.reason);
+                    if !failure.is_transient {
                         self.metrics.spans.with_label_values(&["dropped"]).inc_by(count);
                         return None;
                     }
@@ -217,31 +216,32 @@ impl Exporter {
         (request.encode_to_vec().into(), count)
     }
 
-    /// One request. How many of its spans the collector did not take.
+    /// Sends one request, and returns how many of its spans the collector rejected.
     async fn send(&self, body: Bytes) -> Result<u64, SendFailure> {
-        let passing = |error: &reqwest::Error| SendFailure { reason: words(error), passing: true };
+        let transient = |error: &reqwest::Error| SendFailure { reason: error_message(error), is_transient: true };
         let request = self.client.post(self.url.clone()).headers(self.headers.clone()).body(body);
-        let mut answer = request.send().await.map_err(|error| passing(&error))?;
-        let status = answer.status();
+        let mut response = request.send().await.map_err(|error| transient(&error))?;
+        let status = response.status();
         if !status.is_success() {
-            // These the specification of OTLP names; a gateway's 500 is not about the spans either.
-            let passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-            return Err(SendFailure { reason: format!("collector returned HTTP {status}"), passing });
+            // OTLP lists 429, 502, 503 and 504 as retryable. A gateway's 500 is not caused by the spans either.
+            let is_transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+            return Err(SendFailure { reason: format!("collector returned HTTP {status}"), is_transient });
         }
         let mut content = Vec::new();
-        while let Some(chunk) = answer.chunk().await.map_err(|error| passing(&error))? {
-            if content.len() + chunk.len() > MAX_ANSWER {
+        while let Some(chunk) = response.chunk().await.map_err(|error| transient(&error))? {
+            if content.len() + chunk.len() > MAX_RESPONSE_LEN {
                 return Ok(0);
             }
             content.extend_from_slice(&chunk);
         }
-        let partial = ExportTraceServiceResponse::decode(&content[..]).ok().and_then(|answer| answer.partial_success);
+        let partial =
+            ExportTraceServiceResponse::decode(&content[..]).ok().and_then(|response| response.partial_success);
         Ok(partial.map_or(0, |partial| u64::try_from(partial.rejected_spans).unwrap_or(0)))
     }
 
-    fn ill(&mut self, reason: &str) {
-        if !std::mem::replace(&mut self.said.failing, true) {
-            self.note_dropped();
+    fn log_failure(&mut self, reason: &str) {
+        if !std::mem::replace(&mut self.logged.failing, true) {
+            self.mark_drops_logged();
             warn!(
                 code = "otlp_export_failed",
                 endpoint = %self.url,
@@ -251,57 +251,53 @@ impl Exporter {
         }
     }
 
-    fn well(&mut self) {
-        let dropped = self.metrics.spans.with_label_values(&["dropped"]).get() - self.said.dropped;
-        if std::mem::take(&mut self.said.failing) {
+    fn log_success(&mut self) {
+        let dropped = self.metrics.spans.with_label_values(&["dropped"]).get() - self.logged.dropped;
+        if std::mem::take(&mut self.logged.failing) {
             info!(code = "otlp_export_recovered", endpoint = %self.url, dropped, "span export recovered");
-            self.note_dropped();
-        } else if dropped > 0 && self.said.drop_log.allow(Instant::now()) {
+            self.mark_drops_logged();
+        } else if dropped > 0 && self.logged.drop_log.allow(Instant::now()) {
             warn!(
                 code = "otlp_spans_dropped",
                 endpoint = %self.url,
                 dropped,
                 "dropped spans because the collector is too slow or rejects them; lower tracing.sample or check the collector"
             );
-            self.note_dropped();
+            self.mark_drops_logged();
         }
     }
 
-    fn note_dropped(&mut self) {
-        self.said.dropped = self.metrics.spans.with_label_values(&["dropped"]).get();
+    fn mark_drops_logged(&mut self) {
+        self.logged.dropped = self.metrics.spans.with_label_values(&["dropped"]).get();
     }
 }
 
-/// The next spans, after a moment in which others come along; `None` when it is over.
-async fn gather(spans: &mut mpsc::Receiver<Span>, stop: &CancellationToken) -> Option<Vec<Span>> {
+/// The next batch, once it is full or [`LINGER`] has passed. `None` if stopped while waiting for the first span.
+async fn next_batch(spans: &mut mpsc::Receiver<Span>, stop: &CancellationToken) -> Option<Vec<Span>> {
     let mut batch = Vec::new();
     let first = tokio::select! {
         () = stop.cancelled() => return None,
         first = spans.recv() => first?,
     };
     batch.push(first);
-    let until = tokio::time::sleep(GATHER);
+    let until = tokio::time::sleep(LINGER);
     tokio::pin!(until);
-    while batch.len() < BATCH {
-        let room = BATCH - batch.len();
+    while batch.len() < MAX_BATCH {
+        let capacity = MAX_BATCH - batch.len();
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
             () = &mut until => break,
-            count = spans.recv_many(&mut batch, room) => if count == 0 { break },
+            count = spans.recv_many(&mut batch, capacity) => if count == 0 { break },
         }
     }
     Some(batch)
 }
 
-/// The innermost cause of an error, which says most. The address is in the line already.
-fn words(error: &reqwest::Error) -> String {
+/// The message of the innermost error, which is the most specific. The log line already has the URL.
+fn error_message(error: &reqwest::Error) -> String {
     if error.is_timeout() {
         return "request timed out".to_owned();
     }
-    let mut innermost: &dyn Error = error;
-    while let Some(cause) = innermost.source() {
-        innermost = cause;
-    }
-    innermost.to_string()
+    crate::error_chain::cause(error)
 }

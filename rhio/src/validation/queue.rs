@@ -18,7 +18,7 @@ const MAX_FAILED: usize = 1024;
 const SCAN_WATERMARK: usize = 256;
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
-/// A request that nobody receives costs almost nothing.
+/// A request without responders costs almost nothing.
 const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(4);
 /// When failed objects that did not fit are tried again.
 const OVERFLOW_BACKOFF: Duration = Duration::from_secs(300);

@@ -45,7 +45,7 @@ impl VerdictSource {
     async fn follow(&self, collections: &Collections) {
         if let Some(collection) = collections.get(votes::NAME) {
             let mut changes = collection.changes();
-            // The voters may have changed, and nobody was listening before the subscription.
+            // The voters may have changed, and changes before the subscription were missed.
             let mut change = None;
             loop {
                 let _ = self.changes.send(change);

@@ -22,7 +22,7 @@ use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::counted;
 
 /// How long a server may take to list a bucket's first objects.
-const LIST: Duration = Duration::from_secs(8);
+const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 /// The storage classes of AWS S3 and Google Cloud Storage. Other servers may define their own.
 const STORAGE_CLASSES: &[&str] = &[
     "STANDARD",
@@ -43,7 +43,7 @@ const STORAGE_CLASSES: &[&str] = &[
     "ARCHIVE",
 ];
 
-/// What is done with a bucket.
+/// How an entry uses a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     Publish,
@@ -60,7 +60,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// How its line begins.
+    /// The start of its line in the output.
     fn about(&self) -> String {
         let name = self.name.as_ref().map(|name| format!(" of entry '{name}'")).unwrap_or_default();
         let prefix = Some(&self.keys.prefix).filter(|prefix| !prefix.is_empty());
@@ -176,8 +176,8 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
         Ok(bucket) => bucket.with_prefix(&entry.keys.prefix),
         Err(error) => return CheckResult::fail(format!("{about}: {error}"), "correct the name"),
     };
-    let answer = timeout(LIST, bucket.list(None)).await;
-    match answer {
+    let listing = timeout(LIST_TIMEOUT, bucket.list(None)).await;
+    match listing {
         Ok(Ok(page))
             if entry.used == Use::Publish
                 && !entry.keys.prefix.is_empty()
@@ -209,13 +209,13 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
         }
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), "check that s3.endpoint is an S3 server"),
         Err(_) => CheckResult::fail(
-            format!("{about}: listing on {endpoint} timed out after {} s", LIST.as_secs()),
+            format!("{about}: listing on {endpoint} timed out after {} s", LIST_TIMEOUT.as_secs()),
             "check s3.endpoint and any firewall in between",
         ),
     }
 }
 
-/// Looks at a folder without opening it as the daemon does: that would tidy up what a running daemon works with.
+/// Checks a folder without opening it as a bucket, which would delete the temporary files of a running daemon.
 fn folder(root: &Path, name: &str, used: Use, about: &str) -> CheckResult {
     let path = root.join(name);
     let shown = path.display();

@@ -9,7 +9,7 @@ use rhio_config::{Collection, Config};
 use rhio_nats::survey::{StreamError, Survey};
 use rhio_router::ErrorCode;
 
-use super::nats::{ANSWER, NO_NATS, WHOSE, forbidden};
+use super::nats::{LOOKUP_TIMEOUT, NO_NATS, REQUEST_TIMEOUT, forbidden};
 use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::collections::hidden_entities;
@@ -23,7 +23,7 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     }
 }
 
-/// What the configuration alone says.
+/// The checks that need only the configuration.
 pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResult)> {
     config.all_collections().into_iter().map(|entry| {
         let others = entry.members.iter().filter(|member| !config.is_own(member, None)).count();
@@ -40,7 +40,7 @@ fn item(entry: &Collection) -> Item {
 
 async fn check(world: &World, name: &str) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let survey = Survey::new(client, ANSWER);
+    let survey = Survey::new(client, REQUEST_TIMEOUT);
     let found = join_all(streams(name).map(|(name, prefix)| stream(&survey, name, prefix)));
     let (found, daemon) = tokio::join!(found, world.daemon());
     let running = daemon.and_then(|status| status.collections.iter().find(|collection| collection.name == name));
@@ -75,7 +75,7 @@ async fn stream(survey: &Survey, name: String, prefix: String) -> Result<bool, C
         )),
         Err(StreamError::Missing) => {
             let (other, forbidden) =
-                tokio::join!(survey.captured_by(subject.clone(), WHOSE), forbidden(survey, "CREATE", &name));
+                tokio::join!(survey.captured_by(subject.clone(), LOOKUP_TIMEOUT), forbidden(survey, "CREATE", &name));
             let taken = other.map(|other| {
                 CheckResult::fail(
                     format!("stream '{name}' cannot be created: stream '{other}' already captures {subject}"),
@@ -90,7 +90,7 @@ async fn stream(survey: &Survey, name: String, prefix: String) -> Result<bool, C
     }
 }
 
-/// What the running daemon says.
+/// The result from the running daemon's status.
 fn reported(collection: &CollectionStatus) -> CheckResult {
     match collection_status::conditions(collection).next() {
         Some((_, problem)) => {

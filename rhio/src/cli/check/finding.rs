@@ -1,4 +1,4 @@
-//! What a look at one thing showed, and how it is printed.
+//! The result of one check of `rhio check`, and its output as a line or as JSON.
 
 use rhio_core::shell;
 use rhio_key::redact;
@@ -10,50 +10,50 @@ use crate::cli::render::text::{Tone, padded, paint, plain, width};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// As it should be, as far as can be seen.
+    /// The check passed.
     Ok,
-    /// It may work, or it could not be looked at.
+    /// It may work, or the check was skipped.
     Warn,
     /// It does not work.
     Fail,
 }
 
-/// What is looked at.
+/// The subject of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// The kind of check, for programs: see `docs/reference/cli.md`.
     pub check: &'static str,
     /// A stream, bucket, address or file.
     pub name: String,
-    /// The same for people, in a few words.
+    /// A short description for the text output.
     pub label: String,
 }
 
 impl Item {
-    /// Something of which there is one.
+    /// An item that exists only once, such as the NATS server.
     pub fn single(check: &'static str, label: &str, name: impl Into<String>) -> Self {
         Self { check, name: name.into(), label: label.to_owned() }
     }
 
-    /// One of several things of a kind.
+    /// One of several items of a kind, such as a stream.
     pub fn named(check: &'static str, kind: &str, name: &str) -> Self {
         Self { check, name: name.to_owned(), label: format!("{kind} '{name}'") }
     }
 }
 
-/// What was seen.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
-    /// How it is.
+    /// Its severity.
     pub outcome: Outcome,
-    /// What was found, in a sentence without its beginning.
+    /// What was found, as a sentence whose subject is the item.
     pub detail: String,
-    /// The next thing to do.
+    /// The suggested fix.
     pub remedy: Option<String>,
 }
 
 impl CheckResult {
-    /// Nothing to complain about.
+    /// A passing result.
     pub fn ok(detail: impl Into<String>) -> Self {
         Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None }
     }
@@ -63,7 +63,7 @@ impl CheckResult {
         Self { outcome: Outcome::Ok, detail: detail.into(), remedy: Some(remedy.into()) }
     }
 
-    /// Worth knowing.
+    /// A warning.
     pub fn warn(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { outcome: Outcome::Warn, detail: detail.into(), remedy: Some(remedy.into()) }
     }
@@ -73,7 +73,7 @@ impl CheckResult {
         Self { outcome: Outcome::Fail, detail: detail.into(), remedy: Some(remedy.into()) }
     }
 
-    /// It could not be looked at, because of something that another line tells of.
+    /// The check was skipped because of a failure that another finding reports.
     pub fn skipped(reason: &str) -> Self {
         Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None }
     }
@@ -100,12 +100,12 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// What was seen of an item, without the credentials of any URL in it.
-    pub fn new(item: Item, seen: CheckResult) -> Self {
+    /// Combines an item with its result, and redacts the credentials of any URL.
+    pub fn new(item: Item, result: CheckResult) -> Self {
         let Item { check, name, label } = item;
         let redacted = |text: String| redact::urls(&text).into_owned();
-        let [name, label, detail] = [name, label, seen.detail].map(redacted);
-        Self { check, name, result: seen.outcome, detail, remedy: seen.remedy.map(redacted), label }
+        let [name, label, detail] = [name, label, result.detail].map(redacted);
+        Self { check, name, result: result.outcome, detail, remedy: result.remedy.map(redacted), label }
     }
 
     /// Whether it is a warning, or was skipped.
@@ -118,7 +118,7 @@ impl Finding {
         self.result == Outcome::Fail
     }
 
-    /// One line, with labels in a column of this many characters. Nothing in it steers the terminal.
+    /// One line, with the label padded to `column` characters and control characters escaped.
     pub fn line(&self, column: usize, colour: bool) -> String {
         let (word, tone) = match self.result {
             Outcome::Ok => ("ok  ", Tone::Good),
@@ -131,7 +131,7 @@ impl Finding {
     }
 }
 
-/// How wide a column of labels is: that of the longest, but a very long name does not push all others aside.
+/// The width of the label column: that of the longest label, up to a limit.
 pub fn column<'a>(items: impl IntoIterator<Item = &'a Item>) -> usize {
     items.into_iter().map(|item| width(&item.label)).max().unwrap_or_default().min(28)
 }
@@ -159,8 +159,8 @@ mod tests {
 
     #[test]
     fn a_finding_is_one_line_and_one_object() {
-        let seen = CheckResult::fail("does not\nexist\x1b[2J", "nats stream add workload");
-        let finding = Finding::new(Item::named("publish_stream", "stream", "workload"), seen);
+        let result = CheckResult::fail("does not\nexist\x1b[2J", "nats stream add workload");
+        let finding = Finding::new(Item::named("publish_stream", "stream", "workload"), result);
         assert_eq!(
             finding.line(20, false),
             "FAIL stream 'workload'     does not exist\u{fffd}[2J  → nats stream add workload"

@@ -1,4 +1,4 @@
-//! What is on this machine: the configuration, the key, and folders.
+//! Checks the local files: the configuration, the key and the folders.
 
 use std::fs;
 use std::io;
@@ -15,8 +15,8 @@ use super::{CheckResult, Item, Plan};
 use crate::node_key::{KeyError, Source};
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, warnings: &[String]) {
-    for (item, seen) in configuration(&world.config, file, warnings) {
-        plan.known(item, seen);
+    for (item, result) in configuration(&world.config, file, warnings) {
+        plan.known(item, result);
     }
     let item = Item::single("private_key", "private key", Source::of(&world.config).to_string());
     plan.known(item.clone(), key(world));
@@ -29,7 +29,7 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, war
 pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[String]) -> Vec<(Item, CheckResult)> {
     let shown = file.map_or_else(|| "defaults".to_owned(), |path| path.display().to_string());
     let item = Item::single("configuration", "configuration", shown.clone());
-    let seen = match file {
+    let result = match file {
         None => CheckResult::warn(
             "no config.yaml found; using the defaults",
             "pass the file with --config, or create one with `rhio init`",
@@ -56,8 +56,8 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
             "list this node's host name or IP address",
         )
     });
-    let results = std::iter::once(seen).chain(warnings.iter().map(warn)).chain(undialable);
-    results.map(|seen| (item.clone(), seen)).collect()
+    let results = std::iter::once(result).chain(warnings.iter().map(warn)).chain(undialable);
+    results.map(|result| (item.clone(), result)).collect()
 }
 
 fn key(world: &World) -> CheckResult {
@@ -97,10 +97,10 @@ pub(super) fn plan_folders(plan: &mut Plan, world: &Arc<World>) {
     }
 }
 
-/// Looks at a file system, which may hang.
-async fn blocking(look: impl FnOnce() -> CheckResult + Send + 'static) -> CheckResult {
-    match tokio::task::spawn_blocking(look).await {
-        Ok(seen) => seen,
+/// Runs a check of the file system, which may hang, on a blocking thread.
+async fn blocking(check: impl FnOnce() -> CheckResult + Send + 'static) -> CheckResult {
+    match tokio::task::spawn_blocking(check).await {
+        Ok(result) => result,
         Err(error) => CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it"),
     }
 }

@@ -1,8 +1,8 @@
-//! `rhio check`: looks at everything that the configuration names, without starting a daemon.
+//! `rhio check`: tests everything that the configuration names, without starting a daemon.
 //!
-//! Nothing is created, written or deleted anywhere. Probes run at once, each with a deadline, and are printed in a fixed
-//! order as they become known. While a daemon with this node's key runs, it is asked who is connected; else the other
-//! nodes are dialled with that key.
+//! Nothing is created, written or deleted anywhere. Probes run concurrently, each with a timeout, and are printed in a
+//! fixed order as they finish. If a daemon with this node's key is running, it reports which peers are connected;
+//! otherwise the peers are dialled with that key.
 
 mod api;
 mod buckets;
@@ -39,13 +39,13 @@ use crate::terminal;
 pub use finding::{CheckResult, Finding, Item, Outcome};
 use world::World;
 
-/// How long everything may take.
-const ALL: Duration = Duration::from_secs(18);
+/// The timeout for all probes together.
+const TIMEOUT: Duration = Duration::from_secs(18);
 
-/// A look at one thing.
+/// One check.
 type Probe = Pin<Box<dyn Future<Output = CheckResult> + Send>>;
 
-/// What is to be looked at, in the order in which it is printed.
+/// The checks to run, in the order in which they are printed.
 #[derive(Default)]
 struct Plan(Vec<(Item, Probe)>);
 
@@ -54,15 +54,15 @@ impl Plan {
         self.0.push((item, Box::pin(probe)));
     }
 
-    /// Something that is known already.
-    fn known(&mut self, item: Item, seen: CheckResult) {
-        self.add(item, std::future::ready(seen));
+    /// Adds a result that needs no probe.
+    fn known(&mut self, item: Item, result: CheckResult) {
+        self.add(item, std::future::ready(result));
     }
 }
 
-/// Looks at everything and prints what it finds. Failure when anything fails.
+/// Runs all checks and prints their results. Exits with failure if any check fails.
 pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
-    let end = Instant::now() + ALL;
+    let deadline = Instant::now() + TIMEOUT;
     let Loaded { config, file, warnings, .. } = loaded;
     let world = Arc::new(World::new(config));
     let mut plan = Plan::default();
@@ -90,33 +90,33 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
         findings
     });
     let mut findings = Vec::new();
-    let mut read = true;
-    let mut report = |item, seen| {
-        let finding = Finding::new(item, seen);
-        if !json && read {
-            read = print(&finding.line(column, output::colour())).is_ok();
+    let mut is_stdout_open = true;
+    let mut report = |item, result| {
+        let finding = Finding::new(item, result);
+        if !json && is_stdout_open {
+            is_stdout_open = print(&finding.line(column, output::colour())).is_ok();
         }
         findings.push(finding);
     };
     for (item, task) in running {
-        let seen = match tokio::time::timeout_at(end, task).await {
-            Ok(Ok(seen)) => seen,
+        let result = match tokio::time::timeout_at(deadline, task).await {
+            Ok(Ok(result)) => result,
             Ok(Err(error)) => {
                 CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it")
             }
-            Err(_) => CheckResult::fail(format!("timed out after {} s", ALL.as_secs()), "try again"),
+            Err(_) => CheckResult::fail(format!("timed out after {} s", TIMEOUT.as_secs()), "try again"),
         };
-        report(item, seen);
+        report(item, result);
     }
-    let reported = tokio::time::timeout_at(end, reported).await.ok().and_then(Result::ok);
+    let reported = tokio::time::timeout_at(deadline, reported).await.ok().and_then(Result::ok);
     let unknown = || {
-        let seen = CheckResult::fail("failed to get the running daemon's status", "try again");
-        vec![(Item::single("daemon", "daemon", ""), seen)]
+        let result = CheckResult::fail("failed to get the running daemon's status", "try again");
+        vec![(Item::single("daemon", "daemon", ""), result)]
     };
-    for (item, seen) in reported.unwrap_or_else(unknown) {
-        report(item, seen);
+    for (item, result) in reported.unwrap_or_else(unknown) {
+        report(item, result);
     }
-    if read {
+    if is_stdout_open {
         // A closed standard output does not change the result.
         let _ = print_end(&findings, json);
     }
@@ -124,7 +124,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     if findings.iter().any(Finding::is_failure) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not look at the key.
+/// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not read the key.
 pub fn run_offline(loaded: Loaded, json: bool) -> ExitCode {
     let mut results = local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings);
     results.extend(collections::offline(&loaded.config));
@@ -144,7 +144,7 @@ pub fn print_invalid(error: &ConfigError) {
 
 fn print_all(results: Vec<(Item, CheckResult)>, json: bool) {
     let column = finding::column(results.iter().map(|(item, _)| item));
-    let findings: Vec<_> = results.into_iter().map(|(item, seen)| Finding::new(item, seen)).collect();
+    let findings: Vec<_> = results.into_iter().map(|(item, result)| Finding::new(item, result)).collect();
     let lines =
         findings.iter().filter(|_| !json).try_for_each(|finding| print(&finding.line(column, output::colour())));
     // A closed standard output does not change the result.

@@ -1,4 +1,4 @@
-//! NATS, JetStream and rhio's own stream.
+//! Checks NATS, JetStream and the state stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +20,14 @@ use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::{bytes, count, counted};
 use crate::status::redundancy::collection_streams;
 
-/// How long one answer of JetStream may take.
-pub(super) const ANSWER: Duration = Duration::from_secs(4);
-/// How long it may take to ask which stream captures a subject. Many users may not, which shows by silence.
-pub(super) const WHOSE: Duration = Duration::from_secs(2);
-/// What a server has to take in one message: a commit in the state stream with its headers.
-const LEAST_PAYLOAD: usize = 66 * 1024;
-/// What is said of what needs NATS.
+/// The timeout of one JetStream request.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// The timeout for finding the stream that captures a subject. Many users lack the permission, which shows as a
+/// timeout.
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The smallest usable `max_payload`: a commit to the state stream, with its headers.
+const MIN_PAYLOAD: usize = 66 * 1024;
+/// The reason for skipping a check that needs NATS.
 pub(super) const NO_NATS: &str = "not connected to NATS";
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
@@ -47,7 +48,7 @@ async fn server(world: &World) -> CheckResult {
         Ok(client) => {
             let info = client.server_info();
             let max = client.max_payload();
-            if max < LEAST_PAYLOAD {
+            if max < MIN_PAYLOAD {
                 return CheckResult::fail(
                     format!("{}: max_payload of {} is too small", servers.join(", "), bytes(max as u64)),
                     ErrorCode::StateMessageSize.remedy(),
@@ -67,7 +68,7 @@ async fn server(world: &World) -> CheckResult {
                 )),
             }
         }
-        Err(NoNats::Silent) => CheckResult::fail(
+        Err(NoNats::TimedOut) => CheckResult::fail(
             format!("{}: connection timed out", servers.join(", ")),
             "check nats.endpoint and any firewall in between",
         ),
@@ -78,13 +79,13 @@ async fn server(world: &World) -> CheckResult {
 async fn account(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let on_disk = State { storage: Storage::File, ..planned(world, client).await };
-    let account = match Survey::new(client, ANSWER).account(&on_disk).await {
+    let account = match Survey::new(client, REQUEST_TIMEOUT).account(&on_disk).await {
         Ok(account) => account,
         Err(AccountError::Disabled) => return disabled(),
         Err(AccountError::Refused(reason)) => {
             return CheckResult::fail(reason, "grant this NATS user access to JetStream");
         }
-        Err(AccountError::Silent) => return silent(world).await,
+        Err(AccountError::Silent) => return account_timed_out(world).await,
     };
     let limit = |used: u64, limit: Option<u64>, unit: fn(u64) -> String| match limit {
         Some(max) => format!("{} of {}", unit(used), unit(max)),
@@ -111,11 +112,11 @@ fn disabled() -> CheckResult {
     )
 }
 
-/// A user that may not ask for the account can work all the same.
-async fn silent(world: &World) -> CheckResult {
+/// The result when the account request times out. A user without that permission can still replicate.
+async fn account_timed_out(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let asked = Survey::new(client, ANSWER).stream(&world.config.nats.state.stream).await;
-    if !matches!(asked, Err(StreamError::Silent(_))) {
+    let response = Survey::new(client, REQUEST_TIMEOUT).stream(&world.config.nats.state.stream).await;
+    if !matches!(response, Err(StreamError::Silent(_))) {
         return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
     }
     CheckResult::fail(
@@ -128,7 +129,7 @@ async fn silent(world: &World) -> CheckResult {
 async fn state(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let config = &world.config.nats.state;
-    let survey = Survey::new(client, ANSWER);
+    let survey = Survey::new(client, REQUEST_TIMEOUT);
     let own = world.me().map(|me| StateSubject::Address(me).of(me));
     let found = match survey.stream(&config.stream).await {
         Ok(found) => found,
@@ -157,7 +158,7 @@ async fn planned(world: &World, client: &Client) -> State {
     let config = &world.config.nats.state;
     let is_clustered = client.is_clustered();
     let replicas = if is_clustered || world.config.nats.domain.is_some() {
-        expected(&Survey::new(client, WHOSE), config, is_clustered).await
+        expected(&Survey::new(client, LOOKUP_TIMEOUT), config, is_clustered).await
     } else {
         config.replicas.max(1)
     };
@@ -178,7 +179,7 @@ fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult
     )
 }
 
-/// What the server says when it does not let us do this with a stream.
+/// The result if the server denies this request for a stream.
 pub(super) async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Option<CheckResult> {
     let error = survey.refusal(format!("STREAM.{what}.{stream}")).await?;
     Some(CheckResult::fail(error.to_string(), ErrorCode::from(&error).remedy()))
@@ -187,7 +188,7 @@ pub(super) async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Opti
 async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckResult {
     // Two streams can't capture the same subjects.
     if let Some(own) = own
-        && let Some(other) = survey.captured_by(own, WHOSE).await
+        && let Some(other) = survey.captured_by(own, LOOKUP_TIMEOUT).await
     {
         return CheckResult::fail(
             format!("cannot be created: stream '{other}' already captures $RHIO.>"),
@@ -198,8 +199,8 @@ async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckR
     if let Some((why, cause)) = unsuited(config, &account) {
         return CheckResult::fail(format!("cannot be created: {why}"), cause.remedy());
     }
-    if let Some(seen) = forbidden(survey, "CREATE", &config.stream).await {
-        return seen;
+    if let Some(checked) = forbidden(survey, "CREATE", &config.stream).await {
+        return checked;
     }
     let storage = match config.storage {
         Storage::File => "file",
@@ -223,7 +224,7 @@ fn max_bytes(config: &State, account: &AccountFacts) -> Option<u64> {
         .or_else(|| account.wants_max_bytes.then(|| account.state_bytes(config.replicas.into(), config.storage)))
 }
 
-/// Why an account does not take the state stream as it is configured.
+/// Why an account rejects the state stream as it is configured.
 fn unsuited(config: &State, account: &AccountFacts) -> Option<(&'static str, ErrorCode)> {
     let wanted = max_bytes(config, account).unwrap_or_default();
     let above = |limit: Option<u64>, used: u64| limit.is_some_and(|limit| used.saturating_add(wanted) > limit);
@@ -274,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_account_that_does_not_take_the_state_stream_is_noticed() {
+    fn account_that_rejects_the_state_stream_is_detected() {
         let state = |max_bytes| State { max_bytes, ..rhio_core::settings::nats::Nats::default().state };
         let cause = |max_bytes, account: AccountFacts| unsuited(&state(max_bytes), &account).map(|(_, cause)| cause);
         let account = AccountFacts { streams: 3, max_streams: Some(4), max_storage: Some(100), ..Default::default() };
@@ -293,15 +294,15 @@ mod tests {
     }
 
     #[test]
-    fn a_state_stream_that_forgets_is_warned_about() {
+    fn state_stream_that_discards_is_a_warning() {
         let config =
             StreamFacts { name: "RHIO".into(), subjects: vec!["$RHIO.a.>".into()], replicas: 1, ..Default::default() };
-        let seen = |config: &StreamFacts| existing(config, Some("$RHIO.a.ops")).outcome;
-        assert_eq!(seen(&config), Outcome::Ok);
+        let checked = |config: &StreamFacts| existing(config, Some("$RHIO.a.ops")).outcome;
+        assert_eq!(checked(&config), Outcome::Ok);
         assert!(existing(&config, Some("$RHIO.b.ops")).detail.contains("will be added"));
-        assert_eq!(seen(&StreamFacts { max_age: Some(Duration::from_secs(60)), ..config.clone() }), Outcome::Warn);
-        assert_eq!(seen(&StreamFacts { sealed: true, ..config.clone() }), Outcome::Fail);
+        assert_eq!(checked(&StreamFacts { max_age: Some(Duration::from_secs(60)), ..config.clone() }), Outcome::Warn);
+        assert_eq!(checked(&StreamFacts { sealed: true, ..config.clone() }), Outcome::Fail);
         let queue = StreamFacts { retention: Retention::WorkQueue, ..config };
-        assert_eq!(seen(&queue), Outcome::Warn);
+        assert_eq!(checked(&queue), Outcome::Warn);
     }
 }

@@ -1,4 +1,4 @@
-//! The other nodes.
+//! Checks the peers: from a running daemon's status, or else by dialling them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
 use crate::status::health::is_reached_via_replica;
 
-/// How long a node may take to answer.
-const DIAL: Duration = Duration::from_secs(5);
-/// How long names may take to be resolved.
-const RESOLVE: Duration = Duration::from_secs(5);
-/// A node that does not want us closes the connection as soon as it has it. One that has not within this time, or three
-/// round trips, has taken us.
-const REFUSAL: Duration = Duration::from_millis(700);
+/// The timeout for dialling a peer.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for resolving host names.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A peer that refuses this node closes the connection at once. If it stays open for this long, or for three round
+/// trips, the peer has accepted it.
+const REFUSAL_WINDOW: Duration = Duration::from_millis(700);
 
-/// A node that is looked at.
+/// A peer to check.
 struct Known {
     key: PublicKey,
     endpoints: Vec<NodeEndpoint>,
-    /// Something is subscribed there, so that it is dialled.
+    /// This node subscribes to it, and therefore dials it.
     author: bool,
 }
 
@@ -41,11 +41,11 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     for known in known(config, world.me()) {
         let shared = Arc::clone(world);
         let item = item(&known.key.to_string(), &config.title(&PeerRef::Key(known.key)));
-        plan.add(item, async move { look(&shared, &known).await });
+        plan.add(item, async move { check(&shared, &known).await });
     }
     for name in unlisted_names(config) {
         let shared = Arc::clone(world);
-        plan.add(item(&name, &name), async move { look_for(&shared, &name).await });
+        plan.add(item(&name, &name), async move { check_joined(&shared, &name).await });
     }
 }
 
@@ -63,11 +63,11 @@ pub(super) async fn joined(world: &World) -> Vec<(Item, CheckResult)> {
     status.peers.iter().filter(|peer| peer.joined && !is_covered(peer)).map(result).collect()
 }
 
-/// What `rhio check --offline` can say about the names that `nodes` lacks.
+/// The results of `rhio check --offline` for the names that `nodes` lacks.
 pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResult)> {
     unlisted_names(config).into_iter().map(move |name| {
-        let seen = unverified(config, &name, "not in 'nodes'; it must be a joined peer, which is not checked");
-        (item(&name, &name), seen)
+        let checked = unverified(config, &name, "not in 'nodes'; it must be a joined peer, which is not checked");
+        (item(&name, &name), checked)
     })
 }
 
@@ -101,7 +101,7 @@ fn authors(config: &Config, me: Option<PublicKey>) -> impl Iterator<Item = &Peer
     subjects.chain(buckets).chain(members.filter(move |member| !config.is_own(member, me)))
 }
 
-/// Everybody that is listed, and authors with a key that are not.
+/// The entries of `nodes`, and the unlisted authors that are given by key.
 fn known(config: &Config, me: Option<PublicKey>) -> Vec<Known> {
     let authors: BTreeSet<_> = authors(config, me).filter_map(|author| author.resolve(&config.nodes)).collect();
     let listed = config.nodes.iter().map(|node| Known {
@@ -126,7 +126,7 @@ fn unlisted_names(config: &Config) -> BTreeSet<String> {
 }
 
 /// A name that only a joined peer can have.
-async fn look_for(world: &World, name: &str) -> CheckResult {
+async fn check_joined(world: &World, name: &str) -> CheckResult {
     let Some(status) = world.daemon().await else {
         return unverified(
             &world.config,
@@ -134,7 +134,7 @@ async fn look_for(world: &World, name: &str) -> CheckResult {
             "not in 'nodes', and no daemon is running to tell whether it has joined",
         );
     };
-    if let Some(reason) = not_begun(status) {
+    if let Some(reason) = startup_blocker(status) {
         return CheckResult::skipped(reason);
     }
     let author =
@@ -161,12 +161,12 @@ fn not_joined(status: &NodeStatus, name: &str, author: bool) -> CheckResult {
     }
 }
 
-async fn look(world: &World, known: &Known) -> CheckResult {
+async fn check(world: &World, known: &Known) -> CheckResult {
     if world.me() == Some(known.key) {
         return CheckResult::warn("is this node itself", "list other nodes only; a node can't subscribe to itself");
     }
     if let Some(status) = world.daemon().await {
-        return asked(world, status, known);
+        return from_status(world, status, known);
     }
     let has_relays = !world.config.network.relays.is_empty();
     if known.endpoints.is_empty() && !(known.author && has_relays) {
@@ -196,22 +196,22 @@ async fn look(world: &World, known: &Known) -> CheckResult {
         }
     };
     let begun = Instant::now();
-    let seen = match timeout(DIAL, network.dial(known.key, &known.endpoints)).await {
+    let checked = match timeout(DIAL_TIMEOUT, network.dial(known.key, &known.endpoints)).await {
         Ok(Ok(connection)) => connected(world, &connection, &addresses, begun.elapsed()).await,
         Ok(Err(error)) => failed(world, &addresses, &error),
-        Err(_) => no_answer(&addresses),
+        Err(_) => timed_out(&addresses),
     };
-    match seen.outcome {
+    match checked.outcome {
         super::Outcome::Ok if !unresolved.is_empty() => CheckResult::warn(
-            format!("{}; but some endpoints do not resolve: {}", seen.detail, unresolved.join("; ")),
+            format!("{}; but some endpoints do not resolve: {}", checked.detail, unresolved.join("; ")),
             "check 'endpoints' and DNS",
         ),
-        _ => seen,
+        _ => checked,
     }
 }
 
-/// Why the running daemon knows nobody yet: it meets others once it has what it needs of NATS.
-fn not_begun(status: &NodeStatus) -> Option<&'static str> {
+/// Why the running daemon has no peers yet: it connects to them only once NATS and the state stream work.
+fn startup_blocker(status: &NodeStatus) -> Option<&'static str> {
     let lacks = |check: &Check| check.state != CheckState::Ok;
     match (status.peers.is_empty(), &status.health) {
         (true, health) if lacks(&health.nats) => Some(NO_NATS),
@@ -221,9 +221,9 @@ fn not_begun(status: &NodeStatus) -> Option<&'static str> {
     }
 }
 
-/// What the running daemon knows.
-fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
-    if let Some(reason) = not_begun(status) {
+/// Checks a peer in the running daemon's status.
+fn from_status(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
+    if let Some(reason) = startup_blocker(status) {
         return CheckResult::skipped(reason);
     }
     let Some(peer) = status.peers.iter().find(|peer| peer.public_key == known.key.to_string()) else {
@@ -237,11 +237,11 @@ fn asked(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
 
 /// A peer as the running daemon reports it.
 fn reported(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
-    let mut seen = connection(world, status, peer, author);
+    let mut checked = connection(world, status, peer, author);
     if peer.joined {
-        seen.detail.insert_str(0, "joined; ");
+        checked.detail.insert_str(0, "joined; ");
     }
-    seen
+    checked
 }
 
 fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
@@ -277,7 +277,7 @@ fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> 
     not_dialled(world, author, peer.addresses.is_empty())
 }
 
-/// A node that has to dial us, or to be found.
+/// The result for a peer that has to dial this node, or to be discovered.
 fn not_dialled(world: &World, author: bool, lacks_address: bool) -> CheckResult {
     let network = &world.config.network;
     match (author, lacks_address) {
@@ -294,10 +294,10 @@ fn not_dialled(world: &World, author: bool, lacks_address: bool) -> CheckResult 
     }
 }
 
-/// Addresses, and names without any.
+/// The resolved addresses, and the host names that did not resolve.
 async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
     let lookups = endpoints.iter().map(|endpoint| async move {
-        match timeout(RESOLVE, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await {
+        match timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await {
             Ok(Ok(found)) => {
                 let found: Vec<_> = found.map(|address| address.to_string()).collect();
                 if found.is_empty() { Err(format!("{endpoint}: no address")) } else { Ok(found) }
@@ -318,7 +318,7 @@ async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
 
 async fn connected(world: &World, connection: &Connection, addresses: &str, took: Duration) -> CheckResult {
     // Making the connection took at least one round trip.
-    let closed = timeout(REFUSAL.max(took * 3).min(DIAL), connection.closed()).await;
+    let closed = timeout(REFUSAL_WINDOW.max(took * 3).min(DIAL_TIMEOUT), connection.closed()).await;
     let Ok(reason) = closed else {
         close(connection, CloseCode::Done);
         return CheckResult::ok(format!(
@@ -350,7 +350,7 @@ fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {
         NetworkError::Unresolved(reason) => {
             CheckResult::fail(format!("no address: {reason}"), "check 'endpoints' and DNS")
         }
-        NetworkError::Silent => no_answer(addresses),
+        NetworkError::Silent => timed_out(addresses),
         NetworkError::Foreign => CheckResult::fail(
             format!("the endpoint at {addresses} does not belong to network '{}'", world.config.network_id),
             "use the same network_id and compatible rhio versions on both nodes",
@@ -362,9 +362,9 @@ fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {
     }
 }
 
-fn no_answer(addresses: &str) -> CheckResult {
+fn timed_out(addresses: &str) -> CheckResult {
     CheckResult::fail(
-        format!("connection to {addresses} timed out after {} s", DIAL.as_secs()),
+        format!("connection to {addresses} timed out after {} s", DIAL_TIMEOUT.as_secs()),
         "check that the peer is running, that firewalls allow its UDP port, and that 'nodes' has its public key",
     )
 }

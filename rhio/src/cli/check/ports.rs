@@ -1,4 +1,4 @@
-//! The UDP port and the HTTP port.
+//! Checks the UDP port and the HTTP port.
 
 use std::io;
 use std::sync::Arc;
@@ -52,7 +52,7 @@ async fn udp(world: &World) -> CheckResult {
     )
 }
 
-/// Small ones cost speed over long distances, and break nothing.
+/// Checks the UDP buffer sizes. Small buffers reduce throughput over long distances, and break nothing.
 fn buffers() -> CheckResult {
     let (receive, send) = match granted() {
         Ok(granted) => granted,
@@ -84,11 +84,11 @@ async fn http(world: &World) -> CheckResult {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), other);
     }
     match world.http().await {
-        Ok(answer) if world.me().is_some_and(|me| answer.is_of(me)) => {
+        Ok(reply) if world.me().is_some_and(|me| reply.is_of(me)) => {
             CheckResult::ok(format!("{port} is in use by this node's daemon"))
         }
-        Ok(answer) => CheckResult::fail(
-            format!("{port} is in use by another rhio node, {}", answer.status.public_key),
+        Ok(reply) => CheckResult::fail(
+            format!("{port} is in use by another rhio node, {}", reply.status.public_key),
             format!("{other}; each node on a host needs its own port"),
         ),
         Err(StatusError::Unauthorized(_)) => CheckResult::fail(

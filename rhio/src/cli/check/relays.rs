@@ -1,4 +1,4 @@
-//! The relays: whether they answer. Whether they list this node, only a running daemon finds out.
+//! Checks that each relay responds. Only a running daemon can find out whether a relay lists this node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
 use crate::error_chain::cause;
 
-/// How long a relay may take to answer.
-const ANSWER: Duration = Duration::from_secs(5);
+/// How long a relay may take to respond.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     for relay in &world.config.network.relays {
         let (shared, url) = (Arc::clone(world), relay.clone());
-        plan.add(Item::named("relay", "relay", relay), async move { look(&shared, &url).await });
+        plan.add(Item::named("relay", "relay", relay), async move { check(&shared, &url).await });
     }
 }
 
-async fn look(world: &World, relay: &str) -> CheckResult {
+async fn check(world: &World, relay: &str) -> CheckResult {
     probe(world, relay).await.unwrap_or_else(|error| {
         CheckResult::fail(
             format!("{error:#}"),
@@ -71,7 +71,7 @@ async fn send(request: RequestBuilder) -> Result<Response> {
 
 fn client(world: &World, url: &Url) -> Result<Client> {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = Client::builder().timeout(ANSWER).no_proxy().http1_only();
+    let mut builder = Client::builder().timeout(REQUEST_TIMEOUT).no_proxy().http1_only();
     if url.scheme() == "http" {
         // Without TLS the system's certificates need not exist.
         builder = builder.tls_certs_only([]);

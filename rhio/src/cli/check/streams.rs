@@ -1,4 +1,4 @@
-//! The streams that are read and written. They are opened as the daemon opens them; that leaves nothing behind.
+//! Checks the source and destination streams. They are opened as the daemon opens them, which creates nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use tokio::time::timeout;
 
 use super::finding::quoted;
 use super::guarantees::Destination;
-use super::nats::{ANSWER, NO_NATS};
+use super::nats::{NO_NATS, REQUEST_TIMEOUT};
 use super::queue_storage;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::{bytes, counted, duration};
 
 /// How long opening a stream may take, with a connection of its own.
-const OPEN: Duration = Duration::from_secs(6);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 /// The JetStream API level of NATS 2.14.
 const CONSUMER_RESET_LEVEL: u32 = 4;
 
@@ -41,15 +41,15 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     overlaps(plan, &world.config.publish);
 }
 
-/// Two publications of one message.
+/// Reports publications that may both match one message.
 fn overlaps(plan: &mut Plan, publish: &Publish) {
     let entries = &publish.nats_subjects;
     for (i, entry) in entries.iter().enumerate() {
         for other in entries.iter().take(i) {
-            // On one stream, what lies inside of another is sent once, and anything else is refused as configuration.
+            // On one stream, a filter inside another is sent once, and any other overlap is a configuration error.
             if other.stream != entry.stream && other.subject.overlaps(&entry.subject) {
                 let item = Item::named("overlap", "publications of", entry.subject.as_str());
-                let seen = CheckResult::warn(
+                let result = CheckResult::warn(
                     format!(
                         "'{}' of stream '{}' and '{}' of stream '{}' overlap: if both streams hold the same messages \
                          (one sources the other), a subscriber of both gets them twice",
@@ -57,7 +57,7 @@ fn overlaps(plan: &mut Plan, publish: &Publish) {
                     ),
                     "publish each message from one stream only",
                 );
-                plan.known(item, seen);
+                plan.known(item, result);
             }
         }
     }
@@ -66,13 +66,14 @@ fn overlaps(plan: &mut Plan, publish: &Publish) {
 async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let about = format!("{}publishes '{}'", named(entry.name.as_deref()), entry.subject);
-    match timeout(OPEN, SourceStream::open(client, &entry.stream, &entry.subject)).await {
+    match timeout(OPEN_TIMEOUT, SourceStream::open(client, &entry.stream, &entry.subject)).await {
         Ok(Ok(source)) => {
             let stream = source.info();
             if let Some(conflict) = Diagnostic::consumers_on_queue(&stream).filter(|_| !entry.consumers.is_empty()) {
                 return CheckResult::fail(format!("{about}: {conflict}"), conflict.remedy());
             }
-            let storage = queue_storage::check(&Survey::new(client, ANSWER), &world.config.nats, &stream).await;
+            let storage =
+                queue_storage::check(&Survey::new(client, REQUEST_TIMEOUT), &world.config.nats, &stream).await;
             storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
         }
         Ok(Err(SourceError::Missing(_))) if is_created(world, &entry.stream) => {
@@ -161,8 +162,8 @@ fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
             "unless one is rhio's, raise max_consumers or delete an unused consumer (nats consumer ls)",
         );
     }
-    if let Some(trouble) = Diagnostic::foreseen(config) {
-        return CheckResult::warn(format!("{about}: {trouble}"), trouble.remedy());
+    if let Some(diagnostic) = Diagnostic::foreseen(config) {
+        return CheckResult::warn(format!("{about}: {diagnostic}"), diagnostic.remedy());
     }
     let held = format!("{about}: captured, {}", counted(config.messages, "message"));
     match config.retention {
@@ -177,7 +178,7 @@ fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
     }
 }
 
-/// What a stream drops by itself.
+/// Describes the limits at which a stream discards messages.
 fn limits(config: &StreamFacts) -> String {
     let mut limits: Vec<String> = Vec::new();
     limits.extend(config.max_messages.map(|n| counted(n, "message")));
@@ -200,7 +201,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
         SigningKey::from_bytes(&[0; 32]).verifying_key().into(),
         &SubscribeSubject { subject: entry.local_subject(), ..entry.clone() },
     );
-    match timeout(OPEN, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
+    match timeout(OPEN_TIMEOUT, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
         Ok(Ok(sink)) => {
             let stream = sink.info();
             let publications = || world.config.publish.nats_subjects.iter().filter(|it| it.stream == entry.stream);
@@ -222,7 +223,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
             evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
         }
         Ok(Err(SinkError::Missing(_))) if is_created(world, &entry.stream) => {
-            to_be_created(&about, &Survey::new(client, ANSWER), &entry.stream).await
+            to_be_created(&about, &Survey::new(client, REQUEST_TIMEOUT), &entry.stream).await
         }
         Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
         Ok(Err(SinkError::NotCaptured { subjects, .. })) => {
@@ -245,7 +246,7 @@ fn sink_remarks(
     let subjects = config.subjects.join(", ");
     let covered = config.subjects.iter().filter_map(|s| Filter::parse(s).ok()).any(|s| s.covers(&entry.subject));
     if !covered && config.subjects.len() < 2 {
-        // A stream's own subjects may not overlap, so a narrower one gives way to what covers it.
+        // A stream's subjects must not overlap, so a narrower one is replaced by the filter that covers it.
         let replaceable = config.subjects.iter().all(|s| Filter::parse(s).is_ok_and(|s| entry.subject.covers(&s)));
         let remedy = if replaceable {
             let (name, subject) = (quoted(&config.name), quoted(entry.subject.as_str()));
@@ -351,34 +352,34 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_sources() {
-        let said = |config| source_remarks("x", &config).detail;
-        assert_eq!(said(stream()), "x: captured, 3 messages; no retention limits");
+    fn source_settings_are_reported() {
+        let detail_of = |config| source_remarks("x", &config).detail;
+        assert_eq!(detail_of(stream()), "x: captured, 3 messages; no retention limits");
         let limited =
-            said(StreamFacts { max_messages: Some(1000), max_age: Some(Duration::from_secs(3600)), ..stream() });
+            detail_of(StreamFacts { max_messages: Some(1000), max_age: Some(Duration::from_secs(3600)), ..stream() });
         assert!(limited.contains("keeps at most 1,000 messages, 1 h: "), "{limited}");
-        assert!(said(StreamFacts { retention: Retention::WorkQueue, ..stream() }).contains("a work queue"));
-        assert!(said(StreamFacts { max_consumers: Some(2), consumers: 2, ..stream() }).contains("at its limit"));
-        assert!(!said(StreamFacts { max_consumers: Some(2), consumers: 1, ..stream() }).contains("at its limit"));
-        assert!(said(StreamFacts { retention: Retention::Interest, ..stream() }).contains("an interest stream"));
+        assert!(detail_of(StreamFacts { retention: Retention::WorkQueue, ..stream() }).contains("a work queue"));
+        assert!(detail_of(StreamFacts { max_consumers: Some(2), consumers: 2, ..stream() }).contains("at its limit"));
+        assert!(!detail_of(StreamFacts { max_consumers: Some(2), consumers: 1, ..stream() }).contains("at its limit"));
+        assert!(detail_of(StreamFacts { retention: Retention::Interest, ..stream() }).contains("an interest stream"));
     }
 
     #[test]
-    fn what_is_said_of_destinations() {
-        let seen = |subject: &str, config, published| sink_remarks("x", &entry(subject), &config, published);
-        let fine = seen("s.a", stream(), None);
+    fn destination_settings_are_reported() {
+        let result = |subject: &str, config, published| sink_remarks("x", &entry(subject), &config, published);
+        let fine = result("s.a", stream(), None);
         assert_eq!((fine.outcome, fine.detail.as_str()), (Outcome::Ok, "x: captured, 3 messages (write not tested)"));
-        let part = seen("s.>", StreamFacts { subjects: vec!["s.a".into()], ..stream() }, None);
+        let part = result("s.>", StreamFacts { subjects: vec!["s.a".into()], ..stream() }, None);
         assert!(part.outcome == Outcome::Warn && part.detail.contains("only a part"), "{part:?}");
-        let full = seen("s.>", StreamFacts { refuses_when_full: true, max_messages: Some(5), ..stream() }, None);
+        let full = result("s.>", StreamFacts { refuses_when_full: true, max_messages: Some(5), ..stream() }, None);
         assert!(full.outcome == Outcome::Warn && full.detail.contains("discard: new"), "{full:?}");
         let subject = StreamFacts { refuses_when_full: true, refuses_when_subject_full: true, ..stream() };
-        assert_eq!(seen("s.>", subject, None).outcome, Outcome::Warn);
-        let small = seen("s.>", StreamFacts { max_message: Some(1000), ..stream() }, None);
+        assert_eq!(result("s.>", subject, None).outcome, Outcome::Warn);
+        let small = result("s.>", StreamFacts { max_message: Some(1000), ..stream() }, None);
         assert!(small.outcome == Outcome::Warn && small.detail.contains("max_msg_size"), "{small:?}");
-        let idle = seen("s.>", StreamFacts { retention: Retention::Interest, ..stream() }, None);
+        let idle = result("s.>", StreamFacts { retention: Retention::Interest, ..stream() }, None);
         assert!(idle.outcome == Outcome::Warn && idle.detail.contains("keeps nothing"), "{idle:?}");
-        let queue = seen("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, None);
+        let queue = result("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, None);
         assert_eq!(queue.outcome, Outcome::Ok);
         let published = PublishSubject {
             name: None,
@@ -389,16 +390,16 @@ mod tests {
             signatures: Default::default(),
             consumers: Default::default(),
         };
-        let swallowed = seen("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, Some(&published));
+        let swallowed = result("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, Some(&published));
         assert!(swallowed.outcome == Outcome::Warn && swallowed.detail.contains("never acknowledged"), "{swallowed:?}");
     }
 
     #[test]
     fn the_remedy_can_be_pasted() {
         let filter = Filter::parse("workload.>").unwrap();
-        let seen = not_captured("publishes 'workload.>'", "workload", &filter, "a.>, b");
+        let result = not_captured("publishes 'workload.>'", "workload", &filter, "a.>, b");
         assert_eq!(
-            Finding::new(Item::named("publish_stream", "stream", "workload"), seen).line(17, false),
+            Finding::new(Item::named("publish_stream", "stream", "workload"), result).line(17, false),
             "FAIL stream 'workload'  publishes 'workload.>': the stream does not capture this subject (it has a.>, b)  \
              → nats stream edit 'workload' --subjects 'a.>,b,workload.>', or correct 'subject'"
         );

@@ -1,4 +1,5 @@
-//! What several probes need: each of it is made once, by the probe that needs it first.
+//! The connections and responses that the probes of `rhio check` share. Each is created by the first probe that needs
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,25 +20,25 @@ use crate::node_key::{self, KeyError, NodeKey};
 use crate::relay;
 
 /// How long connecting to NATS may take.
-const CONNECT: Duration = Duration::from_secs(6);
-/// How long a daemon may take to say how it is.
-const DAEMON: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a daemon may take to report its status.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the sockets may take to close.
-const CLOSE: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why there is no connection to NATS.
 #[derive(Debug)]
 pub enum NoNats {
-    /// The server or the configuration says so.
+    /// The server or the configuration caused an error.
     Error(ConnectError),
-    /// Nothing happens.
-    Silent,
+    /// Connecting timed out.
+    TimedOut,
 }
 
 /// What probes share.
 #[derive(Debug)]
 pub struct World {
-    /// What is looked at.
+    /// The configuration under test.
     pub config: Config,
     /// This node's key.
     pub identity: Result<NodeKey, KeyError>,
@@ -48,7 +49,7 @@ pub struct World {
 }
 
 impl World {
-    /// Nothing is looked at but the key.
+    /// Loads the key. Everything else is opened on first use.
     pub fn new(config: Config) -> Self {
         let identity = node_key::load(&config);
         Self {
@@ -67,58 +68,60 @@ impl World {
     }
 
     fn daemon_timeout(&self) -> Duration {
-        if self.config.ha_enabled { DAEMON + HANDOVER } else { DAEMON }
+        if self.config.ha_enabled { DAEMON_TIMEOUT + HANDOVER } else { DAEMON_TIMEOUT }
     }
 
-    /// What answers on the configured HTTP port of this machine.
+    /// The status from the configured HTTP port of this machine.
     pub async fn http(&self) -> &Result<StatusReply, StatusError> {
         let port = self.config.http_bind_port;
-        let ask = async {
-            let silent =
+        let request = async {
+            let no_response =
                 |reason: &str| StatusError::NoResponse { from: format!("HTTP port {port}"), reason: reason.to_owned() };
             if port == 0 {
-                return Err(silent("HTTP is disabled"));
+                return Err(no_response("HTTP is disabled"));
             }
             let http = Http::local(&self.config)?;
-            timeout(self.daemon_timeout(), http.status()).await.unwrap_or_else(|_| Err(silent("request timed out")))
+            timeout(self.daemon_timeout(), http.status())
+                .await
+                .unwrap_or_else(|_| Err(no_response("request timed out")))
         };
-        self.http.get_or_init(|| ask).await
+        self.http.get_or_init(|| request).await
     }
 
     /// A connection to NATS.
     pub async fn nats(&self) -> Result<&Client, &NoNats> {
         let connecting = async {
-            match timeout(CONNECT, connect(&self.config.nats, "check", ConnectSettings::default())).await {
+            match timeout(CONNECT_TIMEOUT, connect(&self.config.nats, "check", ConnectSettings::default())).await {
                 Ok(connected) => connected.map_err(NoNats::Error),
-                Err(_) => Err(NoNats::Silent),
+                Err(_) => Err(NoNats::TimedOut),
             }
         };
         self.nats.get_or_init(|| connecting).await.as_ref()
     }
 
-    /// What a daemon with this node's key says, if one runs: over HTTP, else over NATS.
+    /// The status of a running daemon with this node's key: over HTTP, or else over NATS.
     pub async fn daemon(&self) -> Option<&NodeStatus> {
-        let ask = async {
+        let request = async {
             let me = self.me()?;
-            let meant = |answer: &StatusReply| answer.is_of(me).then(|| answer.status.clone());
-            if let Some(status) = self.http().await.as_ref().ok().and_then(meant) {
+            let own_status = |reply: &StatusReply| reply.is_of(me).then(|| reply.status.clone());
+            if let Some(status) = self.http().await.as_ref().ok().and_then(own_status) {
                 return Some(status);
             }
             let client = self.nats().await.ok()?;
-            let asking = leader_status(client, Some(me), &self.config);
-            let answer = timeout(self.daemon_timeout(), asking).await.ok()?.ok()?;
-            meant(&answer)
+            let requesting = leader_status(client, Some(me), &self.config);
+            let reply = timeout(self.daemon_timeout(), requesting).await.ok()?.ok()?;
+            own_status(&reply)
         };
-        self.daemon.get_or_init(|| ask).await.as_ref()
+        self.daemon.get_or_init(|| request).await.as_ref()
     }
 
-    /// A way to dial other nodes as this one, on a port of its own.
+    /// An endpoint with this node's key on a port of its own, for dialling peers.
     pub async fn network(&self) -> Result<&Network, String> {
         let bind = async {
             let identity = self.identity.as_ref().map_err(ToString::to_string)?;
             let transport = relay::transport(&self.config).map_err(|error| error.to_string())?;
             let bound = Network::bind_as(identity.signing_key(), &self.config.network_id, 0, &transport).await;
-            // Whoever connects to this port is turned away, since nobody takes over.
+            // Dropping the receiver refuses incoming connections.
             bound.map(|(network, _)| network).map_err(|error| error.to_string())
         };
         self.network.get_or_init(|| bind).await.as_ref().map_err(Clone::clone)
@@ -127,7 +130,7 @@ impl World {
     /// Closes what was opened.
     pub async fn close(self: &Arc<Self>) {
         if let Some(Ok(network)) = self.network.get() {
-            network.close(CLOSE).await;
+            network.close(CLOSE_TIMEOUT).await;
         }
     }
 }

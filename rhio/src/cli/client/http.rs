@@ -59,7 +59,7 @@ impl Http {
     /// When HTTP can't be used here.
     pub fn local(config: &Config) -> Result<Self, StatusError> {
         let address = match config.http_bind_address {
-            // Where it listens on all addresses, it listens here.
+            // A node that listens on all addresses is reached on loopback.
             None => IpAddr::V4(Ipv4Addr::LOCALHOST),
             Some(IpAddr::V4(address)) if address.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
             Some(IpAddr::V6(address)) if address.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),

@@ -19,14 +19,14 @@ pub struct View<'a> {
     pub width: usize,
     /// Whether it shows colours.
     pub colour: bool,
-    /// What the same node said before: what was done since is shown as a rate.
+    /// The node's previous status. Counters that have grown since then are shown as rates.
     pub before: Option<&'a NodeStatus>,
 }
 
-/// The whole status, worst first. Ends with a line end. Nothing in it steers the terminal, but for colours if the view
-/// has them.
+/// Renders the whole status, problems first, with a final newline. It has no control sequences except the view's
+/// colours.
 pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
-    // What another process has counted says nothing about this one.
+    // Counters of another process are not comparable.
     let before = view.before.filter(|before| before.started == status.started);
     let view = &View { before, ..*view };
     let mut lines = verdict(status, view);
@@ -91,7 +91,7 @@ fn problem_lines(problem: &Problem, view: &View<'_>) -> Vec<String> {
     lines
 }
 
-/// Who the node is, and what it needs.
+/// The node's identity, checks and totals.
 fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let listens = if status.listens.is_empty() { "nothing".to_owned() } else { status.listens.join(", ") };
     let operations = status.operations.count.map_or_else(|| "unknown".to_owned(), count);
@@ -101,7 +101,7 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         ("role", status.role_summary().unwrap_or_default()),
         ("network", format!("{}, listening on {listens} (UDP)", status.network_id)),
         ("rhio", format!("{}, up {}", status.version, duration(status.uptime_seconds))),
-        ("checks", needs(&status.health)),
+        ("checks", checks_summary(&status.health)),
         (
             "state",
             format!(
@@ -136,8 +136,8 @@ fn denied(subjects: &[String]) -> String {
     format!("unavailable over NATS: the NATS user may not subscribe to {}", subjects.join(", "))
 }
 
-/// What the node looks at, in short; what fails is among the problems.
-fn needs(health: &Health) -> String {
+/// A summary of the health checks. The problems have the details of those that fail.
+fn checks_summary(health: &Health) -> String {
     let word = |check: &Check| match check.state {
         CheckState::Ok => "ok",
         CheckState::Failing => "FAILING",

@@ -1,4 +1,4 @@
-//! Numbers as people read them.
+//! Formats counts, sizes, durations and rates for the terminal.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -30,7 +30,7 @@ pub fn bytes(number: u64) -> String {
     let mut value = number as f64;
     let mut unit = "";
     for next in UNITS {
-        // What would be shown as 1024 of one unit is 1.0 of the next.
+        // A value that would round to 1024 is shown as 1.0 of the next unit.
         if value < 1023.5 {
             break;
         }
@@ -39,7 +39,7 @@ pub fn bytes(number: u64) -> String {
     if value < 9.95 { format!("{value:.1} {unit}") } else { format!("{value:.0} {unit}") }
 }
 
-/// A number of seconds, in its two largest units: `3 s`, `4 min 12 s`, `2 d 3 h`. `?` for what is no duration.
+/// A number of seconds, in its two largest units: `3 s`, `4 min 12 s`, `2 d 3 h`. `?` for an invalid value.
 pub fn duration(seconds: f64) -> String {
     if !seconds.is_finite() || seconds < 0.0 {
         return "?".to_owned();
@@ -76,7 +76,7 @@ pub fn round_trip(seconds: f64) -> String {
     }
 }
 
-/// So many a second: `0`, `0.4`, `12`, `1,234`.
+/// A rate per second: `0`, `0.4`, `12`, `1,234`.
 pub fn rate(per_second: f64) -> String {
     match per_second {
         rate if !rate.is_finite() || rate <= 0.0 => "0".to_owned(),
@@ -85,7 +85,7 @@ pub fn rate(per_second: f64) -> String {
     }
 }
 
-/// Seconds between two times of the API; `None` when one is no time, or the order is another one.
+/// Seconds between two times of the API; `None` if either is invalid, or they are out of order.
 pub fn seconds_between(earlier: &str, later: &str) -> Option<f64> {
     let read = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
     let seconds = (read(later)? - read(earlier)?).as_seconds_f64();

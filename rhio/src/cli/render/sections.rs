@@ -1,4 +1,4 @@
-//! The tables of a status.
+//! The tables of `rhio status`: subscriptions, publications, transfers, peers and invites.
 
 use rhio_api::model::{
     Blocker, CheckState, Direction, EntryErrors, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer,
@@ -17,7 +17,7 @@ const MAX_TRANSFERS: usize = 10;
 const MAX_FAILED_OBJECTS: usize = 5;
 /// Characters of a transfer's bar.
 const BAR: usize = 12;
-/// An error that is older is not shown under an entry that works.
+/// An error that is older, in seconds, is not shown below an entry that works.
 const OLD_ERROR: f64 = 600.0;
 
 pub(super) fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
@@ -120,10 +120,10 @@ fn notices(notices: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
     }
 }
 
-/// What was done a second since the last look.
+/// The rate since the previous status.
 fn speed(view: &View<'_>, uptime: f64, kind: Kind, before: Option<Totals>, now: Totals) -> Option<(Tone, String)> {
     let seconds = uptime - view.before?.uptime_seconds;
-    // Two looks at the same moment.
+    // The interval is too short for a rate.
     if seconds < 0.05 {
         return None;
     }
@@ -133,13 +133,13 @@ fn speed(view: &View<'_>, uptime: f64, kind: Kind, before: Option<Totals>, now: 
     Some((Tone::Dim, format!("now {} {}s/s, {}/s", rate(number), noun(kind), bytes(volume))))
 }
 
-/// How much longer something may be forwarded, unless it may not.
+/// The time until a forwarding grant expires; `None` without a grant.
 fn time_left(status: &NodeStatus, until: Option<&str>) -> Option<String> {
     seconds_between(&status.time, until?).map(duration)
 }
 
-/// Says that it is not known how many messages are lost, and what is known of it.
-fn unclear(losses: Losses, whose: &str) -> Option<(Tone, String)> {
+/// The range of lost messages, if their exact number is unknown.
+fn possible_losses(losses: Losses, whose: &str) -> Option<(Tone, String)> {
     let Losses { at_least, at_most, .. } = losses;
     (at_most > at_least).then(|| {
         let range = if at_least == 0 { "up to".to_owned() } else { format!("{} to", count(at_least)) };
@@ -148,14 +148,14 @@ fn unclear(losses: Losses, whose: &str) -> Option<(Tone, String)> {
     })
 }
 
-/// Who feeds a subscription when that is not its author, and how long others may have it from here.
-fn handed_on(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String)> {
-    let holder = entry.provider.as_ref().filter(|provider| **provider != entry.author);
-    let from = holder.map(|holder| format!("served by replica {}", title(entry.provider_name.as_deref(), holder)));
+/// The replica that serves a subscription in place of its author, and the expiry of the forwarding grant.
+fn forwarding(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String)> {
+    let replica = entry.provider.as_ref().filter(|provider| **provider != entry.author);
+    let from = replica.map(|replica| format!("served by replica {}", title(entry.provider_name.as_deref(), replica)));
     let to = time_left(status, entry.forwardable_until.as_deref());
     let to = to.map(|left| format!("forwarding grant expires in {left}"));
-    let words: Vec<String> = from.into_iter().chain(to).collect();
-    (!words.is_empty()).then(|| (Tone::Dim, words.join("; ")))
+    let parts: Vec<String> = from.into_iter().chain(to).collect();
+    (!parts.is_empty()).then(|| (Tone::Dim, parts.join("; ")))
 }
 
 /// What a subscription replicates, where its row does not show that.
@@ -229,11 +229,11 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             (entry.restarts, "restarts after a stall"),
         ];
         let odd: Vec<_> = odd.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{} {what}", count(*n))).collect();
-        notes.extend(unclear(entry.losses, "the source stream discarded"));
+        notes.extend(possible_losses(entry.losses, "the source stream discarded"));
         if !odd.is_empty() {
             notes.push((Tone::Dim, odd.join("; ")));
         }
-        notes.extend(handed_on(status, entry));
+        notes.extend(forwarding(status, entry));
         let before = view.before.and_then(|before| before.subscriptions.iter().find(|other| other.id == entry.id));
         notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.applied), entry.applied));
         let cells = vec![
@@ -280,7 +280,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             let what = counted(gone, noun(entry.kind));
             notes.push((Tone::Odd, format!("{what} discarded before signing; raise the stream's limits")));
         }
-        notes.extend(unclear(entry.losses, "the stream discarded"));
+        notes.extend(possible_losses(entry.losses, "the stream discarded"));
         failed_objects(&entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         let left = time_left(status, entry.forwardable_until.as_deref());
@@ -303,7 +303,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
 /// `#######-----  58 %`.
 fn bar(done: u64, size: u64) -> String {
     let part = if size == 0 { 1.0 } else { (done.min(size) as f64) / (size as f64) };
-    // Full only when it is.
+    // Rounded down, so that only a complete transfer has a full bar.
     let full = ((part * BAR as f64) as usize).min(BAR);
     format!("{}{} {:>3} %", "█".repeat(full), "░".repeat(BAR - full), (part * 100.0) as u64)
 }
@@ -317,14 +317,14 @@ pub(super) fn transfers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         Column::text("TIME LEFT"),
     ];
     let row = |transfer: &Transfer| {
-        let way = match transfer.direction {
+        let arrow = match transfer.direction {
             Direction::Import => "+",
             Direction::Send => "↑",
             Direction::Receive => "↓",
         };
         let volume = if transfer.bytes_per_second.is_finite() { transfer.bytes_per_second.max(0.0) as u64 } else { 0 };
         let cells = vec![
-            Cell::new(format!("{way} {}/{}", transfer.bucket, transfer.key)),
+            Cell::new(format!("{arrow} {}/{}", transfer.bucket, transfer.key)),
             Cell::new(bar(transfer.done, transfer.size)),
             Cell::new(bytes(transfer.size)),
             Cell::new(format!("{}/s", bytes(volume))),
@@ -356,12 +356,12 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         let (state, tone) = match (peer.connected, peer.wanted) {
             (true, _) => ("connected", Tone::Good),
             (false, true) => ("offline", Tone::Bad),
-            // Nothing is subscribed there, so it is for that node to connect.
+            // This node has no subscription to the peer, so it does not dial it.
             (false, false) => ("idle", Tone::Dim),
         };
         let address = match (&peer.remote_address, peer.direction) {
             (Some(relay), _) if peer.path == Some(Way::Relayed) => {
-                // There is little room, and every relay is asked over HTTP.
+                // The scheme is omitted to save width; every relay uses HTTP.
                 let place = relay.split_once("://").map_or(relay.as_str(), |(_, place)| place);
                 format!("via {}", place.trim_end_matches('/'))
             }

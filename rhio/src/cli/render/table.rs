@@ -1,42 +1,42 @@
-//! Columns that stand under each other and fit the terminal.
+//! Renders tables with aligned columns that fit the terminal.
 
 use super::text::{Tone, padded, paint, plain, shortened, width, wrapped};
 
-/// Between two columns.
+/// The gap between two columns.
 const GAP: usize = 2;
-/// Before each row.
+/// The indent of each row.
 const INDENT: usize = 2;
-/// No column is made narrower than this.
+/// The minimum width to which a column shrinks.
 const NARROWEST: usize = 8;
 
 /// A column.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
     head: &'static str,
-    /// Made narrower where there is too little room.
+    /// It shrinks if the table is too wide.
     name: bool,
-    /// Numbers stand at its right side.
+    /// It is right-aligned.
     right: bool,
 }
 
 impl Column {
-    /// Texts that are shown whole.
+    /// A column that is never truncated.
     pub const fn text(head: &'static str) -> Self {
         Self { head, name: false, right: false }
     }
 
-    /// Names, whose middle is left out where there is too little room.
+    /// A column whose values are truncated in the middle if the table is too wide.
     pub const fn name(head: &'static str) -> Self {
         Self { head, name: true, right: false }
     }
 
-    /// Numbers.
+    /// A right-aligned column.
     pub const fn number(head: &'static str) -> Self {
         Self { head, name: false, right: true }
     }
 }
 
-/// What stands in a row under one column.
+/// One value of a row.
 #[derive(Clone, Debug)]
 pub struct Cell {
     text: String,
@@ -44,23 +44,23 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// A text, of whatever origin.
+    /// A cell with untrusted text.
     pub fn new(text: impl AsRef<str>) -> Self {
         Self::toned(Tone::Plain, text)
     }
 
-    /// The same in a tone.
+    /// The same with a colour.
     pub fn toned(tone: Tone, text: impl AsRef<str>) -> Self {
         Self { text: plain(text.as_ref()), tone }
     }
 }
 
-/// A row, and what is to be said below it.
+/// A row, with the notes that are printed below it.
 #[derive(Clone, Debug, Default)]
 pub struct Row {
-    /// As many as there are columns.
+    /// One for each column.
     pub cells: Vec<Cell>,
-    /// Sentences.
+    /// Wrapped to the terminal's width.
     pub notes: Vec<(Tone, String)>,
 }
 
@@ -74,7 +74,7 @@ pub fn table(columns: &[Column], rows: &[Row], max: usize, colour: bool) -> Vec<
                 out.push_str(&" ".repeat(GAP));
             }
             let text = padded(&shortened(&text, *to), *to, column.right);
-            // Nothing stands behind the last column.
+            // No trailing spaces after the last column.
             let text = if i + 1 == columns.len() { text.trim_end() } else { &text };
             out.push_str(&paint(colour, tone, text));
         }
@@ -84,7 +84,7 @@ pub fn table(columns: &[Column], rows: &[Row], max: usize, colour: bool) -> Vec<
     for row in rows {
         lines.push(line(&mut row.cells.iter().map(|cell| (cell.text.clone(), cell.tone))));
         for (tone, note) in &row.notes {
-            // What is to be done stands out.
+            // A remedy gets a hanging indent.
             let (first, rest) = if note.starts_with('→') { ("      ", "        ") } else { ("    ", "    ") };
             let note = wrapped(&plain(note), max, first, rest);
             lines.extend(note.iter().map(|line| paint(colour, *tone, line)));
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_widest_names_give_way_first() {
+    fn widest_names_shrink_first() {
         let columns = [Column::name("NAME"), Column::name("INTO"), Column::number("COUNT")];
         let row = |name: &str, into: &str, count: &str| Row {
             cells: [name, into, count].map(Cell::new).into(),

@@ -285,8 +285,8 @@ fn names_replace_keys_and_an_offline_peer_is_one_fault() {
     let (what, problem) = ("node hamburg".into(), "not connected: does not answer".into());
     status.health.problems = vec![Problem { what, problem, ..busy().health.problems.remove(0) }];
     let text = shown(&status, 80);
-    for words in ["name     berlin\n", "meters  hamburg  stream S  paused   7 messages\n", "30.0 % complete\n"] {
-        assert!(text.contains(words), "{words} in {text}");
+    for expected in ["name     berlin\n", "meters  hamburg  stream S  paused   7 messages\n", "30.0 % complete\n"] {
+        assert!(text.contains(expected), "{expected} in {text}");
     }
     assert!(!text.contains(&AUTHOR[..10]), "{text}");
     assert_eq!((text.matches("not connected").count(), text.matches("does not answer").count()), (1, 1), "{text}");
@@ -295,14 +295,14 @@ fn names_replace_keys_and_an_offline_peer_is_one_fault() {
 }
 
 #[test]
-fn a_remedy_is_said_once() {
+fn a_remedy_is_printed_once() {
     let mut status = busy();
     status.health.problems[1].remedy = "give the key s3:PutObject on the bucket".into();
     assert_eq!(shown(&status, 80).matches("s3:PutObject").count(), 1);
 }
 
 #[test]
-fn what_is_not_known_of_losses_is_said() {
+fn uncertain_losses_are_shown_as_a_range() {
     let mut status = idle();
     let bounds = |at_least, at_most| Losses { at_least, at_most, ..Losses::default() };
     status.subscriptions = vec![
@@ -369,7 +369,7 @@ fn colours_change_no_column() {
 }
 
 #[test]
-fn no_name_steers_the_terminal() {
+fn control_characters_are_escaped() {
     let mut status = busy();
     let evil = "\x1b]0;title\x07\x1b[2J\u{9b}1m\r\n\u{202e}x";
     status.network_id = evil.into();
@@ -400,7 +400,7 @@ fn no_name_steers_the_terminal() {
 }
 
 #[test]
-fn a_narrow_terminal_is_no_reason_to_panic() {
+fn a_narrow_terminal_does_not_panic() {
     for width in [0, 1, 20, 40, 200] {
         assert!(shown(&busy(), width).contains("Degraded"));
     }

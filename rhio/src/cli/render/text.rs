@@ -4,10 +4,10 @@ use std::iter::repeat_n;
 
 pub use rhio_core::text::plain;
 
-/// How something is shown where there are colours.
+/// The style of a text on a colour terminal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tone {
-    /// As everything else.
+    /// The default style.
     #[default]
     Plain,
     /// A heading.
@@ -16,7 +16,7 @@ pub enum Tone {
     Dim,
     /// It works.
     Good,
-    /// Worth a look.
+    /// A warning.
     Odd,
     /// It does not work.
     Bad,
@@ -38,12 +38,12 @@ pub fn paint(colour: bool, tone: Tone, text: &str) -> String {
     format!("\x1b[{code}m{text}\x1b[0m")
 }
 
-/// Characters.
+/// The width in characters.
 pub fn width(text: &str) -> usize {
     text.chars().count()
 }
 
-/// At most so many characters: from a longer text the middle is left out, because names differ at their ends.
+/// Truncates a text in the middle, because names tend to differ at their ends.
 pub fn shortened(text: &str, max: usize) -> String {
     let len = width(text);
     if len <= max {
@@ -54,17 +54,17 @@ pub fn shortened(text: &str, max: usize) -> String {
     text.chars().take(head).chain(['…']).chain(text.chars().skip(len - (kept - head))).take(max).collect()
 }
 
-/// Filled up with spaces.
+/// Pads a text with spaces.
 pub fn padded(text: &str, to: usize, right: bool) -> String {
     let fill: String = repeat_n(' ', to.saturating_sub(width(text))).collect();
     if right { format!("{fill}{text}") } else { format!("{text}{fill}") }
 }
 
-/// A quote that is not closed within this many words is ordinary text.
+/// A quote that is not closed within this number of tokens is ordinary text.
 const MAX_QUOTED_WORDS: usize = 16;
 
-/// Broken into lines at spaces, the first one behind `first` and the others behind `rest`. A word that is longer than a
-/// line, such as a path, stands out, so that it can be copied in one piece.
+/// Wraps a text at spaces. The first line starts with `first`, and the others with `rest`. A word that is longer than a
+/// line, such as a path, is not split, so that it can be copied.
 pub fn wrapped(text: &str, max: usize, first: &str, rest: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = first.to_owned();

@@ -1,4 +1,4 @@
-//! The dashboard: one page, which asks the API for everything that it shows.
+//! The dashboard: one static page, which gets its data from the API.
 
 use std::sync::LazyLock;
 
@@ -34,7 +34,7 @@ static PAGE: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Answers with the page.
+/// Serves the page.
 pub async fn page() -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
@@ -44,7 +44,7 @@ pub async fn page() -> Response {
     (headers, PAGE.as_str()).into_response()
 }
 
-/// Browsers ask for it whatever the page says.
+/// Browsers request it even if the page does not link to it.
 pub async fn icon() -> Response {
     ([(header::CONTENT_TYPE, "image/svg+xml")], ICON).into_response()
 }

@@ -159,11 +159,11 @@ async fn reply_votes(request: &Request, outcome: Result<Votes, CommandError>) {
 }
 
 async fn reply_text(request: &Request, outcome: Result<String, CommandError>) {
-    let answered = match outcome {
+    let replied = match outcome {
         Ok(text) => request.answer("text/plain", Bytes::from(text)).await,
         Err(failure) => request.refuse(failure.kind.status(), failure.reason).await,
     };
-    if let Err(error) = answered {
+    if let Err(error) = replied {
         debug!(%error, "failed to reply to a NATS request");
     }
 }
@@ -202,6 +202,6 @@ async fn reply_json(request: &Request, value: &(impl serde::Serialize + Sync)) -
             return false;
         }
     };
-    let answered = request.answer("application/json", Bytes::from(json)).await;
-    answered.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
+    let replied = request.answer("application/json", Bytes::from(json)).await;
+    replied.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
 }

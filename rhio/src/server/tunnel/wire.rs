@@ -80,7 +80,7 @@ impl Cipher {
         Some([&nonce[..], &text].concat().into())
     }
 
-    /// The message and its data. `None` unless a holder of the node's key sealed it for this subject.
+    /// Decrypts a message and its data. `None` unless it was sealed with the node's key for this subject.
     pub fn open<T: DeserializeOwned>(&self, subject: &str, payload: &[u8]) -> Option<(T, Bytes)> {
         let (nonce, sealed) = payload.split_first_chunk()?;
         let mut sealed = sealed.to_vec();

@@ -1,4 +1,3 @@
-
 use rhio_core::id::LogId;
 
 use super::*;
