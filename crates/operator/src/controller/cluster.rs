@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
 pub const TIMEOUT: Duration = Duration::from_secs(15);
-/// Below [`TIMEOUT`], so that the log tells an unreachable server from a slow one.
+/// Below [`TIMEOUT`], so that the log distinguishes an unreachable server from a slow one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(24));
 const MAX_IN_FLIGHT: usize = 16;

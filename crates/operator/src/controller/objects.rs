@@ -251,7 +251,8 @@ impl Objects {
         Ok(true)
     }
 
-    fn failed(&self, (kind, name): &ObjectKey, failure: &Failure) -> Error {
+    fn failed(&self, key: &ObjectKey, failure: &Failure) -> Error {
+        let (kind, name) = key;
         request_failed(&self.namespace, kind, name, failure)
     }
 }

@@ -31,7 +31,7 @@ impl Entry {
     }
 }
 
-/// The fields that tell the daemon's entries apart.
+/// The fields that identify an entry of the daemon.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EntryId {
     /// The kind of resource that declares it.

@@ -143,7 +143,7 @@ fn unfinished(applied: &Applied, replicas: &[Replica]) -> Option<Problem> {
     Some(Problem::new("Reloading", format!("pod {} has not loaded the configuration yet", stale.pod.name)))
 }
 
-/// Why no pod gives a status, as far as Kubernetes tells.
+/// Why no pod responds with a status, according to Kubernetes.
 pub fn unavailable(operation: ClusterOperation, replicas: &[Replica]) -> Problem {
     match trouble(replicas) {
         _ if operation.stopped => Problem::new("Stopped", "spec.clusterOperation.stopped is set"),
