@@ -27,6 +27,7 @@ pub mod records;
 mod registry;
 pub mod relay;
 pub mod relay_login;
+pub mod rpc;
 pub mod savings;
 pub mod settings;
 pub mod stream;

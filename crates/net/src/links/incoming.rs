@@ -1,7 +1,7 @@
 //! A stream that a peer opened, and its first frame.
 
 use rhio_core::id::PublicKey;
-use rhio_core::wire::Frame;
+use rhio_core::wire::{CloseCode, Frame};
 use tracing::debug;
 
 use crate::connection::Connection;
@@ -45,6 +45,17 @@ impl Incoming {
                 Ok(None)
             }
             first => first,
+        }
+    }
+
+    /// Finishes the stream, or resets both directions with the code of an `error`.
+    pub async fn close(mut self, error: Option<CloseCode>) {
+        match error {
+            None => self.writer.finish().await,
+            Some(code) => {
+                self.reader.stop(code);
+                self.writer.reset(code);
+            }
         }
     }
 }

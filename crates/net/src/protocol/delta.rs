@@ -33,6 +33,10 @@ pub struct HashRequest {
     pub priority: Priority,
 }
 
+/// The payload of a [`RESPONSE`]: the block hashes, and the tree nodes that link them to the blob's hash. Not yet verified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proof(pub Bytes);
+
 impl HashRequest {
     /// The hash, the first block u64, the number of blocks u32, and the priority.
     pub fn encode(&self) -> Vec<u8> {

@@ -16,6 +16,24 @@ pub const MAX_REQUEST_LEN: usize = 2 + MAX_BUCKET_LEN + 2 + MAX_KEY_LEN + 8;
 /// The kind of the response's frame. Its payload is one byte, which is 0 if there is no such object.
 pub const RESPONSE: u8 = 40;
 
+/// Asks whether the author's bucket has an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// The author's name for the bucket.
+    pub bucket: String,
+    /// The author's key for the object.
+    pub key: ObjectKey,
+    /// The oldest catalog epoch that the sender's copy may stem from. Needs [`EPOCH_CAPABILITY`].
+    pub epoch: Option<u64>,
+}
+
+/// The result of a conclusive check. Otherwise the author resets the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Response {
+    /// Whether the author publishes the object.
+    pub exists: bool,
+}
+
 /// The request's payload.
 pub fn encode(bucket: &str, key: &ObjectKey, epoch: Option<u64>) -> Vec<u8> {
     let mut payload = Vec::new();

@@ -26,10 +26,45 @@ pub const INSTANCE: &str = "instance-id";
 /// Service and capability: the author's signed statements of which records it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";
 
-/// The payload of a request.
-pub fn join(service: &str, body: &[u8]) -> Vec<u8> {
-    [service.as_bytes(), &[0], body].concat()
+/// The payload of a [`REQUEST`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    payload: Bytes,
+    name_len: usize,
 }
+
+impl Request {
+    /// `service` must not contain a zero byte.
+    pub fn new(service: &str, body: &[u8]) -> Self {
+        Self { payload: [service.as_bytes(), &[0], body].concat().into(), name_len: service.len() }
+    }
+
+    /// `None` unless the payload starts with a UTF-8 name and a zero byte.
+    pub(crate) fn from_payload(payload: Bytes) -> Option<Self> {
+        let name_len = payload.iter().position(|byte| *byte == 0)?;
+        std::str::from_utf8(payload.get(..name_len)?).ok()?;
+        Some(Self { payload, name_len })
+    }
+
+    /// The encoded name and body.
+    pub fn payload(&self) -> &Bytes {
+        &self.payload
+    }
+
+    /// The name of the service.
+    pub fn service(&self) -> &str {
+        self.payload.get(..self.name_len).and_then(|name| std::str::from_utf8(name).ok()).unwrap_or_default()
+    }
+
+    /// The part that the service defines.
+    pub fn body(&self) -> Bytes {
+        self.payload.slice(self.name_len + 1..)
+    }
+}
+
+/// The payload of a [`RESPONSE`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Response(pub Bytes);
 
 /// The service's name and the body.
 pub fn split(payload: &Bytes) -> Option<(&str, Bytes)> {

@@ -1,19 +1,16 @@
 //! Sends requests to the services of peers.
 
-use std::pin::pin;
-use std::time::Duration;
-
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
-use rhio_net::protocol::service::{self, MAX_LEN, REQUEST, RESPONSE};
-use rhio_net::stream::{self, StreamError};
+use rhio_net::protocol::service::{MAX_LEN, Request, Response};
+use rhio_net::rpc::{self, IdleTimeout};
+use rhio_net::stream::StreamError;
 use thiserror::Error;
-use tokio::time::timeout;
 
 use super::context::Context;
 use super::session_error::SessionError;
-use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, PeerTimeout, RESPONSE_TIMEOUT};
+use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Why a peer sent no response.
@@ -54,20 +51,20 @@ pub async fn send_on(
     service: &str,
     body: &[u8],
 ) -> Result<Bytes, PeerRequestError> {
-    let payload = service::join(service, body);
-    if payload.len() > MAX_LEN {
+    let request = Request::new(service, body);
+    if request.payload().len() > MAX_LEN {
         return Err(PeerRequestError::Failed(format!("the request exceeds {MAX_LEN} bytes")));
     }
     if !connection.supports(capability).await {
         let is_known = connection.capabilities().is_some() && connection.close_reason().is_none();
         return Err(if is_known { PeerRequestError::Unsupported } else { PeerRequestError::NotConnected });
     }
-    let exchange = async {
-        let (mut writer, mut reader) = stream::open(connection).await?;
-        writer.send_extension(REQUEST, &payload).await?;
-        reader.next_extension(RESPONSE, MAX_LEN).await?.ok_or(StreamError::Truncated)
+    let error: SessionError = match IdleTimeout::default().run(connection, rpc::call(connection, &request)).await {
+        Some(Ok(Response(body))) => return Ok(body),
+        Some(Err(error)) => error.into(),
+        None => PeerTimeout.into(),
     };
-    while_active(connection, exchange).await.map_err(|error| match connection.close_reason() {
+    Err(match connection.close_reason() {
         Some(_) => PeerRequestError::NotConnected,
         None => PeerRequestError::Failed(error.to_string()),
     })
@@ -93,12 +90,5 @@ pub async fn while_active<T>(
     connection: &Connection,
     operation: impl Future<Output = Result<T, StreamError>>,
 ) -> Result<T, SessionError> {
-    let (mut operation, mut idle) = (pin!(operation), IdleTimeout::new(RESPONSE_TIMEOUT, FRAME_TIMEOUT));
-    loop {
-        match timeout(Duration::from_secs(1), &mut operation).await {
-            Ok(outcome) => return Ok(outcome?),
-            Err(_) if idle.is_over(connection) => return Err(PeerTimeout.into()),
-            Err(_) => {}
-        }
-    }
+    Ok(IdleTimeout::default().run(connection, operation).await.ok_or(PeerTimeout)??)
 }

@@ -7,7 +7,8 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::Observed;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::exists;
+use rhio_net::protocol::exists::{Request, Response};
+use rhio_net::rpc;
 use rhio_net::stream::StreamError;
 use tokio::time::timeout;
 use tracing::debug;
@@ -25,8 +26,7 @@ use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
     let Incoming { peer, mut writer, mut reader, .. } = incoming;
     let responding = async {
-        let frame = reader.next_extension(exists::REQUEST, exists::MAX_REQUEST_LEN).await?;
-        let (bucket, key, epoch) = exists::decode(frame.ok_or(StreamError::Truncated)?)?;
+        let Request { bucket, key, epoch } = rpc::receive(&mut reader).await?;
         let Some(publication) = cx.registry.publication(&bucket).filter(|it| it.readership.admits(&peer)) else {
             writer.reset(CloseCode::Refused);
             return Ok(());
@@ -40,8 +40,8 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
         };
         match result {
             Ok(None) => writer.reset(CloseCode::Unavailable),
-            Ok(Some(is_published)) => {
-                writer.send_extension(exists::RESPONSE, &[u8::from(is_published)]).await?;
+            Ok(Some(exists)) => {
+                rpc::send(&mut writer, &Response { exists }).await?;
                 writer.finish().await;
             }
             Err(error) => {

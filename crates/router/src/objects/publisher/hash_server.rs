@@ -3,7 +3,8 @@
 use rhio_blobs::blocks;
 use rhio_core::id::PublicKey;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::delta::{self, HashRequest};
+use rhio_net::protocol::delta::{HashRequest, Proof};
+use rhio_net::rpc;
 use rhio_net::stream::{FrameWriter, StreamError};
 use tokio::time::timeout;
 use tracing::debug;
@@ -19,8 +20,7 @@ use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
 /// When the request is invalid or late.
 pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
     let Incoming { peer, mut writer, mut reader, .. } = incoming;
-    let frame = timeout(RESPONSE_TIMEOUT, reader.next_extension(delta::REQUEST, delta::REQUEST_LEN)).await;
-    let request = HashRequest::decode(frame.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?)?;
+    let request = timeout(RESPONSE_TIMEOUT, rpc::receive(&mut reader)).await.map_err(|_| StreamError::Timeout)??;
     let responded = tokio::select! {
         biased;
         responded = timeout(FRAME_TIMEOUT, respond(cx, peer, request, &mut writer)) => responded,
@@ -54,7 +54,7 @@ async fn respond(
         Err(error) => Err(error.into()),
     };
     match proof {
-        Ok(proof) => Ok(writer.send_extension(delta::RESPONSE, &proof).await?),
+        Ok(proof) => Ok(rpc::send(writer, &Proof(proof.into())).await?),
         Err(error) => Err(broke(cx, publication, &location, &hash, error).await),
     }
 }

@@ -8,8 +8,9 @@ use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::handover::{Round, Verdict};
 use rhio_core::wire::CloseCode;
-use rhio_net::protocol::shard::{CAPABILITY, MAX_RESPONSE_LEN, REQUEST, RESPONSE};
-use rhio_net::stream::{self, StreamError};
+use rhio_net::protocol::shard::CAPABILITY;
+use rhio_net::rpc;
+use rhio_net::stream::StreamError;
 
 use super::wire::{Request, Response, Version, may_read};
 use crate::objects::writer::destination::Destination;
@@ -110,11 +111,8 @@ async fn send(destination: &Destination, owner: PublicKey, request: &Request) ->
         });
     }
     let exchange = async {
-        let (mut writer, mut reader) = stream::open(&connection).await?;
-        writer.send_extension(REQUEST, &serde_json::to_vec(request).unwrap_or_default()).await?;
-        let payload = reader.next_extension(RESPONSE, MAX_RESPONSE_LEN).await?.unwrap_or_default();
-        let verdicts = serde_json::from_slice(&payload).ok().map(|Response { verdicts }| verdicts);
-        verdicts.filter(|verdicts| verdicts.len() == request.objects.len()).ok_or(StreamError::Unexpected)
+        let Response { verdicts } = rpc::call(&connection, request).await?;
+        if verdicts.len() == request.objects.len() { Ok(verdicts) } else { Err(StreamError::Unexpected) }
     };
     within(REQUEST_TIMEOUT, exchange).await.map_err(|error| match error {
         SessionError::Stream(StreamError::Closed(CloseCode::Refused)) => {

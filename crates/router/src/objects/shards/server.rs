@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
@@ -10,7 +11,8 @@ use rhio_core::objects::shard::handover::{Holding, Verdict};
 use rhio_core::objects::subscriber::transfer_plan::LiveObject;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN, REQUEST, RESPONSE};
+use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN, MAX_RESPONSE_LEN, REQUEST, RESPONSE};
+use rhio_net::rpc;
 use rhio_net::stream::StreamError;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
@@ -28,37 +30,55 @@ use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT: usize = 8;
 
-/// Serves one request.
-///
-/// # Errors
-/// When the stream fails, the request is invalid, or the peer may not read the bucket.
+impl rpc::Request for Request {
+    type Response = Response;
+}
+
+impl rpc::Message for Request {
+    const KIND: u8 = REQUEST;
+    const MAX_LEN: usize = MAX_REQUEST_LEN;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        let request = serde_json::from_slice::<Self>(&payload).ok();
+        request.filter(|request| request.objects.len() <= MAX_OBJECTS).ok_or(StreamError::Unexpected)
+    }
+}
+
+impl rpc::Message for Response {
+    const KIND: u8 = RESPONSE;
+    const MAX_LEN: usize = MAX_RESPONSE_LEN;
+    const MISSING: StreamError = StreamError::Unexpected;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)
+    }
+}
+
+/// Serves one request. An error resets the stream with its code.
 pub async fn serve(cx: &Context, mut incoming: Incoming) -> Result<(), SessionError> {
     let outcome = respond(cx, &mut incoming).await;
-    match &outcome {
-        Ok(()) => incoming.writer.finish().await,
-        Err(error) => {
-            incoming.reader.stop(error.code());
-            incoming.writer.reset(error.code());
-        }
-    }
+    incoming.close(outcome.as_ref().err().map(SessionError::code)).await;
     outcome
 }
 
 async fn respond(cx: &Context, incoming: &mut Incoming) -> Result<(), SessionError> {
     let peer = incoming.peer;
     let _share = timeout(CHECK_TIMEOUT, cx.registry.shard_copies.requests.take(peer)).await.map_err(|_| PeerTimeout)?;
-    let reading = incoming.reader.next_extension(REQUEST, MAX_REQUEST_LEN);
-    let payload = within::<_, SessionError>(RESPONSE_TIMEOUT, reading).await?.unwrap_or_default();
-    let request =
-        serde_json::from_slice::<Request>(&payload).ok().filter(|request| request.objects.len() <= MAX_OBJECTS);
-    let request = request.ok_or(StreamError::Unexpected)?;
+    let request = within::<Request, SessionError>(RESPONSE_TIMEOUT, rpc::receive(&mut incoming.reader)).await?;
     // The refusal is the same whether or not this node has the bucket.
     if !may_read(cx, &peer, request.author, &request.bucket) {
         return Err(SessionError::Refused(CloseCode::Refused));
     }
-    let verdicts = check_all(cx, &peer, request).await;
-    let payload = serde_json::to_vec(&Response { verdicts }).unwrap_or_default();
-    within(RESPONSE_TIMEOUT, incoming.writer.send_extension(RESPONSE, &payload)).await
+    let response = Response { verdicts: check_all(cx, &peer, request).await };
+    within(RESPONSE_TIMEOUT, rpc::send(&mut incoming.writer, &response)).await
 }
 
 async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Vec<Verdict> {

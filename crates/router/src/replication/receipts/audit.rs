@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rhio_core::backoff::Backoff;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::format::Receipt;
 use rhio_net::connection::Connection;
 use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, CAPABILITY, MAX_AUDIT_LEN};
-use rhio_net::stream::{self, StreamError};
+use rhio_net::rpc;
+use rhio_net::stream::StreamError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -45,6 +47,36 @@ pub struct Request {
 pub enum Response {
     Audited(Findings),
     Failed(String),
+}
+
+impl rpc::Request for Request {
+    type Response = Response;
+}
+
+impl rpc::Message for Request {
+    const KIND: u8 = AUDIT_REQUEST;
+    const MAX_LEN: usize = MAX_AUDIT_LEN;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)
+    }
+}
+
+impl rpc::Message for Response {
+    const KIND: u8 = AUDIT_RESPONSE;
+    const MAX_LEN: usize = MAX_AUDIT_LEN;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        Ok(serde_json::from_slice(&payload).map_err(|_| DecodeError::Invalid("audit response"))?)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -191,9 +223,5 @@ async fn ask(connection: &Connection, request: &Request) -> Result<Response, Str
     if !connection.supports(CAPABILITY).await {
         return Err(StreamError::Unexpected);
     }
-    // The stream stays open: its end withdraws the request.
-    let (mut writer, mut reader) = stream::open(connection).await?;
-    writer.send_extension(AUDIT_REQUEST, &serde_json::to_vec(request).unwrap_or_default()).await?;
-    let payload = reader.next_extension(AUDIT_RESPONSE, MAX_AUDIT_LEN).await?.ok_or(StreamError::Truncated)?;
-    Ok(serde_json::from_slice(&payload).map_err(|_| DecodeError::Invalid("audit response"))?)
+    rpc::call(connection, request).await
 }

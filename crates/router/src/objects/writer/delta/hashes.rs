@@ -6,9 +6,9 @@ use std::ops::Range;
 use rhio_blobs::blocks::{BLOCK, BlockHashes};
 use rhio_blobs::fetch::FetchError;
 use rhio_net::connection::Connection;
-use rhio_net::protocol::delta::{self, HashRequest};
+use rhio_net::protocol::delta::{self, HashRequest, Proof};
+use rhio_net::rpc;
 use rhio_net::savings::Savings;
-use rhio_net::stream::{self, StreamError};
 use tracing::debug;
 
 use crate::objects::writer::download::{Remote, patiently, reject_content};
@@ -50,12 +50,7 @@ pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window>
 
 async fn request(remote: &Remote, connection: &Connection, blocks: Range<u64>) -> Result<BlockHashes, WriteError> {
     let request = HashRequest { hash: remote.put.hash, blocks, priority: remote.priority };
-    let exchange = async {
-        let (mut writer, mut reader) = stream::open(connection).await?;
-        writer.send_extension(delta::REQUEST, &request.encode()).await?;
-        reader.next_extension(delta::RESPONSE, delta::MAX_RESPONSE_LEN).await?.ok_or(StreamError::Truncated)
-    };
-    let proof = patiently(connection, exchange).await??;
+    let Proof(proof) = patiently(connection, rpc::call(connection, &request)).await??;
     let violation = FetchError::Violation { offset: request.blocks.start * BLOCK };
     BlockHashes::verify(request.hash, remote.put.size, request.blocks, &proof).ok_or(violation.into())
 }
