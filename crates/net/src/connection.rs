@@ -11,11 +11,11 @@ use rhio_core::wire::packed::Effort;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use super::flow::Flow;
-use super::priority::{Place, Places, Priority};
-use super::protocol::{Capabilities, Version};
-use super::savings::Savings;
-use super::windows::{MAX_CONTENTS, MAX_LIVE_CONTENTS, MAX_USER_CONTENTS};
+use crate::congestion::flow::Flow;
+use crate::congestion::windows::{MAX_CONTENTS, MAX_LIVE_CONTENTS, MAX_USER_CONTENTS};
+use crate::priority::{Place, Places, Priority};
+use crate::protocol::{Capabilities, Version};
+use crate::savings::Savings;
 
 /// How long after the handshake [`Connection::supports`] waits for the peer's capabilities.
 const CAPABILITIES_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,106 +1,42 @@
 //! The QUIC endpoint: sockets on the configured port, who this node is, and dialling.
 
+mod acceptor;
 mod dial;
+mod error;
+pub(crate) mod port_search;
+mod registry;
+pub(crate) mod resolver;
+pub mod settings;
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use iroh::dns::DnsResolver;
-use iroh::endpoint::{
-    BindError, BindOpts, Builder, ConnectingError, ConnectionError, NetReportConfig, TransportErrorCode, presets,
-};
+use iroh::endpoint::{BindError, BindOpts, Builder, NetReportConfig, presets};
 use iroh::tls::CaTlsConfig;
 use iroh::{RelayMode, RelayUrl, SecretKey};
 use p2panda_core::SigningKey;
-use rhio_core::settings::net::NodeEndpoint;
-use thiserror::Error;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::accept::{Door, Limits};
-use super::connection::Connection;
-use super::detour::Detour;
-use super::port_search::PortSearch;
-use super::protocol::{Alpns, Version};
-use super::registry::Registry;
-use super::settings::{LibraryController, Transport};
-use super::windows::Windows;
-use super::{relay, udp};
+use crate::congestion::LibraryController;
+use crate::congestion::windows::Windows;
+use crate::connection::Connection;
+use crate::protocol::{Alpns, Version};
+use crate::relay::proxy::Detour;
+use crate::{relay, udp};
+use acceptor::{Door, Limits};
+use port_search::PortSearch;
+use registry::Registry;
+use settings::Transport;
+
+pub use error::NetworkError;
 
 /// Connections that wait to be taken over.
 const BACKLOG: usize = 64;
-/// How long dialling may take, with finding out what the peer's names stand for.
-const DIAL: Duration = Duration::from_secs(10);
-/// How long it is waited for all names where some are known. A name server that is away takes longer to say nothing.
-const NAMES: Duration = Duration::from_secs(2);
 /// How often a free port is picked, when each is taken from us in the moment between.
 const PICKS: usize = 8;
-/// What TLS calls it when two sides have no protocol in common.
-const NO_PROTOCOL: u8 = 120;
-
-/// The network can't be used.
-#[derive(Debug, Error)]
-pub enum NetworkError {
-    /// Somebody else has the port.
-    #[error("cannot bind UDP port {port}: {reason}; free the port or choose another with --bind-port")]
-    Port {
-        /// The port.
-        port: u16,
-        /// The system's words.
-        reason: std::io::Error,
-    },
-    /// The configured address is not one of this host.
-    #[error("cannot bind UDP address {address}: {reason}; set bind_address to an address of this host, or remove it")]
-    Address {
-        /// The address.
-        address: IpAddr,
-        /// The system's error.
-        reason: std::io::Error,
-    },
-    /// The library failed.
-    #[error("peer network error: {0}")]
-    Library(String),
-    /// None of the configured names leads anywhere.
-    #[error("cannot resolve any address of the peer: {0}")]
-    Unresolved(String),
-    /// Nobody answers.
-    #[error("connection timed out after {} s", DIAL.as_secs())]
-    Silent,
-    /// Who answers is of another network, or has a version of rhio that speaks another protocol.
-    #[error("protocol mismatch: the peer has a different network_id or an incompatible rhio version")]
-    Foreign,
-    /// Anything else, in the library's words.
-    #[error("QUIC connection failed: {0}")]
-    Dial(String),
-}
-
-impl NetworkError {
-    /// Attributes a failed bind to the address or to the port.
-    pub(crate) fn bind(address: Option<IpAddr>, port: u16, reason: std::io::Error) -> Self {
-        let is_port = matches!(reason.kind(), std::io::ErrorKind::AddrInUse | std::io::ErrorKind::PermissionDenied);
-        match address {
-            Some(address) if !is_port => Self::Address { address, reason },
-            _ => Self::Port { port, reason },
-        }
-    }
-}
-
-impl From<ConnectingError> for NetworkError {
-    fn from(error: ConnectingError) -> Self {
-        match &error {
-            ConnectingError::ConnectionError { source: ConnectionError::TimedOut, .. } => Self::Silent,
-            ConnectingError::ConnectionError { source: ConnectionError::ConnectionClosed(closed), .. }
-                if closed.error_code == TransportErrorCode::crypto(NO_PROTOCOL) =>
-            {
-                Self::Foreign
-            }
-            other => Self::Dial(other.to_string()),
-        }
-    }
-}
 
 /// The endpoint. Cheap to clone; it closes when it is told to, or when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -365,42 +301,6 @@ fn relay_urls(transport: &Transport) -> Result<Vec<RelayUrl>, NetworkError> {
         relay::parse_url(url).map_err(|e| NetworkError::Library(format!("invalid relay URL {url}: {e}")))
     };
     transport.relays.iter().map(parse).collect()
-}
-
-/// What names stand for, as far as somebody says so in time.
-pub(crate) async fn resolve(endpoints: &[NodeEndpoint]) -> Result<Vec<SocketAddr>, NetworkError> {
-    let mut asked = JoinSet::new();
-    for (place, endpoint) in endpoints.iter().cloned().enumerate() {
-        asked.spawn(async move { (place, look_up(&endpoint).await) });
-    }
-    gather(asked, NAMES).await
-}
-
-async fn look_up(endpoint: &NodeEndpoint) -> Result<Vec<SocketAddr>, String> {
-    let found = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port)).await;
-    found.map(Vec::from_iter).map_err(|error| format!("{endpoint}: {error}"))
-}
-
-/// The addresses that come, in the order of their names. After this time those that are there are enough.
-async fn gather(
-    mut asked: JoinSet<(usize, Result<Vec<SocketAddr>, String>)>,
-    patience: Duration,
-) -> Result<Vec<SocketAddr>, NetworkError> {
-    let (mut found, mut failures) = (BTreeMap::new(), Vec::new());
-    let mut over = std::pin::pin!(tokio::time::sleep(patience));
-    loop {
-        tokio::select! {
-            answer = asked.join_next() => match answer {
-                Some(Ok((place, Ok(addresses)))) => drop(found.insert(place, addresses)),
-                Some(Ok((_, Err(failure)))) => failures.push(failure),
-                Some(Err(_)) => {}
-                None => break,
-            },
-            () = &mut over, if !found.is_empty() => break,
-        }
-    }
-    let addresses: Vec<_> = found.into_values().flatten().collect();
-    if addresses.is_empty() { Err(NetworkError::Unresolved(failures.join("; "))) } else { Ok(addresses) }
 }
 
 #[cfg(test)]

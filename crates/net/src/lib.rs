@@ -1,36 +1,45 @@
-//! The network between nodes: one QUIC endpoint, connections by public key, framed streams.
+//! The network between nodes: one QUIC endpoint, connections by public key, and framed streams.
+//!
+//! Imports point down this list:
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`discovery`] | finds peers and replicas by gossip and mDNS |
+//! | [`rpc`] | typed requests and responses, and the idle timeout |
+//! | [`links`] | admits and dials peers, and keeps the table of connections |
+//! | [`standby`] | forwards packets from a standby to the leader |
+//! | [`endpoint`] | binds the port and runs handshakes |
+//! | [`relay`] | relay selection and logins, QUIC address discovery |
+//! | [`stream`], [`connection`] | frames on a QUIC stream; one connection with its capabilities |
+//! | [`congestion`] | congestion control, rate limits and flow control windows |
+//! | [`protocol`] | wire formats, without IO |
+//! | [`priority`], [`savings`], [`udp`] | priority queues, counters of saved bytes, plain sockets |
 
 #![forbid(unsafe_code)]
 
-mod accept;
-pub mod advertiser;
-pub mod buffers;
+pub mod congestion;
 pub mod connection;
-mod detour;
-pub mod discovered;
 pub mod discovery;
 pub mod endpoint;
-mod estimate;
-mod flow;
-pub mod forwarder;
-pub mod gossip;
-pub mod introducer;
 pub mod links;
-pub mod mdns;
-pub mod observer;
-mod pace;
-pub mod place;
-mod port_search;
 pub mod priority;
 pub mod protocol;
-pub mod records;
-mod registry;
 pub mod relay;
-pub mod relay_login;
 pub mod rpc;
 pub mod savings;
-pub mod settings;
+pub mod standby;
 pub mod stream;
-mod udp;
-mod version_probe;
-mod windows;
+pub mod udp;
+
+pub use discovery::advertiser; // alias
+pub use discovery::gossip; // alias
+pub use discovery::introducer; // alias
+pub use discovery::mdns; // alias
+pub use discovery::own_addresses as place; // alias
+pub use endpoint::settings;
+pub use links::discovered; // alias
+pub use links::report as records; // alias
+pub use relay::address_discovery as observer; // alias
+pub use relay::login as relay_login; // alias
+pub use standby as forwarder; // alias
+pub use udp::buffers; // alias // alias

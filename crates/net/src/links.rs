@@ -1,12 +1,15 @@
 //! The connections to other nodes: who may connect, who is dialled, and which connection leads to whom.
 
 mod dialling;
+mod directory;
+pub mod discovered;
 mod failover;
 mod guests;
 mod incoming;
 mod joining;
 mod negotiation;
 mod path_probe;
+pub mod report;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -27,12 +30,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use super::connection::{Connection, Ended};
-use super::discovered::{Discovered, Origin};
-use super::endpoint::Network;
-use super::records::{Live, PeerRecords, PeerReport, Unconnected, traffic};
-use super::stream::{FrameReader, FrameWriter, close};
+use crate::connection::{Connection, Ended};
+use crate::endpoint::Network;
+use crate::stream::{FrameReader, FrameWriter, close};
+use discovered::{Discovered, Origin};
+use report::{Live, PeerRecords, PeerReport, Unconnected, traffic};
 
+pub use directory::Directory;
 pub use incoming::Incoming;
 pub use joining::{Inviter, JoinError};
 
@@ -56,39 +60,6 @@ const REPEAT: Duration = Duration::from_secs(60);
 struct RecentRefusal {
     last: Instant,
     log: Throttle<Instant>,
-}
-
-/// Whom this node knows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Directory {
-    /// Nodes with the addresses to dial; some are known by key alone.
-    pub nodes: BTreeMap<PublicKey, Vec<NodeEndpoint>>,
-    /// The local names of nodes. A connection is kept with each of them that can be dialled, because a peer that has invited
-    /// this node knows no address for it.
-    pub names: BTreeMap<PublicKey, String>,
-    /// Any node of the network may connect.
-    pub open: bool,
-    /// Nodes that some publication lists by itself.
-    pub allowed: BTreeSet<PublicKey>,
-    /// Nodes that a connection is kept with, because something is subscribed there.
-    pub wanted: BTreeSet<PublicKey>,
-    /// Connections are kept with all of them, to hear where others are and to tell them where this node is.
-    pub keeps_company: bool,
-    /// Bytes per second that this node may send in all; `None` for as many as it can.
-    pub max_rate: Option<u64>,
-    /// The same for single nodes.
-    pub max_rates: BTreeMap<PublicKey, u64>,
-}
-
-impl Directory {
-    /// Every node that it has by its key.
-    fn known(&self) -> BTreeSet<PublicKey> {
-        self.nodes.keys().chain(&self.allowed).chain(&self.wanted).copied().collect()
-    }
-
-    fn admits(&self, peer: &PublicKey) -> bool {
-        self.open || self.nodes.contains_key(peer) || self.allowed.contains(peer) || self.wanted.contains(peer)
-    }
 }
 
 /// Who refused a connection.

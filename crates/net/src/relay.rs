@@ -1,5 +1,9 @@
 //! What a node needs to use relays: who vouches for them, and one that answers.
 
+pub mod address_discovery;
+pub mod login;
+pub(crate) mod proxy;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 
 use crate::connection::Connection;
+use crate::links::report::traffic;
 use crate::protocol::{delta, exists, service};
-use crate::records::traffic;
 use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
 /// How long a peer may take to open a stream, read a request and respond.

@@ -13,10 +13,10 @@ use rhio_core::codec::DecodeError;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};
 use thiserror::Error;
 
-use super::connection::Connection;
-use super::flow::{Flow, SMALL};
-use super::protocol::{Header, UNSUPPORTED, Version, compact, extension};
-use super::savings::{Method, Savings};
+use crate::congestion::flow::{Flow, SMALL};
+use crate::connection::Connection;
+use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension};
+use crate::savings::{Method, Savings};
 
 /// How long a frame that has begun may stand still. Generous: on a thin link others may go first for long. A whole frame may
 /// take as long as it needs.

@@ -1,5 +1,8 @@
 //! Plain UDP sockets for probes and forwarding.
 
+pub mod buffers;
+pub(crate) mod version_probe;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

@@ -16,10 +16,12 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use super::{DIAL, Network, NetworkError, builder, resolve};
-use crate::accept::{Door, Limits};
+use super::acceptor::{Door, Limits};
+use super::error::{DIAL, NetworkError};
+use super::port_search::{Route, Urgency};
+use super::resolver::resolve;
+use super::{Network, builder};
 use crate::connection::Connection;
-use crate::port_search::{Route, Urgency};
 
 /// Endpoints on ephemeral ports. Each carries one dialled connection.
 pub(super) const MAX_EPHEMERAL: usize = 128;

@@ -1,11 +1,12 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 
-use iroh::endpoint::PathId;
+use iroh::endpoint::{ConnectingError, ConnectionError, PathId};
+use rhio_core::settings::net::NodeEndpoint;
 
 use super::*;
-use crate::flow::Observed;
-use crate::windows::STRANGER_WINDOW;
+use crate::congestion::controller::Observed;
+use crate::congestion::windows::STRANGER_WINDOW;
 
 const SOON: Duration = Duration::from_secs(10);
 const NETWORK: &str = "network";
@@ -219,21 +220,4 @@ async fn a_flood_of_handshakes_from_many_addresses_disturbs_nobody() {
         let len = 3 << 20;
         assert_eq!(carry(&dialled, &accepted, len).await, len);
     }
-}
-
-#[tokio::test]
-async fn a_name_that_nobody_answers_for_holds_up_no_other_address() {
-    let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let mut asked = JoinSet::new();
-    asked.spawn(std::future::pending());
-    asked.spawn(async move { (2, Ok(vec![address(2)])) });
-    asked.spawn(async move { (1, Ok(vec![address(1)])) });
-    assert_eq!(soon(gather(asked, Duration::from_millis(100))).await.unwrap(), [address(1), address(2)]);
-    // Where there is no other, its answer is waited for.
-    let mut asked = JoinSet::new();
-    asked.spawn(async move {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        (0, Ok(vec![address(3)]))
-    });
-    assert_eq!(soon(gather(asked, Duration::ZERO)).await.unwrap(), [address(3)]);
 }

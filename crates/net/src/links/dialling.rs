@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::report::Unconnected;
 use super::{Links, Purpose, REPEAT, path_probe};
 use crate::connection::{Connection, Ended};
 use crate::endpoint::NetworkError;
-use crate::port_search::Urgency;
-use crate::records::Unconnected;
+use crate::endpoint::port_search::Urgency;
 use crate::stream::close;
 
 /// The first delay between dials.

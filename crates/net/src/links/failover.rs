@@ -9,7 +9,7 @@ use tracing::debug;
 
 use super::{Links, MAX_LINKS, path_probe};
 use crate::connection::Connection;
-use crate::port_search::Urgency;
+use crate::endpoint::port_search::Urgency;
 
 /// For this long after a link is lost, dials have [`Urgency::Failover`] and a short backoff.
 const FAILOVER_WINDOW: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 
 use super::Links;
-use crate::discovered::Origin;
+use super::discovered::Origin;
 use crate::stream::close;
 
 /// Connections that there may be at once with nodes that the configuration does not have: most of all are for those that it has.

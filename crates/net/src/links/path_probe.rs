@@ -7,8 +7,8 @@
 use futures_util::StreamExt;
 use iroh::endpoint::{PathEvent, SendStream};
 
+use crate::congestion::windows::IDLE;
 use crate::connection::Connection;
-use crate::windows::IDLE;
 
 /// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
 pub(super) async fn until_unacknowledged(connection: &Connection) {

@@ -18,7 +18,7 @@ use p2panda_core::SigningKey;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::Ended;
 use rhio_net::endpoint::{Network, claim};
-use rhio_net::forwarder::Forwarder;
+use rhio_net::standby::Forwarder;
 
 use balancer::Balancer;
 use node::{Node, exchange, id, loopback};

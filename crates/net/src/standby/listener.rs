@@ -8,7 +8,7 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use crate::{buffers, udp};
+use crate::udp::{self, buffers};
 
 /// How often port 0 is retried when the pick is taken for IPv6.
 const MAX_PICKS: usize = 8;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::priority::{Priority, WriteQueue};
+use crate::priority::{Priority, WriteQueue};
 
 /// Time's worth of bytes that are sent at once.
 const PIECE: Duration = Duration::from_millis(100);

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::discovery::now;
+use super::now;
 
 /// How often the local logs are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -18,9 +18,9 @@ use std::time::Duration;
 use iroh::endpoint::{MtuDiscoveryConfig, QuicTransportConfig, VarInt};
 use rhio_core::settings::net::Compression;
 
-use super::flow::{Control, Flow};
-use super::pace::Limit;
-use super::settings::LibraryController;
+use super::controller::{Control, LibraryController};
+use super::flow::Flow;
+use super::rate_limit::Limit;
 
 /// Bytes of one stream that may be under way to us.
 const STREAM_WINDOW: u32 = 24 * MIB;

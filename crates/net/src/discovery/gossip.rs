@@ -21,13 +21,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::advertiser::Advertiser;
-use super::connection::Connection;
-use super::discovery::{Discovery, now};
 use super::introducer::Introducer;
-use super::links::{Incoming, Links};
-use super::pace::Pace;
-use super::place::Place;
-use super::stream::{self, FrameReader, FrameWriter, StreamError, close};
+use super::now;
+use super::own_addresses::Place;
+use super::peer_records::Discovery;
+use crate::congestion::rate_limit::Pace;
+use crate::connection::Connection;
+use crate::links::{Incoming, Links};
+use crate::stream::{self, FrameReader, FrameWriter, StreamError, close};
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;

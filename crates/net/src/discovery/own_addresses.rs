@@ -12,8 +12,8 @@ use rhio_core::settings::net::NodeEndpoint;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::endpoint::resolve;
-use super::links::Links;
+use crate::endpoint::resolver::resolve;
+use crate::links::Links;
 
 /// How often the names are resolved that this node has.
 const RESOLVE: Duration = Duration::from_secs(60);

@@ -10,10 +10,10 @@ use iroh::endpoint::Incoming;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::Connection;
-use super::protocol::Alpns;
 use super::registry::Registry;
-use super::windows::Windows;
+use crate::congestion::windows::Windows;
+use crate::connection::Connection;
+use crate::protocol::Alpns;
 
 /// How long a handshake may take, and the wait until somebody looks at the connection.
 const HANDSHAKE: Duration = Duration::from_secs(10);

@@ -16,10 +16,10 @@ use rhio_core::statement::StatementError;
 use tokio_util::sync::CancellationToken;
 
 use super::advertiser::AdvertisedLogs;
-use super::discovered::Origin;
-use super::discovery::now;
-use super::links::Links;
-use super::place::Place;
+use super::now;
+use super::own_addresses::Place;
+use crate::links::Links;
+use crate::links::discovered::Origin;
 
 /// How often this node's addresses are refreshed and those of expired introductions are removed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);

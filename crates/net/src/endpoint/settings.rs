@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use rhio_core::settings::net::Compression;
 use rustls_pki_types::CertificateDer;
 
+pub use crate::congestion::LibraryController; // alias
+
 /// How this node takes part in the network. The default is directly, as fast as it can.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transport {
@@ -23,13 +25,4 @@ impl Transport {
     pub fn loopback() -> Self {
         Self { bind_address: Some(Ipv4Addr::LOCALHOST.into()), ..Self::default() }
     }
-}
-
-/// A congestion controller of the QUIC library, which the benchmark compares with ours.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LibraryController {
-    /// BBRv3.
-    Bbr3,
-    /// CUBIC.
-    Cubic,
 }

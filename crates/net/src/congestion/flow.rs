@@ -9,21 +9,16 @@
 //! was written, so less is counted as acknowledged than was. The estimate is therefore rather too large, until the
 //! connection has nothing left to send, which says exactly how much there is.
 
-use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Duration;
 
-use noq_proto::RttEstimator;
-use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 use rhio_core::settings::net::Compression;
 use rhio_core::wire::packed::Effort;
 use tokio::sync::Notify;
 
-use super::estimate::{Estimate, FIRST};
-use super::pace::Limit;
-use super::priority::{Priority, WriteQueue};
-use super::settings::LibraryController;
+use super::rate_limit::Limit;
+use crate::priority::{Priority, WriteQueue};
 
 /// Frames that are smaller are urgent, whatever their stream's priority: questions, answers, single messages.
 pub(crate) const SMALL: usize = 4 * 1024;
@@ -34,9 +29,7 @@ const AHEAD: Duration = Duration::from_millis(50);
 /// What urgent writes may have under way beyond that.
 const URGENT: u64 = 8 * 1024 * 1024;
 /// Bytes of users' reads that may be expedited at once. The allowance refills at half the rate of the connection.
-const MAX_BURST: u64 = 3 * 1024 * 1024;
-/// Bytes that are counted as acknowledged, of 16 that are.
-const COUNTED: u64 = 15;
+pub(super) const MAX_BURST: u64 = 3 * 1024 * 1024;
 /// What is written at once is so much time's worth of what the path carries, so that others have their turn soon; but never
 /// less than so many bytes.
 const PIECE: (Duration, u64) = (Duration::from_millis(250), 16 * 1024);
@@ -44,7 +37,7 @@ const PIECE: (Duration, u64) = (Duration::from_millis(250), 16 * 1024);
 const AGAIN: Duration = Duration::from_millis(250);
 
 /// Paths with a shorter way there and back are not worth any work on what is sent, unless a rate limit slows them.
-const NEAR: Duration = Duration::from_millis(1);
+pub(super) const NEAR: Duration = Duration::from_millis(1);
 /// Nor are those that carry more than this, in bytes per second.
 const FAST: u64 = 60_000_000;
 /// Those that carry less are worth much work.
@@ -54,24 +47,24 @@ const SLOW: u64 = 1_000_000;
 #[derive(Debug)]
 pub(crate) struct Flow {
     /// Bytes handed to the connection that are not known to have arrived.
-    ahead: AtomicU64,
+    pub(super) ahead: AtomicU64,
     /// Bytes that the congestion control lets be under way.
-    window: AtomicU64,
+    pub(super) window: AtomicU64,
     /// Bytes per second that the path is thought to carry; 0 while unknown.
-    rate: AtomicU64,
+    pub(super) rate: AtomicU64,
     /// Shortest time there and back, in microseconds; 0 while unknown.
-    nearest: AtomicU64,
+    pub(super) nearest: AtomicU64,
     /// The path that sent last: a connection may have several, and those that rest know nothing.
-    active: AtomicU64,
+    pub(super) active: AtomicU64,
     /// Packets that were acknowledged, and that were lost. The library's statistics include ACK-only packets, of which
     /// iroh drops up to half on a busy receiver: it discards a transmit whenever polling the socket is pending.
-    acked: AtomicU64,
-    lost: AtomicU64,
+    pub(super) acked: AtomicU64,
+    pub(super) lost: AtomicU64,
     room: Notify,
     /// Where writers of a bulk wait for room, one after the other: whoever has had a turn goes to its end.
     queue: WriteQueue,
     /// What is left of [`MAX_BURST`].
-    burst: AtomicU64,
+    pub(super) burst: AtomicU64,
     /// What this connection may send, and what all may.
     limits: [Arc<Limit>; 2],
     compression: Compression,
@@ -197,7 +190,7 @@ impl Flow {
     }
 
     /// There may be room again.
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.room.notify_waiters();
         self.queue.wake();
     }
@@ -207,184 +200,6 @@ impl Flow {
         let rate = self.rate.load(Ordering::Relaxed);
         let ahead = LEAST_AHEAD + 2 * self.window.load(Ordering::Relaxed) + rate / 1000 * AHEAD.as_millis() as u64;
         ahead + if urgent { URGENT } else { 0 }
-    }
-}
-
-/// Makes the congestion control of one connection's paths.
-#[derive(Debug)]
-pub(crate) struct Control {
-    pub(crate) flow: Arc<Flow>,
-    /// Replaces our controller on every path.
-    pub(crate) forced: Option<LibraryController>,
-}
-
-impl ControllerFactory for Control {
-    fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
-        static PATHS: AtomicU64 = AtomicU64::new(1);
-        let path = PATHS.fetch_add(1, Ordering::Relaxed);
-        let estimate = Estimate::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
-        let near = self.forced.map(|controller| library(controller, now, current_mtu));
-        let is_forced = near.is_some();
-        Box::new(Observed { near, is_forced, estimate, mtu: current_mtu, flow: Arc::clone(&self.flow), path, lost: 0 })
-    }
-}
-
-/// Controls one path by our own estimate, and where the other node is near, by the library's BBR. There no estimate is good:
-/// how long a machine takes to wake up is more than the trip.
-#[derive(Debug)]
-pub(crate) struct Observed {
-    /// There is none elsewhere: with each acknowledgement it goes through all packets that are under way, and on a long path
-    /// those are thousands.
-    near: Option<Box<dyn Controller>>,
-    /// The library's controller is used at any distance, with its own pacing.
-    is_forced: bool,
-    estimate: Estimate,
-    mtu: u16,
-    flow: Arc<Flow>,
-    path: u64,
-    /// Packets lost since the last acknowledgement. They count with the next one, so those of an abandoned path never do.
-    lost: u64,
-}
-
-/// A controller of the library, with our initial window.
-fn library(controller: LibraryController, now: Instant, mtu: u16) -> Box<dyn Controller> {
-    let window = FIRST * u64::from(mtu);
-    match controller {
-        LibraryController::Bbr3 => Arc::new(Bbr3Config::default().initial_window(window).clone()).build(now, mtu),
-        LibraryController::Cubic => Arc::new(CubicConfig::default().initial_window(window).clone()).build(now, mtu),
-    }
-}
-
-impl Controller for Observed {
-    fn on_sent(&mut self, now: Instant, bytes: u64, last: u64) {
-        self.flow.active.store(self.path, Ordering::Relaxed);
-        if let Some(near) = &mut self.near {
-            near.on_sent(now, bytes, last);
-        }
-    }
-
-    fn on_packet_sent(&mut self, now: Instant, bytes: u16, packet: u64) {
-        if let Some(near) = &mut self.near {
-            near.on_packet_sent(now, bytes, packet);
-        }
-    }
-
-    fn on_cwnd_limited(&mut self) {
-        if let Some(near) = &mut self.near {
-            near.on_cwnd_limited();
-        }
-    }
-
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, packet: u64, app_limited: bool, rtt: &RttEstimator) {
-        self.flow.acked.fetch_add(1, Ordering::Relaxed);
-        let arrived = bytes * COUNTED / 16;
-        let less = |ahead: u64| Some(ahead.saturating_sub(arrived));
-        let _ = self.flow.ahead.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
-        let refill = |left: u64| (left < MAX_BURST).then(|| (left + bytes / 2).min(MAX_BURST));
-        let _ = self.flow.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
-        self.flow.nearest.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.estimate.acknowledged(now, sent, bytes, app_limited);
-        if rtt.min() >= NEAR && !self.is_forced {
-            self.near = None;
-            return;
-        }
-        let mut near = self.near.take().unwrap_or_else(|| library(LibraryController::Bbr3, now, self.mtu));
-        near.on_ack(now, sent, bytes, packet, app_limited, rtt);
-        self.near = Some(near);
-    }
-
-    fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
-        if let Some(near) = &mut self.near {
-            near.on_end_acks(now, in_flight, app_limited, largest);
-        }
-        self.estimate.end(now, in_flight);
-        let flow = &self.flow;
-        flow.lost.fetch_add(std::mem::take(&mut self.lost), Ordering::Relaxed);
-        if flow.active.load(Ordering::Relaxed) == self.path {
-            flow.window.store(self.window(), Ordering::Relaxed);
-            flow.rate.store(self.estimate.rate() as u64, Ordering::Relaxed);
-            if app_limited {
-                flow.ahead.store(in_flight, Ordering::Relaxed);
-            }
-        }
-        flow.wake();
-    }
-
-    fn on_congestion_event(&mut self, now: Instant, sent: Instant, persistent: bool, ecn: bool, lost: u64, last: u64) {
-        if persistent {
-            self.estimate.forget();
-        }
-        if let Some(near) = &mut self.near {
-            near.on_congestion_event(now, sent, persistent, ecn, lost, last);
-        }
-    }
-
-    fn on_packet_lost(&mut self, bytes: u16, packet: u64, now: Instant) {
-        // An ACK-only packet has no size here.
-        if bytes > 0 {
-            self.lost += 1;
-            self.estimate.lost(bytes.into());
-        }
-        if let Some(near) = &mut self.near {
-            near.on_packet_lost(bytes, packet, now);
-        }
-    }
-
-    fn on_spurious_congestion_event(&mut self) {
-        if let Some(near) = &mut self.near {
-            near.on_spurious_congestion_event();
-        }
-    }
-
-    fn on_mtu_update(&mut self, new_mtu: u16) {
-        self.mtu = new_mtu;
-        self.estimate.set_mtu(new_mtu);
-        if let Some(near) = &mut self.near {
-            near.on_mtu_update(new_mtu);
-        }
-    }
-
-    fn on_ack_frequency_update(&mut self, threshold: u64, max_delay: Duration) {
-        if let Some(near) = &mut self.near {
-            near.on_ack_frequency_update(threshold, max_delay);
-        }
-    }
-
-    fn window(&self) -> u64 {
-        self.near.as_ref().map_or_else(|| self.estimate.window(), |near| near.window())
-    }
-
-    /// Without a pacing rate the library spreads a window over the round trip, and a little faster, which shows whether a path
-    /// carries more.
-    fn metrics(&self) -> ControllerMetrics {
-        if let Some(forced) = self.near.as_ref().filter(|_| self.is_forced) {
-            return forced.metrics();
-        }
-        let mut metrics = ControllerMetrics::default();
-        metrics.congestion_window = self.window();
-        metrics.pacing_rate = self.estimate.pacing_rate().filter(|_| self.near.is_none());
-        metrics.bandwidth_estimate = Some(self.estimate.rate() as u64 * 8);
-        metrics
-    }
-
-    fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self {
-            near: self.near.as_ref().map(|near| near.clone_box()),
-            is_forced: self.is_forced,
-            estimate: self.estimate.clone(),
-            mtu: self.mtu,
-            flow: Arc::clone(&self.flow),
-            path: self.path,
-            lost: self.lost,
-        })
-    }
-
-    fn initial_window(&self) -> u64 {
-        FIRST * u64::from(self.mtu)
-    }
-
-    fn into_any(self: Box<Self>) -> Box<dyn Any> {
-        self
     }
 }
 
@@ -515,22 +330,5 @@ mod tests {
         let never = flow(Compression::Never);
         never.set_max_rate(Some(100_000));
         assert_eq!(never.effort(), None);
-    }
-
-    #[test]
-    fn loss_excludes_ack_only_packets_and_abandoned_paths() {
-        let (flow, now) = (flow(Compression::Auto), Instant::now());
-        let control = Arc::new(Control { flow: Arc::clone(&flow), forced: None });
-        let [mut used, mut abandoned] = [(); 2].map(|()| Arc::clone(&control).build(now, 1200));
-        assert_eq!(flow.loss(), None);
-        flow.acked.store(3, Ordering::Relaxed);
-        abandoned.on_packet_lost(1200, 1, now);
-        used.on_packet_lost(0, 1, now);
-        used.on_end_acks(now, 0, true, None);
-        assert_eq!(flow.loss(), Some(0.0));
-        used.on_packet_lost(1200, 2, now);
-        used.on_end_acks(now, 0, true, None);
-        used.on_end_acks(now, 0, true, None);
-        assert_eq!(flow.loss(), Some(0.25));
     }
 }

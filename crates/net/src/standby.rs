@@ -20,10 +20,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use self::listener::Listener;
 use crate::endpoint::NetworkError;
-use crate::version_probe::{HOLD_OFF, is_leader_probe};
-use crate::{buffers, udp};
+use crate::udp::version_probe::{HOLD_OFF, is_leader_probe};
+use crate::udp::{self, buffers};
+use listener::Listener;
 
 /// Forwarded sources, each with a socket.
 const MAX_FLOWS: usize = 512;

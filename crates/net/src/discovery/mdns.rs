@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::discovered::Origin;
-use super::links::Links;
+use crate::links::Links;
+use crate::links::discovered::Origin;
 
 /// Lifetime of a discovered address.
 const ADDRESS_TTL: Duration = Duration::from_secs(TTL as u64);

@@ -46,7 +46,7 @@ pub fn verify_url(message: &[u8], challenge: &[u8; CHALLENGE_LEN], urls: &[Strin
 
 /// What a node with this entry in `network.relays` signs. `None` when it is not a relay URL.
 pub fn signed_url(text: &str) -> Option<String> {
-    crate::relay::parse_url(text).ok()?.signature_canonical()
+    super::parse_url(text).ok()?.signature_canonical()
 }
 
 /// Splits off a public key and a length-prefixed signature.

@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 
-use super::connection::{Connection, Ended};
 use super::discovered::Origin;
-use super::protocol::{Capabilities, Version};
-use super::savings::Saved;
+use crate::connection::{Connection, Ended};
+use crate::protocol::{Capabilities, Version};
+use crate::savings::Saved;
 
 /// What a peer's connections did that are over, and how many there were.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
