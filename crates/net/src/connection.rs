@@ -1,4 +1,4 @@
-//! A connection with another node, as the rest of rhio sees it.
+//! A QUIC connection with a peer, with its protocol version, capabilities and send state.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,8 +12,8 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use crate::congestion::flow::Flow;
-use crate::congestion::windows::{MAX_CONTENTS, MAX_LIVE_CONTENTS, MAX_USER_CONTENTS};
-use crate::priority::{Place, Places, Priority};
+use crate::congestion::windows::{MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS};
+use crate::priority::{Place, Priority, StreamLimits};
 use crate::protocol::{Capabilities, Version};
 use crate::savings::Savings;
 
@@ -25,7 +25,7 @@ const CAPABILITIES_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Connection {
     quic: iroh::endpoint::Connection,
     flow: Arc<Flow>,
-    contents: Arc<Places>,
+    content_streams: Arc<StreamLimits>,
     version: Version,
     capabilities: Arc<SetOnce<Capabilities>>,
     established: Instant,
@@ -33,7 +33,7 @@ pub struct Connection {
     savings: Savings,
 }
 
-/// One response's share of a connection.
+/// Schedules the writes of one bulk response.
 #[derive(Debug)]
 pub struct Lane {
     flow: Arc<Flow>,
@@ -52,31 +52,35 @@ impl Lane {
         self.flow.effort()
     }
 
-    /// Waits until the connection and the rate limits have room. Returns how many of so many bytes may be written.
+    /// Waits for send capacity and for the rate limits. Returns how many of `bytes` may be written.
+    // rename: acquire
     pub async fn turn(&self, bytes: usize) -> usize {
-        let piece = bytes.min(self.flow.piece());
-        self.flow.bulk_turn(piece, self.priority, self.is_expedited).await;
-        piece
+        let len = bytes.min(self.flow.max_write_len());
+        self.flow.acquire_bulk(len, self.priority, self.is_expedited).await;
+        len
     }
 }
 
 /// Why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: CloseReason
 pub enum Ended {
     /// The peer closed it, with this code.
     ByPeer(CloseCode),
-    /// The peer does not answer any more.
+    /// The idle timeout expired.
+    // rename: TimedOut
     Silent,
     /// This node closed it.
     ByUs,
-    /// Anything else, in the library's words.
+    /// Any other transport error, with the library's message.
+    // rename: Other
     Broken(String),
 }
 
 impl fmt::Display for Ended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // Also what the library says when a process ends.
+            // The library also sends this code when a connection is dropped.
             Self::ByPeer(CloseCode::Done) => f.write_str("the peer closed the connection"),
             Self::ByPeer(code) => write!(f, "closed by the peer: {}", code.reason()),
             Self::Silent => f.write_str("connection timed out: the peer stopped responding"),
@@ -102,9 +106,9 @@ impl From<ConnectionError> for Ended {
 impl Connection {
     pub(crate) fn new(quic: iroh::endpoint::Connection, flow: Arc<Flow>, version: Version, ephemeral: bool) -> Self {
         let capabilities = Arc::new(SetOnce::new_with((version == Version::V1).then(Capabilities::default)));
-        let contents = Arc::new(Places::new([MAX_CONTENTS, MAX_LIVE_CONTENTS, MAX_USER_CONTENTS]));
+        let content_streams = Arc::new(StreamLimits::new([MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS]));
         let (established, savings) = (Instant::now(), Savings::default());
-        Self { quic, flow, contents, version, capabilities, established, ephemeral, savings }
+        Self { quic, flow, content_streams, version, capabilities, established, ephemeral, savings }
     }
 
     /// Counts the bytes that the peer did not have to send.
@@ -158,32 +162,35 @@ impl Connection {
         Lane { flow: Arc::clone(&self.flow), priority, is_expedited }
     }
 
-    /// The shortest time that a trip there and back has taken; zero while that is not known.
+    /// The minimum RTT; zero while unknown.
+    // rename: min_rtt
     pub fn round_trip(&self) -> Duration {
-        self.flow.nearest()
+        self.flow.min_rtt()
     }
 
-    /// Bytes that the path carries in that time; 0 while that is not known.
+    /// The bandwidth-delay product in bytes; 0 while unknown.
+    // rename: bdp
     pub fn path_bytes(&self) -> u64 {
         (self.flow.rate().unwrap_or(0) as f64 * self.round_trip().as_secs_f64()) as u64
     }
 
-    /// Waits until one more stream may ask for content. The permit is kept as long as that stream, so that some are always left
-    /// for logs, however many objects are wanted.
+    /// Waits for a permit to open a content stream; hold it as long as the stream. This leaves streams for logs,
+    /// however many objects are requested.
+    // rename: content_permit
     pub async fn place(&self, priority: Priority) -> Option<Place> {
-        self.contents.acquire(priority).await
+        self.content_streams.acquire(priority).await
     }
 
     /// Whether this node waits for content with a higher priority, which the peer sends first.
     pub fn is_yielding(&self, priority: Priority) -> bool {
-        self.contents.has_above(priority)
+        self.content_streams.has_above(priority)
     }
 
     pub(crate) fn quic(&self) -> &iroh::endpoint::Connection {
         &self.quic
     }
 
-    /// Tells it from every other connection of this process.
+    /// Unique among the open connections of this process.
     pub fn id(&self) -> usize {
         self.quic.stable_id()
     }
@@ -198,54 +205,37 @@ impl Connection {
         }
     }
 
-    /// How many bytes the peer may have under way to this node, on all streams together.
+    /// Sets the receive window for all streams together.
     pub(crate) fn set_receive_window(&self, bytes: u32) {
         self.quic.set_receive_window(VarInt::from_u32(bytes));
     }
 
-    /// Opens a stream.
-    ///
-    /// # Errors
-    /// When the connection is gone.
     pub async fn open_bi(&self) -> Result<(SendStream, RecvStream), Ended> {
         self.quic.open_bi().await.map_err(Ended::from)
     }
 
-    /// The next stream that the peer opens.
-    ///
-    /// # Errors
-    /// When the connection is gone.
     pub async fn accept_bi(&self) -> Result<(SendStream, RecvStream), Ended> {
         self.quic.accept_bi().await.map_err(Ended::from)
     }
 
-    /// Opens a unidirectional stream.
-    ///
-    /// # Errors
-    /// When the connection is gone.
     pub async fn open_uni(&self) -> Result<SendStream, Ended> {
         self.quic.open_uni().await.map_err(Ended::from)
     }
 
-    /// The next unidirectional stream that the peer opens.
-    ///
-    /// # Errors
-    /// When the connection is gone.
     pub async fn accept_uni(&self) -> Result<RecvStream, Ended> {
         self.quic.accept_uni().await.map_err(Ended::from)
     }
 
-    /// Waits until the connection is gone.
+    /// Waits until the connection is closed.
     pub async fn closed(&self) -> Ended {
         self.quic.closed().await.into()
     }
 
-    /// Why it is gone; `None` while it is not.
+    /// `None` while the connection is open.
     pub fn close_reason(&self) -> Option<Ended> {
         self.quic.close_reason().map(Ended::from)
     }
 
-    /// Closes it with a code.
     pub fn close(&self, code: CloseCode) {
         self.quic.close(VarInt::from_u32(code.code()), code.reason().as_bytes());
     }

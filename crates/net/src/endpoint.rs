@@ -1,4 +1,4 @@
-//! The QUIC endpoint: sockets on the configured port, who this node is, and dialling.
+//! The QUIC endpoint: binds the configured port under this node's key, accepts connections and dials peers.
 
 mod acceptor;
 mod dial;
@@ -24,21 +24,21 @@ use crate::congestion::LibraryController;
 use crate::congestion::windows::Windows;
 use crate::connection::Connection;
 use crate::protocol::{Alpns, Version};
-use crate::relay::proxy::Detour;
+use crate::relay::proxy::RelayProxy;
 use crate::{relay, udp};
-use acceptor::{Door, Limits};
+use acceptor::{Acceptor, Limits};
 use port_search::PortSearch;
 use registry::Registry;
 use settings::Transport;
 
 pub use error::NetworkError;
 
-/// Connections that wait to be taken over.
+/// Accepted connections that are queued for the receiver.
 const BACKLOG: usize = 64;
-/// How often a free port is picked, when each is taken from us in the moment between.
-const PICKS: usize = 8;
+/// How often port 0 is tried. Another process may take the port between the check and the bind.
+const MAX_PORT_PICKS: usize = 8;
 
-/// The endpoint. Cheap to clone; it closes when it is told to, or when the last clone is dropped.
+/// The endpoint. Cheap to clone; it closes on [`Self::close`], or when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Network {
     inner: iroh::Endpoint,
@@ -66,9 +66,6 @@ struct Shared {
 
 impl Network {
     /// As [`bind_as`](Self::bind_as), on 127.0.0.1 with default settings. For tests.
-    ///
-    /// # Errors
-    /// When the port is taken.
     pub async fn bind(
         key: &SigningKey,
         network_id: &str,
@@ -77,11 +74,10 @@ impl Network {
         Self::bind_up_to(key, network_id, port, Version::LATEST).await
     }
 
-    /// Binds the port (0 picks one) and begins to accept. Connections that peers make come from the receiver.
+    /// Binds the port (0 picks one) and starts accepting. Inbound connections arrive on the receiver.
     ///
-    /// # Errors
-    /// When the address or a relay's URL is invalid, or the port is taken for IPv4 or IPv6. It does not fall back to another
-    /// port, because no firewall rule would follow.
+    /// Fails if the port is taken for IPv4 or IPv6. It does not fall back to another port, which no firewall rule would
+    /// allow.
     pub async fn bind_as(
         key: &SigningKey,
         network_id: &str,
@@ -92,9 +88,6 @@ impl Network {
     }
 
     /// As [`bind`](Self::bind), offering no protocol version after `latest`. Tests stand in for older nodes with it.
-    ///
-    /// # Errors
-    /// As [`bind`](Self::bind).
     pub async fn bind_up_to(
         key: &SigningKey,
         network_id: &str,
@@ -113,14 +106,14 @@ impl Network {
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
         let windows = Windows::new(transport.compression);
         let relays = relay_urls(transport)?;
-        let detour = match &relays[..] {
+        let proxy = match &relays[..] {
             [] => None,
-            relays => Some(Detour::bind(relays).await.map_err(|e| NetworkError::Library(e.to_string()))?),
+            relays => Some(RelayProxy::bind(relays).await.map_err(|e| NetworkError::Library(e.to_string()))?),
         };
-        let mut picks = 1..PICKS;
+        let mut picks = 1..MAX_PORT_PICKS;
         let inner = loop {
             let opened = async {
-                open(key, &alpns, claim(transport.bind_address, port)?, &windows, (&relays, detour.as_ref(), transport))
+                open(key, &alpns, claim(transport.bind_address, port)?, &windows, &relays, proxy.as_ref(), transport)
                     .await
             };
             match opened.await {
@@ -142,7 +135,7 @@ impl Network {
             closed: closed.clone(),
             _open: stop.clone().drop_guard(),
         };
-        let door = Door {
+        let acceptor = Acceptor {
             endpoint: inner.clone(),
             alpns: alpns.clone(),
             ephemeral_port: None,
@@ -150,10 +143,10 @@ impl Network {
             registry: Arc::clone(&registry),
             connections,
         };
-        tokio::spawn(door.run(limits, stop.clone()));
-        if let Some(detour) = detour {
-            tokio::spawn(detour.run(closed.clone()));
-            tokio::spawn(relay::keep_one(inner.clone(), relays.clone(), stop.clone()));
+        tokio::spawn(acceptor.run(limits, stop.clone()));
+        if let Some(proxy) = proxy {
+            tokio::spawn(proxy.run(closed.clone()));
+            tokio::spawn(relay::keep_connected(inner.clone(), relays.clone(), stop.clone()));
         }
         let endpoint = inner.clone();
         tokio::spawn(async move {
@@ -167,13 +160,12 @@ impl Network {
         Ok((Self { inner, alpns, windows, relays, shared: Arc::new(shared) }, receiver))
     }
 
-    /// There are now so many connections with peers that are admitted. Returns how many bytes each of them may have under
-    /// way to this node.
+    /// Records the number of admitted connections, and returns the receive window of each in bytes.
     pub(crate) fn share(&self, links: usize) -> u32 {
         self.windows.share(links)
     }
 
-    /// Bytes per second that this node may send in all; `None` for as many as it can.
+    /// Sets the node's rate limit in bytes per second; `None` removes it.
     pub(crate) fn set_max_rate(&self, rate: Option<u64>) {
         self.windows.set_max_rate(rate);
     }
@@ -204,7 +196,7 @@ impl Network {
         self.own_addresses().contains(&address) || address.ip().is_loopback() && self.sockets().iter().any(is_wildcard)
     }
 
-    /// The sockets.
+    /// The bound addresses, with wildcards.
     pub fn sockets(&self) -> Vec<SocketAddr> {
         self.inner.bound_sockets()
     }
@@ -225,35 +217,37 @@ impl Network {
 }
 
 /// What the endpoints on the configured port and on ephemeral ports have in common.
-fn builder(key: SecretKey, alpns: &Alpns, windows: &Windows, names: DnsResolver) -> Builder {
-    // Of our relays none has the page by which the library would notice that a network wants a login first.
-    let mut measured = NetReportConfig::default();
-    measured.captive_portal_check = false;
+fn builder(key: SecretKey, alpns: &Alpns, windows: &Windows, dns: DnsResolver) -> Builder {
+    // rhio's relays do not serve the page that this check requests.
+    let mut net_report = NetReportConfig::default();
+    net_report.captive_portal_check = false;
     iroh::Endpoint::builder(presets::Minimal)
-        .dns_resolver(names)
-        .net_report_config(measured)
+        .dns_resolver(dns)
+        .net_report_config(net_report)
         .secret_key(key)
         .alpns(alpns.offered())
         .transport_config(windows.dialled().0)
 }
 
-/// Opens the sockets of one port. The library asks for buffers of 7 MiB and gets what the system allows.
+/// Binds the sockets of one port. The library requests buffers of 7 MiB, which the kernel may cap.
 async fn open(
     key: &SigningKey,
     alpns: &Alpns,
     port: u16,
     windows: &Windows,
-    (relays, detour, transport): (&[RelayUrl], Option<&Detour>, &Transport),
+    relays: &[RelayUrl],
+    proxy: Option<&RelayProxy>,
+    transport: &Transport,
 ) -> Result<iroh::Endpoint, NetworkError> {
     let library = |error: &dyn std::fmt::Display| NetworkError::Library(error.to_string());
-    // Without IPv6 in the kernel the node works with IPv4 alone. Where there is IPv6, its port is as strict.
+    // IPv6 is optional only if the kernel lacks it. Otherwise its port must be free too.
     let v6 = BindOpts::default().set_is_required(udp::has_ipv6());
     let relay_mode = if relays.is_empty() { RelayMode::Disabled } else { RelayMode::custom(relays.iter().cloned()) };
-    // Of the names of relays, only name servers of this machine are asked: by default the library would go on to public ones.
-    let names = DnsResolver::builder().with_system_defaults().disable_fallback().build();
-    let mut builder = builder(SecretKey::from_bytes(key.as_bytes()), alpns, windows, names);
-    if let Some(detour) = detour {
-        builder = builder.proxy_url(detour.address().clone().into());
+    // Use only the system's DNS servers. By default the library falls back to public ones.
+    let dns = DnsResolver::builder().with_system_defaults().disable_fallback().build();
+    let mut builder = builder(SecretKey::from_bytes(key.as_bytes()), alpns, windows, dns);
+    if let Some(proxy) = proxy {
+        builder = builder.proxy_url(proxy.address().clone().into());
     }
     let builder = match transport.bind_address {
         Some(address) => builder.clear_ip_transports().bind_addr((address, port)),
@@ -276,9 +270,7 @@ async fn open(
 
 /// Checks that the port is free on `address`, or for IPv4 and IPv6, and picks one when it is 0. It is free again when
 /// this returns.
-///
-/// # Errors
-/// When it can't be bound.
+// rename: check_port
 pub fn claim(address: Option<IpAddr>, port: u16) -> Result<u16, NetworkError> {
     let failed = |reason| NetworkError::bind(address, port, reason);
     if let Some(address) = address {
@@ -286,7 +278,7 @@ pub fn claim(address: Option<IpAddr>, port: u16) -> Result<u16, NetworkError> {
     }
     let v4 = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).map_err(failed)?;
     let picked = v4.local_addr().map_err(failed)?.port();
-    // On most systems the next socket would take IPv4 too.
+    // On most systems the next socket is dual-stack, and would conflict with this one.
     drop(v4);
     match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, picked)) {
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => return Err(failed(error)),

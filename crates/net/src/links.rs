@@ -1,4 +1,5 @@
-//! The connections to other nodes: who may connect, who is dialled, and which connection leads to whom.
+//! The table of peer connections. It admits inbound connections, dials the peers in the [`Directory`], and passes on
+//! the streams that peers open.
 
 mod dialling;
 mod directory;
@@ -34,26 +35,26 @@ use crate::connection::{Connection, Ended};
 use crate::endpoint::Network;
 use crate::stream::{FrameReader, FrameWriter, close};
 use discovered::{Discovered, Origin};
-use report::{Live, PeerRecords, PeerReport, Unconnected, traffic};
+use report::{Live, PeerReport, StatsTable, Unconnected, traffic};
 
 pub use directory::Directory;
 pub use incoming::Incoming;
 pub use joining::{Inviter, JoinError};
 
-/// Connections with one peer; a node that restarts leaves old ones behind for a moment.
+/// Connections with one peer. A restarted node briefly leaves old ones behind.
 const MAX_PER_PEER: usize = 4;
-/// Connections in all.
+/// Connections with all peers.
 const MAX_LINKS: usize = 1024;
-/// Nodes that company is kept with at once, because they may know where others are.
+/// Peers that are dialled only for discovery.
 const MAX_DISCOVERY_PEERS: usize = 64;
-/// How often it is looked at whether everybody who is here may still be.
-const LOOK: Duration = Duration::from_secs(2);
-/// A node that has said nothing for so long, and has not hung up, has taken a connection.
-const TAKEN: Duration = Duration::from_secs(5);
-/// How often it is looked whether it has said something.
-const HEAR: Duration = Duration::from_millis(10);
-/// How often a failing dial is logged.
-const REPEAT: Duration = Duration::from_secs(60);
+/// How often the admission of connected peers is checked again.
+const ADMISSION_INTERVAL: Duration = Duration::from_secs(2);
+/// A dialled peer that neither sends data nor closes the connection for this long has admitted this node.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a new outbound connection is polled for its first data.
+const ADMISSION_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a repeated refusal or dial failure is logged, and how long a refusal counts as recent.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Repeated refusals with one peer and cause.
 #[derive(Debug)]
@@ -64,55 +65,52 @@ struct RecentRefusal {
 
 /// Who refused a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: Refused
 pub enum TurnedAway {
-    /// This node.
     ByUs,
-    /// The peer.
     ByPeer,
 }
 
-/// Nodes that may connect although the directory does not have them.
+/// Admits nodes that are not in the directory, such as the readers in a forwarding grant.
 pub trait Guests: Send + Sync {
-    /// Whether this one may.
     fn admits(&self, peer: &PublicKey) -> bool;
 }
 
-/// Where what happens to connections is counted.
+/// Receives connection events for the metrics.
 pub trait Counters: Send + Sync {
-    /// A connection was refused.
     fn refused(&self, by: TurnedAway);
 }
 
 /// Why a connection is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Purpose {
-    /// Something is subscribed there.
+    /// The peer is the author of a subscription.
     Wanted,
     /// It has a name, and may depend on this node to dial.
     Named,
-    /// It may know where others are, and wants to know where this node is.
-    Company,
+    /// To exchange peer records.
+    Discovery,
 }
 
-/// Who is dialled, and what ends that.
+/// The running dial tasks, each with the token that stops it.
 type Dials = BTreeMap<(PublicKey, Purpose), CancellationToken>;
 
 struct Link {
     connection: Connection,
     dialled: bool,
-    /// It was dialled because an author has named it. That stays, also when the author's word is over.
-    named: bool,
+    /// It was dialled only because of an introduction. It stays open after the introduction expires.
+    is_introduced: bool,
     since: SystemTime,
-    /// Bytes that the peer may have under way to this node.
+    /// The current receive window, in bytes.
     window: u32,
 }
 
-/// Waits until both sides have taken a connection. Who refuses one that this node has made closes it at once; who takes it says
-/// something, or keeps it for a while.
-async fn is_taken(connection: &Connection, dialled: bool) {
-    let made = Instant::now();
-    while dialled && connection.quic().stats().frame_rx.stream == 0 && made.elapsed() < TAKEN {
-        tokio::time::sleep(HEAR).await;
+/// Waits until the peer has admitted an outbound connection. There is no explicit confirmation: a peer that refuses
+/// closes the connection at once, and one that admits it sends data or keeps it open.
+async fn until_admitted(connection: &Connection, dialled: bool) {
+    let started = Instant::now();
+    while dialled && connection.quic().stats().frame_rx.stream == 0 && started.elapsed() < ADMISSION_TIMEOUT {
+        tokio::time::sleep(ADMISSION_POLL_INTERVAL).await;
     }
 }
 
@@ -132,8 +130,8 @@ struct Inner {
     /// Limits the unknown nodes that may be about to join.
     candidates: Arc<Semaphore>,
     live: Mutex<HashMap<PublicKey, Vec<Link>>>,
-    /// Locked only while nothing else waits for `live`, or after it.
-    records: Mutex<PeerRecords>,
+    /// Lock order: `live` first.
+    records: Mutex<StatsTable>,
     counters: Arc<dyn Counters>,
     /// Recent refusals in either direction.
     refusals: Mutex<HashMap<(PublicKey, TurnedAway), RecentRefusal>>,
@@ -145,7 +143,7 @@ struct Inner {
 }
 
 impl Links {
-    /// Takes over the endpoint. Streams that peers open go to `streams`.
+    /// Streams that peers open are sent to `streams`.
     pub fn new(
         me: PublicKey,
         network: Network,
@@ -162,7 +160,7 @@ impl Links {
             inviter: OnceLock::new(),
             candidates: Arc::new(Semaphore::new(joining::MAX_CANDIDATES)),
             live: Mutex::default(),
-            records: Mutex::new(PeerRecords::new(MAX_LINKS)),
+            records: Mutex::new(StatsTable::new(MAX_LINKS)),
             counters,
             refusals: Mutex::default(),
             losses: Mutex::default(),
@@ -174,11 +172,11 @@ impl Links {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Accepts connections until the endpoint closes, and keeps those that are wanted. Ends when stopped.
+    /// Accepts and dials connections until it is stopped or the endpoint closes.
     pub async fn run(&self, mut incoming: mpsc::Receiver<Connection>) {
         let mut dials = Dials::new();
         let mut changed = self.inner.changed.subscribe();
-        let mut looks = tokio::time::interval(LOOK);
+        let mut admission_checks = tokio::time::interval(ADMISSION_INTERVAL);
         loop {
             self.reconcile(&mut dials);
             tokio::select! {
@@ -188,7 +186,7 @@ impl Links {
                     None => break,
                 },
                 _ = changed.changed() => {}
-                _ = looks.tick() => self.dismiss(),
+                _ = admission_checks.tick() => self.close_unadmitted(),
             }
         }
         for link in self.inner.live.lock().values().flatten() {
@@ -198,7 +196,7 @@ impl Links {
         self.inner.tasks.wait().await;
     }
 
-    /// Lets others in too, for good.
+    /// Also admits the nodes that `guests` admits. Only the first call counts.
     pub fn set_guests(&self, guests: Arc<dyn Guests>) {
         let _ = self.inner.guests.set(guests);
     }
@@ -209,26 +207,26 @@ impl Links {
 
     /// Replaces the directory, closes connections that it no longer admits, and dials those that it wants.
     pub fn set_directory(&self, directory: Directory) {
-        // First the rule, then the connections: who is closed out may be back at once.
+        // Update the directory before closing connections, because a closed peer may redial at once.
         *self.inner.directory.write() = directory.clone();
         self.inner.network.set_max_rate(directory.max_rate);
         for (peer, links) in self.inner.live.lock().iter() {
             let rate = directory.max_rates.get(peer).copied();
             links.iter().for_each(|link| link.connection.flow().set_max_rate(rate));
         }
-        self.dismiss();
+        self.close_unadmitted();
         self.inner.changed.send_modify(|version| *version += 1);
     }
 
-    /// Replaces all addresses that became known in one way.
-    pub fn learn(&self, origin: Origin, addresses: BTreeMap<PublicKey, Vec<SocketAddr>>) {
+    /// Replaces all discovered addresses of one origin.
+    pub fn set_discovered(&self, origin: Origin, addresses: BTreeMap<PublicKey, Vec<SocketAddr>>) {
         let is_new = self.inner.discovered.write().replace(origin, addresses);
         if is_new {
             self.inner.changed.send_modify(|version| *version += 1);
         }
     }
 
-    /// Where a node may be: as configured, then as discovered.
+    /// A peer's configured endpoints, followed by its discovered ones.
     fn endpoints(&self, peer: &PublicKey) -> Vec<NodeEndpoint> {
         let mut endpoints = self.inner.directory.read().nodes.get(peer).cloned().unwrap_or_default();
         let discovered = self.inner.discovered.read().of(peer);
@@ -238,17 +236,17 @@ impl Links {
         endpoints
     }
 
-    /// Whether this node has addresses to dial a peer by.
+    /// Whether this node has an address of the peer, or a relay.
     pub fn can_dial(&self, peer: &PublicKey) -> bool {
-        self.has_way(&self.endpoints(peer))
+        self.is_dialable(&self.endpoints(peer))
     }
 
     /// Whether a node with these addresses can be dialled. A relay needs none.
-    fn has_way(&self, endpoints: &[NodeEndpoint]) -> bool {
+    fn is_dialable(&self, endpoints: &[NodeEndpoint]) -> bool {
         !endpoints.is_empty() || self.inner.network.has_relays()
     }
 
-    /// Every node that this one knows by its key.
+    /// Every node whose key is configured.
     pub fn known(&self) -> BTreeSet<PublicKey> {
         self.inner.directory.read().known()
     }
@@ -258,13 +256,13 @@ impl Links {
         self.inner.directory.read().names.get(peer).cloned()
     }
 
-    /// Whom this node has anything to do with.
-    pub fn acquaintances(&self) -> Readers {
+    /// The nodes that may receive this node's peer record.
+    pub fn audience(&self) -> Readers {
         let directory = self.inner.directory.read();
         if directory.open { Readers::Anyone } else { Readers::Listed(directory.known()) }
     }
 
-    /// Happens whenever a connection comes or goes, or something else that is known of nodes changes.
+    /// Notifies when a connection opens or closes, or when the directory or a discovered address changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.inner.changed.subscribe()
     }
@@ -276,7 +274,7 @@ impl Links {
         all.filter(|(_, connection)| connection.close_reason().is_none()).collect()
     }
 
-    /// The live connections that this node made.
+    /// The live outbound connections.
     pub fn dialled(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();
         let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));
@@ -284,12 +282,12 @@ impl Links {
         dialled.map(|(peer, link)| (peer, link.connection.clone())).collect()
     }
 
-    /// Where this node can be reached, as far as it knows by itself.
+    /// The addresses at which the endpoint listens, with wildcards expanded.
     pub fn own_addresses(&self) -> Vec<SocketAddr> {
         self.inner.network.own_addresses()
     }
 
-    /// Every node that this one knows or is connected with.
+    /// The state of every configured or connected peer.
     pub fn report(&self) -> Vec<PeerReport> {
         let directory = self.inner.directory.read().clone();
         let known = self.known();
@@ -322,7 +320,7 @@ impl Links {
         peers.into_iter().map(report).collect()
     }
 
-    /// A live connection with a peer: one that this node dialled, else one that the peer made.
+    /// The newest live connection with a peer, preferring outbound ones.
     pub fn get(&self, peer: &PublicKey) -> Option<Connection> {
         let live = self.inner.live.lock();
         let links = live.get(peer)?;
@@ -342,11 +340,12 @@ impl Links {
         }
     }
 
-    /// A connection with a peer: one that is there, that can be made, or that the peer makes. For ever, so it needs a
-    /// deadline.
+    /// Returns a live connection with a peer. If there is none, it dials once and otherwise waits for one. The caller
+    /// sets the timeout.
+    // rename: connect
     pub async fn reach(&self, peer: &PublicKey) -> Connection {
         let endpoints = self.endpoints(peer);
-        if self.get(peer).is_none() && self.has_way(&endpoints) {
+        if self.get(peer).is_none() && self.is_dialable(&endpoints) {
             tokio::select! {
                 biased;
                 Ok(connection) = self.inner.network.dial_with(*peer, &endpoints, self.urgency(peer)) => {
@@ -359,48 +358,49 @@ impl Links {
         self.wait(peer).await
     }
 
-    /// The sockets on which other nodes reach this one.
+    /// The bound addresses, with wildcards.
     pub fn sockets(&self) -> Vec<SocketAddr> {
         self.inner.network.sockets()
     }
 
-    /// Whether a peer has refused this node lately.
+    /// Whether the peer has refused this node within [`LOG_INTERVAL`].
     pub fn is_refused_by(&self, peer: &PublicKey) -> bool {
         let refusals = self.inner.refusals.lock();
-        refusals.get(&(*peer, TurnedAway::ByPeer)).is_some_and(|recent| recent.last.elapsed() < REPEAT)
+        refusals.get(&(*peer, TurnedAway::ByPeer)).is_some_and(|recent| recent.last.elapsed() < LOG_INTERVAL)
     }
 
-    /// Returns whether it is time to log it again.
-    fn note_refusal(&self, peer: PublicKey, refusal: TurnedAway) -> bool {
+    /// Records a refusal. Returns whether to log it.
+    fn record_refusal(&self, peer: PublicKey, refusal: TurnedAway) -> bool {
         self.inner.counters.refused(refusal);
         let mut refusals = self.inner.refusals.lock();
-        refusals.retain(|_, recent| recent.last.elapsed() < REPEAT);
+        refusals.retain(|_, recent| recent.last.elapsed() < LOG_INTERVAL);
         let key = (peer, refusal);
         // Unknown peers can generate any number of keys.
         if refusals.len() >= MAX_LINKS && !refusals.contains_key(&key) {
             return false;
         }
         let now = Instant::now();
-        let recent = refusals.entry(key).or_insert(RecentRefusal { last: now, log: Throttle::new(REPEAT) });
+        let recent = refusals.entry(key).or_insert(RecentRefusal { last: now, log: Throttle::new(LOG_INTERVAL) });
         recent.last = now;
         recent.log.allow(now)
     }
 
-    /// A connection is over.
-    fn remove(&self, peer: PublicKey, connection: &Connection, why: Option<Ended>) {
+    /// Removes a closed connection from the table.
+    fn remove(&self, peer: PublicKey, connection: &Connection, reason: Option<Ended>) {
         let mut live = self.inner.live.lock();
         let Some(links) = live.get_mut(&peer) else { return };
         let before = links.len();
         links.retain(|link| link.connection.quic().stable_id() != connection.quic().stable_id());
         if links.len() < before {
-            self.retire(peer, connection, why);
+            self.retire(peer, connection, reason);
         }
         live.retain(|_, links| !links.is_empty());
-        self.share(&mut live);
+        self.resize_windows(&mut live);
     }
 
-    /// Gives each connection its part of the memory for what arrives. One that a peer made has hardly any until then.
-    fn share(&self, live: &mut HashMap<PublicKey, Vec<Link>>) {
+    /// Divides the receive budget among the connections. This also lifts a new inbound connection's small initial
+    /// window.
+    fn resize_windows(&self, live: &mut HashMap<PublicKey, Vec<Link>>) {
         let window = self.inner.network.share(live.values().map(Vec::len).sum());
         for link in live.values_mut().flatten().filter(|link| link.window != window) {
             link.connection.set_receive_window(window);
@@ -408,17 +408,18 @@ impl Links {
         }
     }
 
-    fn retire(&self, peer: PublicKey, connection: &Connection, why: Option<Ended>) {
+    /// Adds a closed connection's counters to its peer's statistics.
+    fn retire(&self, peer: PublicKey, connection: &Connection, reason: Option<Ended>) {
         let (received, sent) = traffic(connection);
-        self.inner.records.lock().change(peer, |record| {
+        self.inner.records.lock().update(peer, |record| {
             record.received += received;
             record.sent += sent;
             record.saved += connection.savings().get();
-            record.last_error = why.map(Unconnected::Ended).or(record.last_error.take());
+            record.last_error = reason.map(Unconnected::Ended).or(record.last_error.take());
         });
     }
 
-    /// Begins to dial whom a connection is to be kept with, and ends it for all others.
+    /// Starts a dial task for each peer that needs a connection, and stops the others.
     fn reconcile(&self, dials: &mut Dials) {
         let directory = self.inner.directory.read().clone();
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
@@ -426,9 +427,9 @@ impl Links {
         let known = if directory.keeps_company { directory.known() } else { BTreeSet::new() };
         let unwanted = |peer: &&PublicKey| !directory.wanted.contains(peer) && others(peer);
         let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, Purpose::Named));
-        let company =
+        let discovery =
             known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_DISCOVERY_PEERS);
-        let kept: BTreeSet<_> = wanted.chain(named).chain(company.map(|peer| (*peer, Purpose::Company))).collect();
+        let kept: BTreeSet<_> = wanted.chain(named).chain(discovery.map(|peer| (*peer, Purpose::Discovery))).collect();
         dials.retain(|link, stop| {
             let keep = kept.contains(link) && !stop.is_cancelled();
             if !keep {
@@ -440,7 +441,7 @@ impl Links {
             dials.entry((peer, purpose)).or_insert_with(|| {
                 let stop = self.inner.stop.child_token();
                 let (links, token) = (self.clone(), stop.clone());
-                self.inner.tasks.spawn(async move { links.keep(peer, purpose, token).await });
+                self.inner.tasks.spawn(async move { links.keep_connected(peer, purpose, token).await });
                 stop
             });
         }
@@ -451,7 +452,7 @@ impl Links {
         if !self.admits(&self.inner.directory.read(), &peer) {
             return self.screen(peer, connection);
         }
-        if !self.has_room_for(&peer) {
+        if !self.has_capacity_for(&peer) {
             debug!(peer = %peer, "rejected a connection: the limit for introduced peers is reached");
             close(&connection, CloseCode::Unavailable);
             return;
@@ -460,7 +461,7 @@ impl Links {
     }
 
     fn refuse_unknown(&self, peer: PublicKey, connection: &Connection) {
-        if self.note_refusal(peer, TurnedAway::ByUs) {
+        if self.record_refusal(peer, TurnedAway::ByUs) {
             warn!(
                 code = "peer_unknown",
                 peer = %peer,
@@ -472,7 +473,7 @@ impl Links {
 
     fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
         connection.flow().set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
-        let named = dialled && self.is_only_named(&peer);
+        let is_introduced = dialled && self.is_only_introduced(&peer);
         {
             let mut live = self.inner.live.lock();
             live.retain(|peer, links| {
@@ -488,7 +489,7 @@ impl Links {
             let count: usize = live.values().map(Vec::len).sum();
             let links = live.entry(peer).or_default();
             if count >= MAX_LINKS {
-                if self.note_refusal(peer, TurnedAway::ByUs) {
+                if self.record_refusal(peer, TurnedAway::ByUs) {
                     warn!(
                         code = "peer_connection_limit",
                         peer = %peer,
@@ -507,28 +508,35 @@ impl Links {
             for older in links.iter() {
                 self.supersede_if_dead(peer, older.connection.clone(), connection.clone());
             }
-            links.push(Link { connection: connection.clone(), dialled, named, since: SystemTime::now(), window: 0 });
-            self.share(&mut live);
-            self.inner.records.lock().change(peer, |record| record.connects += 1);
+            links.push(Link {
+                connection: connection.clone(),
+                dialled,
+                is_introduced,
+                since: SystemTime::now(),
+                window: 0,
+            });
+            self.resize_windows(&mut live);
+            self.inner.records.lock().update(peer, |record| record.connects += 1);
         }
         self.inner.changed.send_modify(|version| *version += 1);
         let links = self.clone();
         self.inner.tasks.spawn(async move { links.serve(peer, connection, dialled).await });
     }
 
-    /// Passes on the streams that the peer opens, until the connection is gone.
+    /// Exchanges capabilities and passes on the streams that the peer opens, until the connection closes.
     async fn serve(&self, peer: PublicKey, connection: Connection, dialled: bool) {
-        let mut taken = pin!(is_taken(&connection, dialled));
+        let mut admitted = pin!(until_admitted(&connection, dialled));
         // A removed peer has no name by the time it is disconnected.
-        let (mut stands, peer_name) = (false, self.name(&peer));
+        let peer_name = self.name(&peer);
+        let mut is_established = false;
         let mut exchange = pin!(negotiation::exchange(peer, &connection).fuse());
         loop {
             let accepted = tokio::select! {
                 biased;
                 () = self.inner.stop.cancelled() => break,
                 () = &mut exchange => continue,
-                () = &mut taken, if !stands => {
-                    stands = true;
+                () = &mut admitted, if !is_established => {
+                    is_established = true;
                     info!(
                         code = "peer_connected",
                         peer = %peer,
@@ -550,8 +558,8 @@ impl Links {
         if let Some(reason) = connection.close_reason() {
             match reason {
                 Ended::ByPeer(CloseCode::Refused) => {
-                    let is_due = self.note_refusal(peer, TurnedAway::ByPeer);
-                    if self.is_only_named(&peer) {
+                    let is_due = self.record_refusal(peer, TurnedAway::ByPeer);
+                    if self.is_only_introduced(&peer) {
                         debug!(peer = %peer, "an introduced replica rejected the connection");
                     } else if is_due {
                         let me = self.inner.me;
@@ -563,7 +571,7 @@ impl Links {
                         );
                     }
                 }
-                reason if stands => {
+                reason if is_established => {
                     info!(code = "peer_disconnected", peer = %peer, peer_name, %reason, "disconnected from peer")
                 }
                 reason => debug!(peer = %peer, %reason, "connection closed right after the handshake"),
@@ -571,11 +579,11 @@ impl Links {
         } else {
             debug!(peer = %peer, "stopped serving the connection");
         }
-        let why = connection.close_reason();
-        if matches!(why, Some(Ended::Silent | Ended::ByPeer(CloseCode::Shutdown))) {
-            self.note_loss(peer);
+        let reason = connection.close_reason();
+        if matches!(reason, Some(Ended::Silent | Ended::ByPeer(CloseCode::Shutdown))) {
+            self.record_loss(peer);
         }
-        self.remove(peer, &connection, why);
+        self.remove(peer, &connection, reason);
         self.inner.changed.send_modify(|version| *version += 1);
     }
 }

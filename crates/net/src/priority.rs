@@ -80,20 +80,21 @@ fn next(skipped: &[Option<u32>; 3]) -> Option<usize> {
 
 /// Limits the content streams that this node opens on one connection. History cannot use up those of other priorities.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct StreamLimits {
     permits: [Arc<Semaphore>; 3],
-    /// Each place holds a clone of its priority's.
+    /// Each permit holds a clone for its priority, so the reference count shows whether any is in use.
     in_use: [Arc<()>; 3],
 }
 
 /// The right to have one content stream open.
 #[derive(Debug)]
+// rename: StreamPermit
 pub struct Place {
     _permit: OwnedSemaphorePermit,
     _in_use: Arc<()>,
 }
 
-impl Places {
+impl StreamLimits {
     /// The limits are in ascending order of priority. Live objects may also use those of history.
     pub(crate) fn new(limits: [usize; 3]) -> Self {
         Self { permits: limits.map(|max| Arc::new(Semaphore::new(max))), in_use: Default::default() }
@@ -124,13 +125,13 @@ mod tests {
 
     /// The order of the first turns, when these writers always have more to write.
     async fn turns(writers: &[Priority], count: usize) -> Vec<Priority> {
-        let (queue, has_room) = (Arc::new(WriteQueue::default()), Arc::new(AtomicBool::new(false)));
+        let (queue, has_capacity) = (Arc::new(WriteQueue::default()), Arc::new(AtomicBool::new(false)));
         let (sender, mut taken) = tokio::sync::mpsc::unbounded_channel();
         let mut tasks = tokio::task::JoinSet::new();
         for &priority in writers {
-            let (queue, has_room, sender) = (Arc::clone(&queue), Arc::clone(&has_room), sender.clone());
+            let (queue, has_capacity, sender) = (Arc::clone(&queue), Arc::clone(&has_capacity), sender.clone());
             tasks.spawn(async move {
-                let take = || has_room.swap(false, Ordering::Relaxed).then_some(()).ok_or(Duration::from_secs(60));
+                let take = || has_capacity.swap(false, Ordering::Relaxed).then_some(()).ok_or(Duration::from_secs(60));
                 loop {
                     queue.acquire(priority, take).await;
                     sender.send(priority).unwrap();
@@ -142,7 +143,7 @@ mod tests {
             while writers.iter().any(|priority| queue.skipped.lock()[*priority as usize].is_none()) {
                 tokio::task::yield_now().await;
             }
-            has_room.store(true, Ordering::Relaxed);
+            has_capacity.store(true, Ordering::Relaxed);
             queue.wake();
             order.push(taken.recv().await.unwrap());
         }
@@ -159,14 +160,14 @@ mod tests {
 
     #[tokio::test]
     async fn history_leaves_streams_for_other_priorities() {
-        let places = Places::new([1, 1, 1]);
-        let _backlog = places.acquire(History).await;
-        assert!(!places.has_above(History));
-        let live = places.acquire(Live).await;
-        assert!(places.has_above(History) && !places.has_above(Live));
-        let user = places.acquire(User).await;
-        assert!(places.has_above(Live) && !places.has_above(User));
+        let limits = StreamLimits::new([1, 1, 1]);
+        let _backlog = limits.acquire(History).await;
+        assert!(!limits.has_above(History));
+        let live = limits.acquire(Live).await;
+        assert!(limits.has_above(History) && !limits.has_above(Live));
+        let user = limits.acquire(User).await;
+        assert!(limits.has_above(Live) && !limits.has_above(User));
         drop((live, user));
-        assert!(!places.has_above(History));
+        assert!(!limits.has_above(History));
     }
 }

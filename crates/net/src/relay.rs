@@ -1,4 +1,5 @@
-//! What a node needs to use relays: who vouches for them, and one that answers.
+//! Relays, which connect nodes without a direct path. This file loads their CA certificates and keeps the node
+//! connected to one. [`login`] and [`address_discovery`] are parts of the relay server.
 
 pub mod address_discovery;
 pub mod login;
@@ -18,28 +19,18 @@ use tokio_util::sync::CancellationToken;
 /// How long this node may be without a relay before all relays are probed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 
-/// A relay can't be used.
 #[derive(Debug, Error)]
 pub enum RelayError {
-    /// The certificate is of no use.
     #[error("cannot load certificates from {}: {reason}", .path.display())]
-    Certificate {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Certificate { path: PathBuf, reason: String },
 }
 
-/// The certificates in a PEM file, at least one.
-///
-/// # Errors
-/// When it can't be read or has none.
+/// The certificates in a PEM file. Fails if there are none.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RelayError> {
-    let bad = |reason: String| RelayError::Certificate { path: path.to_owned(), reason };
-    let found = CertificateDer::pem_file_iter(path).map_err(|e| bad(e.to_string()))?;
-    let found: Vec<_> = found.collect::<Result<_, _>>().map_err(|e| bad(e.to_string()))?;
-    if found.is_empty() { Err(bad("the file contains no PEM certificate".to_owned())) } else { Ok(found) }
+    let invalid = |reason: String| RelayError::Certificate { path: path.to_owned(), reason };
+    let found = CertificateDer::pem_file_iter(path).map_err(|e| invalid(e.to_string()))?;
+    let found: Vec<_> = found.collect::<Result<_, _>>().map_err(|e| invalid(e.to_string()))?;
+    if found.is_empty() { Err(invalid("the file contains no PEM certificate".to_owned())) } else { Ok(found) }
 }
 
 /// Parses a relay's URL and drops its path: relays serve `/relay` and `/ping` at the root.
@@ -49,10 +40,10 @@ pub(crate) fn parse_url(text: &str) -> Result<RelayUrl, RelayUrlParseError> {
     Ok(url.into())
 }
 
-/// Others find this node at the relay that it has chosen. When that one is gone, it chooses another. The library would do so by
-/// itself, but looks at all relays only every few minutes.
-pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: CancellationToken) {
-    let keeping = async {
+/// Makes iroh choose another home relay when its current one is unreachable. Peers reach this node only there, and iroh
+/// by itself probes the relays only every few minutes.
+pub(crate) async fn keep_connected(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: CancellationToken) {
+    let monitor = async {
         let (mut wait, mut has_warned) = (BACKOFF.min, false);
         loop {
             if tokio::time::timeout(wait, endpoint.online()).await.is_ok() {
@@ -63,7 +54,7 @@ pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: Ca
                 tokio::time::sleep(BACKOFF.min).await;
                 continue;
             }
-            // A relay that only restarts is back sooner.
+            // A relay that merely restarts is back before this warning.
             if wait >= 4 * BACKOFF.min {
                 has_warned = true;
                 let relays: Vec<_> = relays.iter().map(ToString::to_string).collect();
@@ -81,5 +72,5 @@ pub(crate) async fn keep_one(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: Ca
             wait = BACKOFF.after(wait);
         }
     };
-    stop.run_until_cancelled(keeping).await;
+    stop.run_until_cancelled(monitor).await;
 }

@@ -19,11 +19,8 @@ pub enum Method {
 /// Bytes saved, by [`Method`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
-    /// By [`Method::Compression`].
     pub compression: u64,
-    /// By [`Method::Delta`].
     pub delta: u64,
-    /// By [`Method::Compact`].
     pub compact: u64,
 }
 

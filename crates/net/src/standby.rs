@@ -50,9 +50,6 @@ pub struct Forwarder {
 impl Forwarder {
     /// Binds the port (0 picks one) on `address`, or for IPv4 and IPv6. Packets are dropped until a leader is set.
     /// Needs a Tokio runtime.
-    ///
-    /// # Errors
-    /// When the port is taken.
     pub fn bind(address: Option<IpAddr>, port: u16) -> Result<Self, NetworkError> {
         let listeners =
             Listener::bind_all(address, port).map_err(|reason| NetworkError::bind(address, port, reason))?;
@@ -228,7 +225,8 @@ fn connect(local: Option<IpAddr>, leader: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-async fn return_responses(upstream: Arc<UdpSocket>, listener: Arc<Listener>, (peer, local): Source) {
+async fn return_responses(upstream: Arc<UdpSocket>, listener: Arc<Listener>, source: Source) {
+    let (peer, local) = source;
     let mut buffer = vec![0; MAX_PACKET];
     loop {
         match upstream.recv(&mut buffer).await {

@@ -1,6 +1,6 @@
-//! Frames over a QUIC stream.
+//! Reads and writes length-prefixed frames on a QUIC stream, with compression and backpressure.
 
-#![expect(clippy::indexing_slicing, reason = "so much was read before")]
+#![expect(clippy::indexing_slicing, reason = "the buffer is filled first")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -13,64 +13,59 @@ use rhio_core::codec::DecodeError;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};
 use thiserror::Error;
 
-use crate::congestion::flow::{Flow, SMALL};
+use crate::congestion::flow::{Flow, SMALL_FRAME_LEN};
 use crate::connection::Connection;
 use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension};
 use crate::savings::{Method, Savings};
 
-/// How long a frame that has begun may stand still. Generous: on a thin link others may go first for long. A whole frame may
-/// take as long as it needs.
-const STANDSTILL: Duration = Duration::from_secs(600);
-/// Bytes that must come in that time.
-const STEP: usize = 16 * 1024;
-/// What is written at once at most.
-const PIECE: usize = 256 * 1024;
-/// Questions, and words about how far a log has come, go before everything else.
-const CONTROL: i32 = 2;
+/// How long a partial frame may make no progress. On a slow link, other streams may go first for minutes. A frame as a
+/// whole has no timeout.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// The bytes that a read must gain within [`STALL_TIMEOUT`].
+const MIN_PROGRESS: usize = 16 * 1024;
+/// The longest single write, in bytes.
+const MAX_WRITE_LEN: usize = 256 * 1024;
+/// The QUIC priority of requests and acknowledgements, which go before all data.
+const CONTROL_PRIORITY: i32 = 2;
 /// How many batches skip compression after one that did not shrink.
 const COMPRESSION_BACKOFF: Backoff<u32> = Backoff::new(4, 256);
-/// What is read at once; memory for a frame grows with what arrives, not with what its header promises.
-const CHUNK: usize = 256 * 1024;
-/// Memory that a frame's header alone may claim; an ordinary batch fits.
-const EAGER: usize = 1024 * 1024;
+/// The longest single read. A frame's buffer grows with the received bytes, not with the length in its header.
+const MAX_READ_LEN: usize = 256 * 1024;
+/// Bytes that are allocated on the header's length alone. An ordinary batch fits.
+const MAX_PREALLOCATION: usize = 1024 * 1024;
 /// The kind of a [`packed`] batch.
 const PACKED_BATCH: u8 = 132;
 /// Above this many bytes per second, the CPU limits a backlog, and hashing its records again would slow it.
 const MAX_COMPACT_RATE: u64 = 25_000_000;
 
-/// A conversation ended.
+/// Why a stream failed.
 #[derive(Debug, Error)]
 pub enum StreamError {
-    /// The peer said goodbye with this code.
+    /// The peer reset or stopped the stream with this code.
     #[error("closed by the peer: {}", .0.reason())]
     Closed(CloseCode),
-    /// The peer refused, in its own words.
+    /// The peer sent a `Refused` frame.
     #[error("request rejected by the peer: {reason}")]
-    Refused {
-        /// The code.
-        code: CloseCode,
-        /// What the peer says.
-        reason: String,
-    },
-    /// The connection is gone.
+    Refused { code: CloseCode, reason: String },
     #[error("lost the connection to the peer: {0}")]
     Lost(String),
-    /// The peer sent what is no frame.
+    /// A frame failed to decode.
     #[error("rejected an invalid frame from the peer: {0}")]
+    // rename: Invalid
     Bad(#[from] DecodeError),
-    /// The peer began a frame and did not end it in time.
+    /// A read or write made no progress in time.
     #[error("timed out waiting for the peer to send or read a frame")]
     Timeout,
     /// The stream ended in the middle of a frame.
     #[error("truncated frame: the peer ended the QUIC stream early")]
     Truncated,
-    /// A frame that does not belong here.
+    /// A valid frame that the protocol does not allow here.
     #[error("rejected an unexpected frame from the peer")]
     Unexpected,
 }
 
 impl StreamError {
-    /// How this side closes the stream, when it is the peer's fault.
+    /// The code with which to close the stream after this error.
     pub fn code(&self) -> CloseCode {
         match self {
             Self::Bad(_) | Self::Truncated | Self::Unexpected => CloseCode::Protocol,
@@ -107,7 +102,7 @@ impl From<WriteError> for StreamError {
 pub struct FrameReader {
     stream: RecvStream,
     version: Version,
-    /// What has arrived of the next frame: reading may be interrupted and goes on later.
+    /// The received part of the next frame, which survives a cancelled read.
     buffer: BytesMut,
     received: u64,
     compact: Option<Box<compact::Decoder>>,
@@ -135,10 +130,7 @@ impl FrameReader {
         Self { version: connection.version(), savings: Some(connection.savings().clone()), ..Self::new(stream) }
     }
 
-    /// The next frame, or `None` when the peer has finished. Cancel-safe: what has arrived is kept.
-    ///
-    /// # Errors
-    /// When the stream is closed, or what comes is no frame.
+    /// The next frame, or `None` when the peer has finished the stream. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Frame>, StreamError> {
         if !self.fill(HEADER_LEN, HEADER_LEN).await? {
             return if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
@@ -174,24 +166,21 @@ impl FrameReader {
         }
     }
 
-    /// Waits for a frame of `whole` bytes that has begun. Cancel-safe.
-    async fn take_frame(&mut self, whole: usize) -> Result<Bytes, StreamError> {
-        self.buffer.reserve(whole.min(EAGER).saturating_sub(self.buffer.len()));
-        while self.buffer.len() < whole {
-            let next = whole.min(self.buffer.len() + STEP);
-            let filled = tokio::time::timeout(STANDSTILL, self.fill(next, whole)).await;
+    /// Reads the rest of a frame of `total_len` bytes. Cancel-safe.
+    async fn take_frame(&mut self, total_len: usize) -> Result<Bytes, StreamError> {
+        self.buffer.reserve(total_len.min(MAX_PREALLOCATION).saturating_sub(self.buffer.len()));
+        while self.buffer.len() < total_len {
+            let next = total_len.min(self.buffer.len() + MIN_PROGRESS);
+            let filled = tokio::time::timeout(STALL_TIMEOUT, self.fill(next, total_len)).await;
             if !filled.map_err(|_| StreamError::Timeout)?? {
                 return Err(StreamError::Truncated);
             }
         }
-        Ok(self.buffer.split_to(whole).freeze())
+        Ok(self.buffer.split_to(total_len).freeze())
     }
 
     /// The payload of the next frame, which must be an [`extension`] of this kind; `None` when the peer has finished.
     /// Cancel-safe. The caller sets the timeout.
-    ///
-    /// # Errors
-    /// When the stream is closed, the frame is of another kind, or its payload exceeds `max_len`.
     pub async fn next_extension(&mut self, kind: u8, max_len: usize) -> Result<Option<Bytes>, StreamError> {
         if self.peek_header().await?.is_none() && self.buffer.is_empty() {
             return Ok(None);
@@ -201,9 +190,6 @@ impl FrameReader {
     }
 
     /// The same if the next frame is of this kind. Any other stays unread.
-    ///
-    /// # Errors
-    /// When the stream is closed, or the payload exceeds `max_len`.
     pub async fn optional_extension(&mut self, kind: u8, max_len: usize) -> Result<Option<Bytes>, StreamError> {
         let is_next = self.version >= Version::V2 && self.peek_header().await?.and_then(extension::kind) == Some(kind);
         if is_next { self.next_extension(kind, max_len).await } else { Ok(None) }
@@ -217,18 +203,18 @@ impl FrameReader {
 
     /// The next frame with its header, undecoded. The caller sets the timeout.
     pub(crate) async fn next_raw(&mut self, max_len: usize) -> Result<Bytes, StreamError> {
-        let whole = frame_len(self.peek_header().await?.ok_or(StreamError::Truncated)?, max_len)?;
-        if !self.fill(whole, whole).await? {
+        let total_len = frame_len(self.peek_header().await?.ok_or(StreamError::Truncated)?, max_len)?;
+        if !self.fill(total_len, total_len).await? {
             return Err(StreamError::Truncated);
         }
-        Ok(self.buffer.split_to(whole).freeze())
+        Ok(self.buffer.split_to(total_len).freeze())
     }
 
-    /// Reads until `len` bytes are there, and takes what else has come of `whole`; `false` when the stream ends before.
-    async fn fill(&mut self, len: usize, whole: usize) -> Result<bool, StreamError> {
+    /// Buffers at least `len` bytes and at most `total_len`. `false` if the stream ends first.
+    async fn fill(&mut self, len: usize, total_len: usize) -> Result<bool, StreamError> {
         while self.buffer.len() < len {
             // Never past the frame: what follows `Blob` belongs to another protocol.
-            let want = (whole - self.buffer.len()).min(CHUNK);
+            let want = (total_len - self.buffer.len()).min(MAX_READ_LEN);
             match self.stream.read_chunk(want).await? {
                 Some(chunk) => {
                     self.received += chunk.len() as u64;
@@ -240,40 +226,38 @@ impl FrameReader {
         Ok(true)
     }
 
-    /// The stream itself, to go on with in another protocol.
-    ///
-    /// # Errors
-    /// When the peer has sent frames that nobody asked for.
+    /// Unwraps the stream, to continue in another protocol. Fails if unread bytes are buffered.
     pub fn into_stream(self) -> Result<RecvStream, StreamError> {
         if self.buffer.is_empty() { Ok(self.stream) } else { Err(StreamError::Unexpected) }
     }
 
-    /// Bytes that have arrived so far.
+    /// Total bytes read from the stream.
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// Tells the peer that nothing more will be read.
+    /// Sends STOP_SENDING with this code.
     pub fn stop(&mut self, code: CloseCode) {
         let _ = self.stream.stop(VarInt::from_u32(code.code()));
     }
 }
 
 /// The length of a frame with its header, if that is at most `max_len`.
-fn frame_len([_, _, len @ ..]: [u8; HEADER_LEN], max_len: usize) -> Result<usize, DecodeError> {
-    let whole = HEADER_LEN.saturating_add(u32::from_be_bytes(len) as usize);
-    if whole > max_len {
-        return Err(DecodeError::TooLarge { what: "frame length", got: whole as u64, max: max_len as u64 });
+fn frame_len(header: [u8; HEADER_LEN], max_len: usize) -> Result<usize, DecodeError> {
+    let [_, _, len @ ..] = header;
+    let total_len = HEADER_LEN.saturating_add(u32::from_be_bytes(len) as usize);
+    if total_len > max_len {
+        return Err(DecodeError::TooLarge { what: "frame length", got: total_len as u64, max: max_len as u64 });
     }
-    Ok(whole)
+    Ok(total_len)
 }
 
 /// Writes frames.
 pub struct FrameWriter {
     stream: Option<SendStream>,
-    /// A frame has begun and is not sent to its end.
-    broken: bool,
-    /// Its connection's, for those who are to wait for their turn.
+    /// A frame is only partly written.
+    is_mid_frame: bool,
+    /// The connection's backpressure and rate limits; `None` bypasses them.
     flow: Option<Arc<Flow>>,
     priority: AtomicI32,
     /// Batches to send uncompressed before the next attempt.
@@ -285,19 +269,19 @@ pub struct FrameWriter {
 
 impl Drop for FrameWriter {
     fn drop(&mut self) {
-        // Dropped, a stream ends well. A peer would take half of a frame for a broken protocol.
-        if self.broken {
+        // Dropping a stream finishes it, and the peer would treat half a frame as a protocol violation.
+        if self.is_mid_frame {
             self.reset(CloseCode::Done);
         }
     }
 }
 
 impl FrameWriter {
-    /// Writes to this stream.
+    /// Writes to a bare stream, without backpressure or compression.
     pub fn new(stream: SendStream) -> Self {
         Self {
             stream: Some(stream),
-            broken: false,
+            is_mid_frame: false,
             flow: None,
             priority: AtomicI32::new(0),
             skip_compression: 0,
@@ -307,40 +291,31 @@ impl FrameWriter {
         }
     }
 
-    /// Writes to this stream of a connection, in turn with others.
+    /// Writes to a stream of `connection`, with its backpressure, rate limits and compression.
     pub fn on(connection: &Connection, stream: SendStream) -> Self {
         let mut writer = Self::new(stream);
         writer.flow = Some(Arc::clone(connection.flow()));
         writer
     }
 
-    /// Sends a frame; returns when the stream's flow control has taken it. Not cancel-safe.
-    ///
-    /// # Errors
-    /// When the peer does not read any more, or the connection is gone.
+    /// Sends a frame, and returns once QUIC has buffered it. Not cancel-safe.
     pub async fn send(&mut self, frame: &Frame) -> Result<(), StreamError> {
         self.send_bytes(frame.encode()).await
     }
 
     /// Sends an [`extension`] frame. The peer must have its capability. Not cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Self::send`].
     pub async fn send_extension(&mut self, kind: u8, payload: &[u8]) -> Result<(), StreamError> {
         self.send_bytes(extension::encode(kind, payload)).await
     }
 
     /// Sends an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains from that and the
     /// peer is known to accept it. Not cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Self::send_bytes`].
     pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
         let flow = connection.flow();
-        // On such a path only `compression: always` asks for any effort.
-        let is_near = flow.nearest() < Duration::from_millis(1) && flow.max_rate().is_none();
+        // On such a path, only `compression: always` enables compression.
+        let is_local = flow.min_rtt() < Duration::from_millis(1) && flow.max_rate().is_none();
         let effort = flow.effort().filter(|_| {
-            let is_cheap = frame.len() <= SMALL || flow.usable_rate() < Some(MAX_COMPACT_RATE) || is_near;
+            let is_cheap = frame.len() <= SMALL_FRAME_LEN || flow.usable_rate() < Some(MAX_COMPACT_RATE) || is_local;
             is_cheap && connection.capabilities().is_some_and(|peer| peer.contains(compact::CAPABILITY))
         });
         let compact = effort.and_then(|effort| self.compact.get_or_insert_default().encode(&frame, effort));
@@ -364,33 +339,30 @@ impl FrameWriter {
         self.flow.as_ref().is_some_and(|flow| flow.effort().is_some())
     }
 
-    /// Sends a frame that is encoded already; a batch gets smaller where the path gains from it. Not cancel-safe. A large
-    /// frame may take long, as long as it moves.
-    ///
-    /// # Errors
-    /// When the peer does not read any more, or the connection is gone.
+    /// Sends an encoded frame, and compresses a batch if that pays on this path. It times out only if it stops making
+    /// progress. Not cancel-safe.
     pub async fn send_bytes(&mut self, frame: Bytes) -> Result<(), StreamError> {
         let mut frame = self.pack(frame);
         let Some(stream) = &mut self.stream else { return Err(StreamError::Unexpected) };
-        let urgent = self.priority.load(Ordering::Relaxed) > 0 || frame.len() <= SMALL;
-        self.broken = true;
+        let urgent = self.priority.load(Ordering::Relaxed) > 0 || frame.len() <= SMALL_FRAME_LEN;
+        self.is_mid_frame = true;
         self.written += frame.len() as u64;
         while !frame.is_empty() {
-            let most = self.flow.as_ref().map_or(PIECE, |flow| flow.piece().min(PIECE));
-            let piece = frame.split_to(frame.len().min(most));
+            let max_len = self.flow.as_ref().map_or(MAX_WRITE_LEN, |flow| flow.max_write_len().min(MAX_WRITE_LEN));
+            let chunk = frame.split_to(frame.len().min(max_len));
             let write = async {
                 if let Some(flow) = &self.flow {
-                    flow.turn(piece.len(), urgent).await;
+                    flow.acquire(chunk.len(), urgent).await;
                 }
-                stream.write_chunk(piece).await
+                stream.write_chunk(chunk).await
             };
-            tokio::time::timeout(STANDSTILL, write).await.map_err(|_| StreamError::Timeout)??;
+            tokio::time::timeout(STALL_TIMEOUT, write).await.map_err(|_| StreamError::Timeout)??;
         }
-        self.broken = false;
+        self.is_mid_frame = false;
         Ok(())
     }
 
-    /// Bytes of all frames so far, as they travel.
+    /// Total bytes of all frames, after compression.
     pub fn written(&self) -> u64 {
         self.written
     }
@@ -411,12 +383,9 @@ impl FrameWriter {
         frame
     }
 
-    /// The stream itself, to go on with in another protocol.
-    ///
-    /// # Errors
-    /// When a frame was not sent to its end.
+    /// Unwraps the stream, to continue in another protocol. Fails if a frame is only partly written.
     pub fn into_stream(mut self) -> Result<SendStream, StreamError> {
-        self.stream.take().filter(|_| !self.broken).ok_or(StreamError::Unexpected)
+        self.stream.take().filter(|_| !self.is_mid_frame).ok_or(StreamError::Unexpected)
     }
 
     /// Streams of higher priority are sent first.
@@ -427,7 +396,7 @@ impl FrameWriter {
         }
     }
 
-    /// Says that nothing more comes, and waits a moment for the peer to have read it all.
+    /// Finishes the stream, and waits up to 2 s for the peer to acknowledge all data.
     pub async fn finish(mut self) {
         if let Some(stream) = &mut self.stream {
             let _ = stream.finish();
@@ -435,7 +404,7 @@ impl FrameWriter {
         }
     }
 
-    /// Breaks off with a code.
+    /// Resets the stream, which discards unsent data.
     pub fn reset(&mut self, code: CloseCode) {
         if let Some(stream) = &mut self.stream {
             let _ = stream.reset(VarInt::from_u32(code.code()));
@@ -443,14 +412,11 @@ impl FrameWriter {
     }
 }
 
-/// Opens a stream to ask for something, which goes before everything else that is sent.
-///
-/// # Errors
-/// When the connection is gone.
+/// Opens a stream for a request, with priority over all data.
 pub async fn open(connection: &Connection) -> Result<(FrameWriter, FrameReader), StreamError> {
     let (send, recv) = connection.open_bi().await.map_err(|e| StreamError::Lost(e.to_string()))?;
     let writer = FrameWriter::on(connection, send);
-    writer.set_priority(CONTROL);
+    writer.set_priority(CONTROL_PRIORITY);
     Ok((writer, FrameReader { is_requester: true, ..FrameReader::on(connection, recv) }))
 }
 
@@ -468,7 +434,8 @@ pub(crate) fn reject_unsupported(writer: &mut FrameWriter, reader: &mut FrameRea
     }
 }
 
-/// Breaks off a stream that has gone on in another protocol, in both directions.
+/// Resets both directions of a stream that was unwrapped for another protocol.
+// rename: abort
 pub fn abandon(send: &mut SendStream, recv: &mut RecvStream, code: CloseCode) {
     let code = VarInt::from_u32(code.code());
     let _ = recv.stop(code);

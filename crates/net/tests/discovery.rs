@@ -1,4 +1,4 @@
-//! Nodes find each other, all in one process.
+//! Peer discovery and gossip between nodes in one process.
 
 #![allow(
     clippy::unwrap_used,
@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 /// Fifty nodes have more than a thousand connections with each other, and two cores may be busy with something else.
 const SOON: Duration = Duration::from_secs(200);
 const NETWORK: &str = "discovery";
-/// An author that nobody follows.
+/// An author that no node follows.
 const UNKNOWN: u8 = 200;
 
 struct Uncounted;
@@ -51,7 +51,7 @@ fn key(n: u8) -> SigningKey {
     SigningKey::from_bytes(&[n; 32])
 }
 
-/// Made once: to look at who is connected takes thousands of them.
+/// Cached, because polling the connections needs thousands of keys.
 fn public(n: u8) -> PublicKey {
     static ALL: LazyLock<Vec<PublicKey>> =
         LazyLock::new(|| (0..=u8::MAX).map(|n| key(n).verifying_key().into()).collect());
@@ -67,7 +67,7 @@ async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     tokio::time::timeout(SOON, waiting).await.unwrap_or_else(|_| panic!("never happened: {what}"));
 }
 
-/// A node that has a log of its own, and wants to know who holds any but those of [`UNKNOWN`].
+/// A node with one log of its own, which follows every author but [`UNKNOWN`].
 struct OwnLog(u8);
 
 fn log_of(n: u8) -> LogId {
@@ -112,7 +112,7 @@ impl Drop for Node {
     }
 }
 
-/// Hands over what nodes begin to tell.
+/// Passes inbound gossip streams to `gossip`.
 async fn serve(gossip: Arc<Gossip>, mut streams: mpsc::Receiver<Incoming>) {
     while let Some(mut incoming) = streams.recv().await {
         let gossip = Arc::clone(&gossip);
@@ -145,28 +145,39 @@ impl Node {
             keeps_company: true,
             ..Directory::default()
         });
-        let place = Arc::new(Place::new(links.clone(), Vec::new()));
-        let discovery = Arc::new(Discovery::new(key(n), links.clone(), Arc::clone(&place)));
+        let own_addresses = Arc::new(Place::new(links.clone(), Vec::new()));
+        let discovery = Arc::new(Discovery::new(key(n), links.clone(), Arc::clone(&own_addresses)));
         let advertiser = Arc::new(Advertiser::new(key(n), Arc::new(OwnLog(n))));
-        let introducer = Arc::new(Introducer::new(key(n), links.clone(), Arc::clone(&place), Arc::new(OwnLog(n))));
-        let (telling, showing) = (Some(Arc::clone(&discovery)), Some(Arc::clone(&advertiser)));
-        let topics = Topics { discovery: telling, advertiser: showing, introducer: Some(Arc::clone(&introducer)) };
-        let gossip = Arc::new(Gossip::new(links.clone(), place, topics));
-        let (running, saying, token) = (links.clone(), Arc::clone(&discovery), stop.clone());
-        let (holding, until) = (Arc::clone(&advertiser), stop.clone());
-        tokio::spawn(async move { holding.run(until).await });
+        let introducer =
+            Arc::new(Introducer::new(key(n), links.clone(), Arc::clone(&own_addresses), Arc::new(OwnLog(n))));
+        let topics = Topics {
+            discovery: Some(Arc::clone(&discovery)),
+            advertiser: Some(Arc::clone(&advertiser)),
+            introducer: Some(Arc::clone(&introducer)),
+        };
+        let gossip = Arc::new(Gossip::new(links.clone(), own_addresses, topics));
+        tokio::spawn({
+            let advertiser = Arc::clone(&advertiser);
+            let stop = stop.clone();
+            async move { advertiser.run(stop).await }
+        });
+        let running = links.clone();
         tokio::spawn(async move { running.run(connections).await });
-        tokio::spawn(async move { saying.run(token).await });
+        tokio::spawn({
+            let discovery = Arc::clone(&discovery);
+            let stop = stop.clone();
+            async move { discovery.run(stop).await }
+        });
         tokio::spawn(Arc::clone(&gossip).run(stop.clone()));
         tokio::spawn(serve(gossip, streams));
         Self { links, discovery, advertiser, introducer, stop, port }
     }
 
-    /// The version of what it has heard that a node holds of an author's log.
-    fn heard(&self, by: u8, author: u8) -> Option<u64> {
-        let claims = self.advertiser.subscribe();
-        let heard = claims.borrow();
-        heard.get(log_of(author), &public(by)).map(|claim| claim.version)
+    /// The version of the stored advertisement in which node `by` lists the log of `author`.
+    fn advertised_version(&self, by: u8, author: u8) -> Option<u64> {
+        let advertisements = self.advertiser.subscribe();
+        let table = advertisements.borrow();
+        table.get(log_of(author), &public(by)).map(|advertisement| advertisement.version)
     }
 
     fn is_connected(&self, n: u8) -> bool {
@@ -175,7 +186,7 @@ impl Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_found_through_another_one_and_found_again_after_it_moved() {
+async fn peer_is_found_through_a_third_node_after_an_address_change() {
     let b = Node::new(2, &[(1, None), (3, None)], &[]).await;
     let a = Node::new(1, &[(2, Some(b.port)), (3, None)], &[]).await;
     let c = Node::new(3, &[(2, Some(b.port)), (1, None)], &[1]).await;
@@ -188,12 +199,12 @@ async fn a_node_is_found_through_another_one_and_found_again_after_it_moved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_nodes_of_which_one_moves_need_no_third() {
+async fn restored_records_reconnect_two_nodes_after_an_address_change() {
     let a = Node::new(1, &[(2, None)], &[]).await;
     let b = Node::new(2, &[(1, Some(a.port))], &[1]).await;
     eventually("b to reach a", || b.is_connected(1)).await;
-    // What a would have kept over a restart: where the others are.
-    eventually("a to hear where b is", || a.links.can_dial(&public(2))).await;
+    // The records that a would have persisted.
+    eventually("a to receive b's record", || a.links.can_dial(&public(2))).await;
     let kept: Vec<_> = a.discovery.book().borrow().known_records().map(|signed| (**signed).clone()).collect();
     drop(a);
     let a = Node::new(1, &[(2, None)], &[]).await;
@@ -202,67 +213,67 @@ async fn two_nodes_of_which_one_moves_need_no_third() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_author_tells_others_where_a_reader_is_only_while_that_is_here() {
+async fn introduction_is_forwarded_only_while_its_replica_is_connected() {
     let a = Node::new(1, &[(2, None)], &[]).await;
     let b = Node::new(2, &[(1, Some(a.port))], &[1]).await;
-    let is_named = || a.introducer.to_forward(&public(2), true).is_some();
-    eventually("b to let a tell of it", is_named).await;
+    let is_introduced = || a.introducer.to_forward(&public(2), true).is_some();
+    eventually("a to receive b's introduction", is_introduced).await;
     drop(b);
-    eventually("a to tell of it no more", || !is_named()).await;
+    eventually("a to discard b's introduction", || !is_introduced()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_with_a_node_that_an_author_has_named_outlives_the_authors_word() {
+async fn connection_outlives_its_introduction() {
     let (a, b) = tokio::join!(Node::new(1, &[], &[]), Node::new(2, &[(1, None)], &[]));
     let at = ([127, 0, 0, 1], b.port).into();
-    a.links.learn(Origin::Introduction, BTreeMap::from([(public(2), vec![at])]));
+    a.links.set_discovered(Origin::Introduction, BTreeMap::from([(public(2), vec![at])]));
     let connection = tokio::time::timeout(SOON, a.links.reach(&public(2))).await.expect("it is found");
-    a.links.learn(Origin::Introduction, BTreeMap::new());
-    // Every two seconds it is looked at who may be here.
+    a.links.set_discovered(Origin::Introduction, BTreeMap::new());
+    // Admission is checked every two seconds, so this sleep spans two checks.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(connection.close_reason(), None);
 }
 
-/// Whom a node is told of, until nothing more comes for two seconds.
-async fn told(connection: &Connection) -> BTreeSet<PublicKey> {
+/// The signers of the peer records that arrive until the stream is idle for two seconds.
+async fn received_records(connection: &Connection) -> BTreeSet<PublicKey> {
     let (mut writer, mut reader) = stream::open(connection).await.expect("a stream");
     writer.send(&Frame::Hello { seen_at: None }).await.expect("it is sent");
-    let mut told = BTreeSet::new();
+    let mut signers = BTreeSet::new();
     while let Ok(Ok(Some(frame))) = tokio::time::timeout(Duration::from_secs(2), reader.next()).await {
         if let Frame::Whereabouts(raw) = frame {
-            told.insert(SignedPeerRecord::read(raw).expect("it is signed").by());
+            signers.insert(SignedPeerRecord::read(raw).expect("it is signed").by());
         }
     }
-    told
+    signers
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_may_connect_and_says_nothing_of_itself_hears_of_nobody_else() {
+async fn peer_without_a_record_receives_no_records_of_others() {
     let b = Node::new(2, &[(1, None), (3, None)], &[]).await;
     let a = Node::new(1, &[(2, Some(b.port)), (3, None)], &[]).await;
-    eventually("b to hear where a is", || b.links.can_dial(&public(1))).await;
+    eventually("b to receive a's record", || b.links.can_dial(&public(1))).await;
     let (network, _incoming) = Network::bind(&key(3), NETWORK, 0).await.expect("a free port");
     let at = NodeEndpoint { host: "127.0.0.1".into(), port: b.port };
     let connection = network.dial(public(2), &[at]).await.expect("a connection");
-    assert_eq!(told(&connection).await, BTreeSet::from([public(2)]));
+    assert_eq!(received_records(&connection).await, BTreeSet::from([public(2)]));
     drop(a);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_liar_changes_nothing_and_who_brings_what_nobody_signed_is_cut_off() {
+async fn replayed_record_is_ignored_and_a_forged_one_closes_the_connection() {
     let c = Node::new(3, &[(1, None), (2, None)], &[1]).await;
     let a = Node::new(1, &[(3, Some(c.port)), (2, None)], &[]).await;
-    eventually("c to hear where a is", || c.links.can_dial(&public(1))).await;
+    eventually("c to receive a's record", || c.links.can_dial(&public(1))).await;
     let (network, _incoming) = Network::bind(&key(2), NETWORK, 0).await.expect("a free port");
     let at = NodeEndpoint { host: "127.0.0.1".into(), port: c.port };
     let connection = network.dial(public(3), &[at]).await.expect("a connection");
     let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
     writer.send(&Frame::Hello { seen_at: None }).await.expect("it is sent");
     let elsewhere = |version| PeerRecord::new(version, &Readers::Anyone, [0; 16], &[([10, 9, 9, 9], 9).into()]);
-    // What a itself said long ago.
+    // A replay of an old record of a.
     let old = SignedPeerRecord::sign(&key(1), elsewhere(1)).raw().clone();
     writer.send(&Frame::Whereabouts(old)).await.expect("it is sent");
-    // What it never said.
+    // A forged record.
     let mut forged = SignedPeerRecord::sign(&key(2), elsewhere(u64::MAX)).raw().to_vec();
     forged[1..33].copy_from_slice(public(1).as_bytes());
     writer.send(&Frame::Whereabouts(forged.into())).await.expect("it is sent");
@@ -273,7 +284,7 @@ async fn a_liar_changes_nothing_and_who_brings_what_nobody_signed_is_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_on_one_network_find_each_other_without_any_address() {
+async fn mdns_connects_nodes_without_addresses() {
     let a = Node::new(1, &[(2, None)], &[]).await;
     let b = Node::new(2, &[(1, None)], &[1]).await;
     for (n, node) in [(1, &a), (2, &b)] {
@@ -283,56 +294,56 @@ async fn nodes_on_one_network_find_each_other_without_any_address() {
     eventually("b to reach a", || b.is_connected(1)).await;
 }
 
-/// A node that a test plays, in a conversation with node 1.
-struct Talker {
+/// A scripted peer with a gossip session to node 1.
+struct ScriptedPeer {
     writer: FrameWriter,
     _open: (FrameReader, Connection, Network, mpsc::Receiver<Connection>),
 }
 
-impl Talker {
-    /// It reads the greeting, and nothing after it.
+impl ScriptedPeer {
+    /// Reads the `Hello`, and nothing after it.
     async fn new(n: u8, with: &Node) -> Self {
         let (network, incoming) = Network::bind(&key(n), NETWORK, 0).await.expect("a free port");
         let at = NodeEndpoint { host: "127.0.0.1".into(), port: with.port };
         let connection = network.dial(public(1), &[at]).await.expect("a connection");
         let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
         writer.send(&Frame::Hello { seen_at: None }).await.expect("it is sent");
-        let greeting = tokio::time::timeout(SOON, reader.next()).await.expect("in time");
-        assert!(matches!(greeting, Ok(Some(Frame::Hello { .. }))));
+        let hello = tokio::time::timeout(SOON, reader.next()).await.expect("in time");
+        assert!(matches!(hello, Ok(Some(Frame::Hello { .. }))));
         Self { writer, _open: (reader, connection, network, incoming) }
     }
 
-    /// Brings a node's word that it holds an author's log.
-    async fn claim(&mut self, by: u8, author: u8, version: u64) {
+    /// Sends an advertisement that node `by` has signed for the log of `author`.
+    async fn advertise(&mut self, by: u8, author: u8, version: u64) {
         let head = Head { seq: OpSeq(0), hash: OpHash::from_bytes([author; 32]) };
         let total = Total { items: 1, bytes: 1 };
-        let claim = Advertisement { author: public(author), log: log_of(author), version, head, total };
-        let frame = Frame::Claim(SignedAdvertisement::sign(&key(by), claim).raw().clone());
+        let advertisement = Advertisement { author: public(author), log: log_of(author), version, head, total };
+        let frame = Frame::Claim(SignedAdvertisement::sign(&key(by), advertisement).raw().clone());
         self.writer.send(&frame).await.expect("it is sent");
     }
 }
 
-/// What node 3 says reaches node 4 through node 1, several times, and sooner than that gives up on a node that is stuck.
-async fn others_are_heard(hub: &Node) {
-    let talking = async {
-        let mut holder = Talker::new(3, hub).await;
+/// Asserts that node 3's advertisements reach node 4 through the hub, sooner than the hub times out a stuck peer.
+async fn assert_gossip_flows(hub: &Node) {
+    let gossiping = async {
+        let mut replica = ScriptedPeer::new(3, hub).await;
         let reader = Node::new(4, &[(1, Some(hub.port))], &[1]).await;
-        // Far enough apart for each to be handed on.
+        // The versions are far enough apart for each to be forwarded.
         for version in [100_000, 200_000, 300_000] {
-            holder.claim(3, 1, version).await;
-            eventually("it to be handed on", || reader.heard(3, 1) == Some(version)).await;
+            replica.advertise(3, 1, version).await;
+            eventually("the advertisement to be forwarded", || reader.advertised_version(3, 1) == Some(version)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(15), talking).await.expect("nobody holds them up");
+    tokio::time::timeout(Duration::from_secs(15), gossiping).await.expect("gossip is not blocked");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_takes_nothing_holds_up_no_gossip_of_others() {
+async fn peer_that_does_not_read_blocks_no_other_gossip() {
     let hub = Node::new(1, &[(2, None), (3, None), (4, None)], &[]).await;
-    let _stuck = Talker::new(2, &hub).await;
+    let _stuck = ScriptedPeer::new(2, &hub).await;
     eventually("it to be admitted", || hub.is_connected(2)).await;
     let connection = hub.links.get(&public(2)).expect("a connection");
-    // Three streams take more than their connection does: after them, whatever it is told waits.
+    // Three streams fill the connection's window, so every later write blocks.
     let (filling, mut full) = (vec![0_u8; 64 * 1024], Vec::new());
     for _ in 0..3 {
         let (mut send, recv) = connection.open_bi().await.expect("a stream");
@@ -341,34 +352,35 @@ async fn a_node_that_takes_nothing_holds_up_no_gossip_of_others() {
         }
         full.push((send, recv));
     }
-    others_are_heard(&hub).await;
+    assert_gossip_flows(&hub).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_floods_is_heard_slowly_and_holds_up_no_gossip_of_others() {
+async fn flooding_peer_is_rate_limited_and_blocks_no_other_gossip() {
     const FLOOD: u64 = 10_000;
     let hub = Node::new(1, &[(2, None), (3, None), (4, None)], &[]).await;
-    let mut loud = Talker::new(2, &hub).await;
-    let begun = Instant::now();
+    let mut flooder = ScriptedPeer::new(2, &hub).await;
+    let started = Instant::now();
     for version in 1..=FLOOD {
-        loud.claim(2, 1, version).await;
+        flooder.advertise(2, 1, version).await;
     }
-    eventually("the flood to arrive", || hub.heard(2, 1).is_some()).await;
-    others_are_heard(&hub).await;
-    // 256 KiB are read in a second, and a frame counts for more than one of them.
-    let (heard, seconds) = (hub.heard(2, 1).expect("it was heard"), begun.elapsed().as_secs() + 1);
-    assert!(heard <= 256 * seconds, "{heard} claims within {seconds} s");
+    eventually("the flood to arrive", || hub.advertised_version(2, 1).is_some()).await;
+    assert_gossip_flows(&hub).await;
+    // The read rate is 256 KiB/s, and each frame counts for more than 1 KiB.
+    let (count, seconds) =
+        (hub.advertised_version(2, 1).expect("an advertisement arrived"), started.elapsed().as_secs() + 1);
+    assert!(count <= 256 * seconds, "{count} advertisements within {seconds} s");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claims_about_an_unknown_author_are_ignored() {
+async fn advertisements_for_an_unknown_author_are_ignored() {
     let hub = Node::new(1, &[(2, None)], &[]).await;
-    let mut holder = Talker::new(2, &hub).await;
-    holder.claim(2, UNKNOWN, 1).await;
-    holder.claim(UNKNOWN, UNKNOWN, 1).await;
-    holder.claim(2, 3, 1).await;
-    eventually("what came after them to be heard", || hub.heard(2, 3).is_some()).await;
-    assert_eq!((hub.heard(2, UNKNOWN), hub.heard(UNKNOWN, UNKNOWN)), (None, None));
+    let mut replica = ScriptedPeer::new(2, &hub).await;
+    replica.advertise(2, UNKNOWN, 1).await;
+    replica.advertise(UNKNOWN, UNKNOWN, 1).await;
+    replica.advertise(2, 3, 1).await;
+    eventually("the last advertisement to arrive", || hub.advertised_version(2, 3).is_some()).await;
+    assert_eq!((hub.advertised_version(2, UNKNOWN), hub.advertised_version(UNKNOWN, UNKNOWN)), (None, None));
 }
 
 mod release {
@@ -376,9 +388,9 @@ mod release {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "too slow for CI: make test-release"]
-    async fn fifty_nodes_that_have_the_address_of_one_find_each_other_and_hear_who_holds_what() {
+    async fn fifty_nodes_with_one_seed_address_connect_and_exchange_advertisements() {
         const NODES: u8 = 50;
-        let begun = Instant::now();
+        let started = Instant::now();
         let known = |port: Option<u16>| -> Vec<(u8, Option<u16>)> {
             (1..=NODES).map(|n| (n, port.filter(|_| n == 1))).collect()
         };
@@ -395,20 +407,20 @@ mod release {
             nodes.iter().enumerate().map(lacks).sum::<usize>()
         };
         eventually("every node to be connected with every other", || missing() == 0).await;
-        let unheard = || {
+        let missing_advertisements = || {
             let lacks = |node: &Node| {
-                let claims = node.advertiser.subscribe();
-                let heard = claims.borrow();
-                (1..=NODES).filter(|n| heard.get(log_of(*n), &public(*n)).is_none()).count()
+                let advertisements = node.advertiser.subscribe();
+                let table = advertisements.borrow();
+                (1..=NODES).filter(|n| table.get(log_of(*n), &public(*n)).is_none()).count()
             };
             nodes.iter().map(lacks).sum::<usize>()
         };
-        eventually("every node to hear of every log", || unheard() == 0).await;
-        // For whoever wants to know: `make test-one T=fifty_nodes`.
+        eventually("every node to receive every advertisement", || missing_advertisements() == 0).await;
+        // To see these figures: `make test-one T=fifty_nodes`.
         let bytes: u64 = nodes.iter().flat_map(|node| node.links.report()).map(|peer| peer.record.sent).sum();
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let memory = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("memory: not known");
-        let (nodes, seconds) = (u64::from(NODES), begun.elapsed().as_secs_f64());
+        let (nodes, seconds) = (u64::from(NODES), started.elapsed().as_secs_f64());
         println!(
             "{nodes} nodes in {seconds:.1} s, {} KiB sent by each; all of them together: {memory}",
             bytes / nodes / 1024

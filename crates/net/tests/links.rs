@@ -1,4 +1,4 @@
-//! Who connects: admitted nodes get room for what they send, strangers are turned away before any stream.
+//! Admission: an admitted peer gets a full receive window, and an unknown one is refused before any stream is served.
 
 #![allow(
     clippy::unwrap_used,
@@ -42,7 +42,7 @@ fn key(n: u8) -> SigningKey {
     SigningKey::from_bytes(&[n; 32])
 }
 
-/// A node that admits node 1, and node 2 when told to.
+/// A node that initially admits only node 1.
 struct Node {
     endpoint: NodeEndpoint,
     links: Links,
@@ -84,49 +84,49 @@ impl Node {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_not_read_leaves_room_for_others_once_the_peer_is_admitted() {
+async fn unread_stream_of_an_admitted_peer_blocks_no_other() {
     let mut node = Node::new().await;
     let (_network, connection) = node.dialled_by(1).await;
-    let (mut unread, _answers) = soon(connection.open_bi()).await.expect("a stream");
-    // It waits when the peer's window is full.
+    let (mut unread, _recv) = soon(connection.open_bi()).await.expect("a stream");
+    // This blocks if the peer's window is full.
     soon(unread.write_all(&[1; 1 << 20])).await.expect("written");
     let _first = node.next().await;
-    let (mut other, _answers) = soon(connection.open_bi()).await.expect("a stream");
+    let (mut other, _recv) = soon(connection.open_bi()).await.expect("a stream");
     soon(other.write_all(b"hello")).await.expect("written");
     let second = node.next().await;
-    let mut said = [0; 5];
+    let mut received = [0; 5];
     let mut recv = second.reader.into_stream().expect("nothing was read ahead");
-    soon(recv.read_exact(&mut said)).await.expect("read");
-    assert_eq!(&said, b"hello");
+    soon(recv.read_exact(&mut received)).await.expect("read");
+    assert_eq!(&received, b"hello");
     node.stop.cancel();
 }
 
 #[tokio::test]
-async fn what_is_asked_goes_before_what_is_live() {
+async fn requests_have_priority_over_live_data() {
     let node = Node::new().await;
     let (_network, connection) = node.dialled_by(1).await;
-    let (writer, _answers) = soon(stream::open(&connection)).await.expect("a stream");
-    let send = writer.into_stream().expect("no frame was begun");
-    // What is live has 1.
+    let (writer, _recv) = soon(stream::open(&connection)).await.expect("a stream");
+    let send = writer.into_stream().expect("no partial frame");
+    // Live data has priority 1.
     assert_eq!(send.priority().expect("it is open"), 2);
     node.stop.cancel();
 }
 
 #[tokio::test]
-async fn strangers_are_turned_away_before_any_stream() {
+async fn unknown_peers_are_refused_before_any_stream() {
     let mut node = Node::new().await;
     let (_network, connection) = node.dialled_by(2).await;
-    if let Ok((mut send, _answers)) = soon(connection.open_bi()).await {
+    if let Ok((mut send, _recv)) = soon(connection.open_bi()).await {
         let _ = soon(send.write_all(b"let me in")).await;
     }
     let ended = soon(connection.closed()).await;
     assert_eq!(ended, Ended::ByPeer(CloseCode::Refused));
     assert_eq!(node.refusals.0.load(Ordering::Relaxed), 1);
-    assert!(node.streams.try_recv().is_err(), "no stream of a stranger is passed on");
+    assert!(node.streams.try_recv().is_err(), "no stream of an unknown peer is passed on");
 
     node.admit(&[1, 2]);
     let (_network, connection) = node.dialled_by(2).await;
-    let (mut send, _answers) = soon(connection.open_bi()).await.expect("a stream");
+    let (mut send, _recv) = soon(connection.open_bi()).await.expect("a stream");
     soon(send.write_all(b"let me in")).await.expect("written");
     assert_eq!(node.next().await.peer, key(2).verifying_key().into());
     node.stop.cancel();

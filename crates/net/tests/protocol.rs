@@ -106,10 +106,10 @@ async fn the_handshake_selects_the_latest_common_version() {
 #[tokio::test]
 async fn supports_waits_for_the_list() {
     let pair = pair(Version::V2, Version::V2).await;
-    let mut asked = pin!(pair.node.supports("warp"));
-    assert_eq!((&mut asked).now_or_never(), None);
+    let mut supports = pin!(pair.node.supports("warp"));
+    assert_eq!((&mut supports).now_or_never(), None);
     advertise(&pair.peer, &frame(17, b"\x04warp")).await;
-    assert!(soon(asked).await);
+    assert!(soon(supports).await);
     assert_eq!(pair.node.supports("teleport").now_or_never(), Some(false));
 }
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use noq_proto::RttEstimator;
 use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 
-use super::estimator::{Estimate, FIRST};
-use super::flow::{Flow, MAX_BURST, NEAR};
+use super::estimator::{Estimator, INITIAL_WINDOW};
+use super::flow::{Flow, LOW_RTT, MAX_BURST};
 
-/// Bytes that are counted as acknowledged, of 16 that are.
-const COUNTED: u64 = 15;
+/// Of every 16 acknowledged bytes, so many count as payload. The rest is allowed for packet overhead.
+const PAYLOAD_SIXTEENTHS: u64 = 15;
 
 /// A congestion controller of the QUIC library, which the benchmark compares with ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,35 +24,42 @@ pub enum LibraryController {
     Cubic,
 }
 
-/// Makes the congestion control of one connection's paths.
+/// Creates the controller for each path of one connection.
 #[derive(Debug)]
-pub(crate) struct Control {
+pub(crate) struct PathControllerFactory {
     pub(crate) flow: Arc<Flow>,
     /// Replaces our controller on every path.
     pub(crate) forced: Option<LibraryController>,
 }
 
-impl ControllerFactory for Control {
+impl ControllerFactory for PathControllerFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         static PATHS: AtomicU64 = AtomicU64::new(1);
         let path = PATHS.fetch_add(1, Ordering::Relaxed);
-        let estimate = Estimate::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
-        let near = self.forced.map(|controller| library(controller, now, current_mtu));
-        let is_forced = near.is_some();
-        Box::new(Observed { near, is_forced, estimate, mtu: current_mtu, flow: Arc::clone(&self.flow), path, lost: 0 })
+        let estimator = Estimator::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
+        let library = self.forced.map(|controller| build_library_controller(controller, now, current_mtu));
+        let is_forced = library.is_some();
+        Box::new(PathController {
+            library,
+            is_forced,
+            estimator,
+            mtu: current_mtu,
+            flow: Arc::clone(&self.flow),
+            path,
+            lost: 0,
+        })
     }
 }
 
-/// Controls one path by our own estimate, and where the other node is near, by the library's BBR. There no estimate is good:
-/// how long a machine takes to wake up is more than the trip.
+/// Controls one path with our estimator, or with the library's BBR if the RTT is below [`LOW_RTT`]. There, scheduling
+/// delays exceed the RTT and make our estimate useless.
 #[derive(Debug)]
-pub(crate) struct Observed {
-    /// There is none elsewhere: with each acknowledgement it goes through all packets that are under way, and on a long path
-    /// those are thousands.
-    near: Option<Box<dyn Controller>>,
-    /// The library's controller is used at any distance, with its own pacing.
+pub(crate) struct PathController {
+    /// `None` at higher RTTs: it scans all packets in flight on each acknowledgement, and a long path has thousands.
+    library: Option<Box<dyn Controller>>,
+    /// The library's controller is used at any RTT, with its own pacing.
     is_forced: bool,
-    estimate: Estimate,
+    estimator: Estimator,
     mtu: u16,
     flow: Arc<Flow>,
     path: u64,
@@ -61,64 +68,65 @@ pub(crate) struct Observed {
 }
 
 /// A controller of the library, with our initial window.
-fn library(controller: LibraryController, now: Instant, mtu: u16) -> Box<dyn Controller> {
-    let window = FIRST * u64::from(mtu);
+fn build_library_controller(controller: LibraryController, now: Instant, mtu: u16) -> Box<dyn Controller> {
+    let window = INITIAL_WINDOW * u64::from(mtu);
     match controller {
         LibraryController::Bbr3 => Arc::new(Bbr3Config::default().initial_window(window).clone()).build(now, mtu),
         LibraryController::Cubic => Arc::new(CubicConfig::default().initial_window(window).clone()).build(now, mtu),
     }
 }
 
-impl Controller for Observed {
+impl Controller for PathController {
     fn on_sent(&mut self, now: Instant, bytes: u64, last: u64) {
-        self.flow.active.store(self.path, Ordering::Relaxed);
-        if let Some(near) = &mut self.near {
-            near.on_sent(now, bytes, last);
+        self.flow.active_path.store(self.path, Ordering::Relaxed);
+        if let Some(library) = &mut self.library {
+            library.on_sent(now, bytes, last);
         }
     }
 
     fn on_packet_sent(&mut self, now: Instant, bytes: u16, packet: u64) {
-        if let Some(near) = &mut self.near {
-            near.on_packet_sent(now, bytes, packet);
+        if let Some(library) = &mut self.library {
+            library.on_packet_sent(now, bytes, packet);
         }
     }
 
     fn on_cwnd_limited(&mut self) {
-        if let Some(near) = &mut self.near {
-            near.on_cwnd_limited();
+        if let Some(library) = &mut self.library {
+            library.on_cwnd_limited();
         }
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, packet: u64, app_limited: bool, rtt: &RttEstimator) {
         self.flow.acked.fetch_add(1, Ordering::Relaxed);
-        let arrived = bytes * COUNTED / 16;
-        let less = |ahead: u64| Some(ahead.saturating_sub(arrived));
-        let _ = self.flow.ahead.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let payload = bytes * PAYLOAD_SIXTEENTHS / 16;
+        let subtract = |unacked: u64| Some(unacked.saturating_sub(payload));
+        let _ = self.flow.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         let refill = |left: u64| (left < MAX_BURST).then(|| (left + bytes / 2).min(MAX_BURST));
         let _ = self.flow.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
-        self.flow.nearest.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.estimate.acknowledged(now, sent, bytes, app_limited);
-        if rtt.min() >= NEAR && !self.is_forced {
-            self.near = None;
+        self.flow.min_rtt.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.estimator.on_ack(now, sent, bytes, app_limited);
+        if rtt.min() >= LOW_RTT && !self.is_forced {
+            self.library = None;
             return;
         }
-        let mut near = self.near.take().unwrap_or_else(|| library(LibraryController::Bbr3, now, self.mtu));
-        near.on_ack(now, sent, bytes, packet, app_limited, rtt);
-        self.near = Some(near);
+        let mut library =
+            self.library.take().unwrap_or_else(|| build_library_controller(LibraryController::Bbr3, now, self.mtu));
+        library.on_ack(now, sent, bytes, packet, app_limited, rtt);
+        self.library = Some(library);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
-        if let Some(near) = &mut self.near {
-            near.on_end_acks(now, in_flight, app_limited, largest);
+        if let Some(library) = &mut self.library {
+            library.on_end_acks(now, in_flight, app_limited, largest);
         }
-        self.estimate.end(now, in_flight);
+        self.estimator.on_end_acks(now, in_flight);
         let flow = &self.flow;
         flow.lost.fetch_add(std::mem::take(&mut self.lost), Ordering::Relaxed);
-        if flow.active.load(Ordering::Relaxed) == self.path {
+        if flow.active_path.load(Ordering::Relaxed) == self.path {
             flow.window.store(self.window(), Ordering::Relaxed);
-            flow.rate.store(self.estimate.rate() as u64, Ordering::Relaxed);
+            flow.rate.store(self.estimator.rate() as u64, Ordering::Relaxed);
             if app_limited {
-                flow.ahead.store(in_flight, Ordering::Relaxed);
+                flow.unacked.store(in_flight, Ordering::Relaxed);
             }
         }
         flow.wake();
@@ -126,10 +134,10 @@ impl Controller for Observed {
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, persistent: bool, ecn: bool, lost: u64, last: u64) {
         if persistent {
-            self.estimate.forget();
+            self.estimator.reset();
         }
-        if let Some(near) = &mut self.near {
-            near.on_congestion_event(now, sent, persistent, ecn, lost, last);
+        if let Some(library) = &mut self.library {
+            library.on_congestion_event(now, sent, persistent, ecn, lost, last);
         }
     }
 
@@ -137,55 +145,54 @@ impl Controller for Observed {
         // An ACK-only packet has no size here.
         if bytes > 0 {
             self.lost += 1;
-            self.estimate.lost(bytes.into());
+            self.estimator.on_loss(bytes.into());
         }
-        if let Some(near) = &mut self.near {
-            near.on_packet_lost(bytes, packet, now);
+        if let Some(library) = &mut self.library {
+            library.on_packet_lost(bytes, packet, now);
         }
     }
 
     fn on_spurious_congestion_event(&mut self) {
-        if let Some(near) = &mut self.near {
-            near.on_spurious_congestion_event();
+        if let Some(library) = &mut self.library {
+            library.on_spurious_congestion_event();
         }
     }
 
     fn on_mtu_update(&mut self, new_mtu: u16) {
         self.mtu = new_mtu;
-        self.estimate.set_mtu(new_mtu);
-        if let Some(near) = &mut self.near {
-            near.on_mtu_update(new_mtu);
+        self.estimator.set_mtu(new_mtu);
+        if let Some(library) = &mut self.library {
+            library.on_mtu_update(new_mtu);
         }
     }
 
     fn on_ack_frequency_update(&mut self, threshold: u64, max_delay: Duration) {
-        if let Some(near) = &mut self.near {
-            near.on_ack_frequency_update(threshold, max_delay);
+        if let Some(library) = &mut self.library {
+            library.on_ack_frequency_update(threshold, max_delay);
         }
     }
 
     fn window(&self) -> u64 {
-        self.near.as_ref().map_or_else(|| self.estimate.window(), |near| near.window())
+        self.library.as_ref().map_or_else(|| self.estimator.window(), |library| library.window())
     }
 
-    /// Without a pacing rate the library spreads a window over the round trip, and a little faster, which shows whether a path
-    /// carries more.
+    /// Without a pacing rate, the library paces slightly faster than one window per RTT, which probes for bandwidth.
     fn metrics(&self) -> ControllerMetrics {
-        if let Some(forced) = self.near.as_ref().filter(|_| self.is_forced) {
+        if let Some(forced) = self.library.as_ref().filter(|_| self.is_forced) {
             return forced.metrics();
         }
         let mut metrics = ControllerMetrics::default();
         metrics.congestion_window = self.window();
-        metrics.pacing_rate = self.estimate.pacing_rate().filter(|_| self.near.is_none());
-        metrics.bandwidth_estimate = Some(self.estimate.rate() as u64 * 8);
+        metrics.pacing_rate = self.estimator.pacing_rate().filter(|_| self.library.is_none());
+        metrics.bandwidth_estimate = Some(self.estimator.rate() as u64 * 8);
         metrics
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
         Box::new(Self {
-            near: self.near.as_ref().map(|near| near.clone_box()),
+            library: self.library.as_ref().map(|library| library.clone_box()),
             is_forced: self.is_forced,
-            estimate: self.estimate.clone(),
+            estimator: self.estimator.clone(),
             mtu: self.mtu,
             flow: Arc::clone(&self.flow),
             path: self.path,
@@ -194,7 +201,7 @@ impl Controller for Observed {
     }
 
     fn initial_window(&self) -> u64 {
-        FIRST * u64::from(self.mtu)
+        INITIAL_WINDOW * u64::from(self.mtu)
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any> {
@@ -212,7 +219,7 @@ mod tests {
     fn loss_excludes_ack_only_packets_and_abandoned_paths() {
         let flow = Flow::new(Arc::default(), Compression::Auto);
         let now = Instant::now();
-        let control = Arc::new(Control { flow: Arc::clone(&flow), forced: None });
+        let control = Arc::new(PathControllerFactory { flow: Arc::clone(&flow), forced: None });
         let [mut used, mut abandoned] = [(); 2].map(|()| Arc::clone(&control).build(now, 1200));
         assert_eq!(flow.loss(), None);
         flow.acked.store(3, Ordering::Relaxed);

@@ -1,30 +1,29 @@
-//! What a path carries, learned from what arrives, and how much may be under way for it.
+//! Estimates a path's bandwidth from acknowledgements, and derives the congestion window.
 //!
-//! The idea is BBR's: a path has a rate, which is the highest at which packets arrived lately, and a shortest trip. Their
-//! product is what is under way when the link is full and no queue is there. A lost packet says nothing about either. The
-//! library has a BBR of its own. The one that it had at first took the distance between two acknowledgements for a rate: on paths
-//! over a distance it kept sending twice what the link carried, and half of it was dropped.
+//! The model is BBR's. The bandwidth is the highest recent delivery rate. Its product with the minimum RTT, the
+//! bandwidth-delay product (BDP), is what is in flight when the link is full and has no queue. Packet loss changes
+//! neither estimate.
 //!
-//! The rate is measured over a round trip: what has arrived since the acknowledged packet was sent. At first what is under
-//! way doubles with each round, until the rate grows no more; then the queue that this has made is let run off. After that
-//! it is a little more for one round in eight, to find out whether the path carries more, and a little less in the next.
+//! The delivery rate is measured over one round trip: the bytes delivered since the acknowledged packet was sent. In
+//! startup the window doubles each round until the rate stops growing. The queue that this built is then drained. After
+//! that, one round in eight probes for bandwidth with a larger window, and the next compensates with a smaller one.
 //!
 //! When other flows build a queue, [`share`] sets the window instead.
 
-#![expect(clippy::indexing_slicing, reason = "looked at when there is more than one, and phases go round")]
+#![expect(clippy::indexing_slicing, reason = "lengths are checked first, and the phase wraps around")]
 
 mod share;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use self::share::{MAX_OVERSHOOT, Probe};
+use share::{MAX_OVERSHOOT, Probe};
 
-/// Packets that are sent before anything is known.
-pub(crate) const FIRST: u64 = 200;
-/// Packets that are always under way.
-const LEAST: u64 = 2;
-/// Beyond what the path holds, so much is under way, as time: machines are late by some milliseconds.
+/// The initial window, in packets.
+pub(crate) const INITIAL_WINDOW: u64 = 200;
+/// The minimum window, in packets.
+const MIN_WINDOW: u64 = 2;
+/// Data in flight beyond the BDP, as time at the estimated rate. It covers scheduling delays of a few milliseconds.
 const SLACK: Duration = Duration::from_millis(20);
 /// The slack for [`LOSS_ROUNDS`] after a loss. The full slack would fill a shallow queue, and starve a loss-based flow.
 const SLACK_AFTER_LOSS: Duration = Duration::from_millis(2);
@@ -44,48 +43,48 @@ const CONTENDED_EARLY: f64 = 0.75;
 const EARLY_ROUNDS: u64 = 20;
 /// Pacing rate under contention, in windows per RTT. Below 1, so that the pacer spaces the packets, not bursts of ACKs.
 const PACING_GAIN: f64 = 0.95;
-/// Rounds for which a rate counts.
-const ROUNDS: u64 = 10;
-/// How long a trip counts as the shortest.
-const TRIPS: Duration = Duration::from_secs(10);
-/// Trips that are closer together than this count as one.
-const APART: Duration = Duration::from_millis(50);
-/// Growth in a round that says that the path has more.
-const GROWTH: f64 = 1.25;
-/// What is under way in each of eight rounds, of what the path holds.
+/// Window of the maximum-bandwidth filter, in rounds.
+const RATE_WINDOW_ROUNDS: u64 = 10;
+/// Window of the minimum-RTT filter.
+const MIN_RTT_WINDOW: Duration = Duration::from_secs(10);
+/// RTT samples closer together than this count as one, which bounds the filter's memory.
+const RTT_SAMPLE_SPACING: Duration = Duration::from_millis(50);
+/// Startup continues while the rate grows by this factor per round.
+const STARTUP_GROWTH: f64 = 1.25;
+/// The window in each round of the probing cycle, in BDPs.
 const PHASES: [f64; 8] = [1.25, 0.75, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stage {
-    /// More with each round.
-    Start,
-    /// The queue runs off.
+    /// The window doubles each round.
+    Startup,
+    /// The queue that startup built drains.
     Drain,
-    /// One of the [`PHASES`], since when.
-    Cruise(usize, Instant),
+    /// The index into [`PHASES`], and when that phase began.
+    ProbeBandwidth(usize, Instant),
 }
 
-/// What is known of one path.
+/// The model of one path.
 #[derive(Clone, Debug)]
-pub(crate) struct Estimate {
+pub(crate) struct Estimator {
     mtu: u64,
-    /// Bytes that have arrived.
-    arrived: u64,
-    /// How many had by when, for the last round trip.
+    /// Total bytes acknowledged.
+    delivered: u64,
+    /// Samples of `delivered` over the last round trip.
     history: VecDeque<(Instant, u64)>,
-    /// The highest rates of the last rounds, the highest first: round, and bytes per second.
+    /// Maximum-bandwidth filter, highest first: the round, and bytes per second.
     rates: VecDeque<(u64, f64)>,
-    /// The shortest trips of the last seconds, the shortest first.
-    trips: VecDeque<(Instant, Duration)>,
-    /// Rounds in which there was always something to send.
+    /// Minimum-RTT filter, lowest first.
+    rtts: VecDeque<(Instant, Duration)>,
+    /// Counts the rounds that were not application-limited.
     round: u64,
     /// A packet sent after this belongs to the next round.
     round_end: Option<Instant>,
     stage: Stage,
-    /// The rate that further growth is compared with, and for how many rounds there was none.
-    best: (f64, u32),
-    /// When the last packet that was acknowledged had been sent, and whether there was nothing more to send.
-    last: Option<(Instant, bool)>,
+    /// The rate that startup has to exceed, and the number of rounds in which it has not.
+    startup_rate: (f64, u32),
+    /// The send time of the last acknowledged packet, and whether the sender was application-limited.
+    last_ack: Option<(Instant, bool)>,
     smoothed_rtt: Duration,
     /// The round of the last loss.
     last_loss: Option<u64>,
@@ -99,19 +98,19 @@ pub(crate) struct Estimate {
     clock: (Instant, Duration),
 }
 
-impl Estimate {
+impl Estimator {
     pub(crate) fn new(mtu: u16, clock: (Instant, Duration)) -> Self {
         Self {
             mtu: mtu.into(),
-            arrived: 0,
+            delivered: 0,
             history: VecDeque::new(),
             rates: VecDeque::new(),
-            trips: VecDeque::new(),
+            rtts: VecDeque::new(),
             round: 0,
             round_end: None,
-            stage: Stage::Start,
-            best: (0.0, 0),
-            last: None,
+            stage: Stage::Startup,
+            startup_rate: (0.0, 0),
+            last_ack: None,
             smoothed_rtt: Duration::ZERO,
             last_loss: None,
             last_overflow: None,
@@ -130,22 +129,23 @@ impl Estimate {
         self.rates.front().map_or(0.0, |(_, rate)| *rate)
     }
 
-    fn trip(&self) -> Duration {
-        self.trips.front().map_or(Duration::ZERO, |(_, trip)| *trip)
+    fn min_rtt(&self) -> Duration {
+        self.rtts.front().map_or(Duration::ZERO, |(_, rtt)| *rtt)
     }
 
-    /// Nothing has arrived for long: what was known is of no use any more.
-    pub(crate) fn forget(&mut self) {
-        *self = Self { arrived: self.arrived, ..Self::new(u16::try_from(self.mtu).unwrap_or(u16::MAX), self.clock) };
+    /// Discards the model, after persistent congestion.
+    pub(crate) fn reset(&mut self) {
+        *self =
+            Self { delivered: self.delivered, ..Self::new(u16::try_from(self.mtu).unwrap_or(u16::MAX), self.clock) };
     }
 
     fn wall_clock(&self, now: Instant) -> Duration {
         self.clock.1 + now.saturating_duration_since(self.clock.0)
     }
 
-    pub(crate) fn lost(&mut self, bytes: u64) {
+    pub(crate) fn on_loss(&mut self, bytes: u64) {
         self.last_loss = Some(self.round);
-        if (self.trip() + OVERFLOW_QUEUE..LONG_RTT).contains(&self.smoothed_rtt) {
+        if (self.min_rtt() + OVERFLOW_QUEUE..LONG_RTT).contains(&self.smoothed_rtt) {
             self.last_overflow = Some(self.round);
         }
         if let Some(probe) = &mut self.probe {
@@ -153,59 +153,59 @@ impl Estimate {
         }
     }
 
-    /// A packet has arrived. `idle` says that there was nothing more to send.
-    pub(crate) fn acknowledged(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool) {
-        self.arrived += bytes;
-        self.last = Some((sent, idle));
-        let trip = now.saturating_duration_since(sent);
-        self.smoothed_rtt = if self.trips.is_empty() { trip } else { (self.smoothed_rtt * 7 + trip) / 8 };
+    /// Records one acknowledged packet. `app_limited` means that the sender had nothing more to send.
+    pub(crate) fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool) {
+        self.delivered += bytes;
+        self.last_ack = Some((sent, app_limited));
+        let rtt = now.saturating_duration_since(sent);
+        self.smoothed_rtt = if self.rtts.is_empty() { rtt } else { (self.smoothed_rtt * 7 + rtt) / 8 };
         let wall_clock = self.wall_clock(now);
         if let Some(probe) = &mut self.probe {
-            probe.on_ack(wall_clock, bytes, idle);
+            probe.on_ack(wall_clock, bytes, app_limited);
         }
-        while self.trips.back().is_some_and(|(_, longer)| *longer >= trip) {
-            self.trips.pop_back();
+        while self.rtts.back().is_some_and(|(_, longer)| *longer >= rtt) {
+            self.rtts.pop_back();
         }
-        if self.trips.back().is_none_or(|(at, _)| now.saturating_duration_since(*at) > APART) {
-            self.trips.push_back((now, trip));
+        if self.rtts.back().is_none_or(|(at, _)| now.saturating_duration_since(*at) > RTT_SAMPLE_SPACING) {
+            self.rtts.push_back((now, rtt));
         }
-        while self.trips.len() > 1 && self.trips[0].0 + TRIPS < now {
-            self.trips.pop_front();
+        while self.rtts.len() > 1 && self.rtts[0].0 + MIN_RTT_WINDOW < now {
+            self.rtts.pop_front();
         }
     }
 
-    /// That was all of one acknowledgement.
-    pub(crate) fn end(&mut self, now: Instant, in_flight: u64) {
-        let Some((sent, idle)) = self.last.take() else { return };
+    /// Updates the model after the last packet of an ACK frame.
+    pub(crate) fn on_end_acks(&mut self, now: Instant, in_flight: u64) {
+        let Some((sent, app_limited)) = self.last_ack.take() else { return };
         while self.history.get(1).is_some_and(|(at, _)| *at <= sent) {
             self.history.pop_front();
         }
         let (at, before) = self.history.front().copied().unwrap_or((sent, 0));
-        let time = now.saturating_duration_since(at).max(self.trip()).as_secs_f64().max(1e-6);
-        let rate = (self.arrived - before) as f64 / time;
-        self.note_rate(rate, idle);
-        self.history.push_back((now, self.arrived));
+        let time = now.saturating_duration_since(at).max(self.min_rtt()).as_secs_f64().max(1e-6);
+        let rate = (self.delivered - before) as f64 / time;
+        self.record_rate(rate, app_limited);
+        self.history.push_back((now, self.delivered));
         if self.round_end.is_none_or(|end| sent >= end) {
             self.round_end = Some(now);
-            self.end_round(idle);
-            if !idle && self.probe.is_none() {
+            self.end_round(app_limited);
+            if !app_limited && self.probe.is_none() {
                 self.check_contention(now, rate);
             }
         }
         if let Some(probe) = self.probe.take_if(|probe| probe.is_over()) {
             self.target = probe.next_target();
             let next = Probe::new(self.wall_clock(now), self.target, self.smoothed_rtt);
-            // A standing queue inflates the minimum RTT, and with it what the path seems to hold.
-            self.probe = (probe.owns_queue() || next.base() >= self.held()).then_some(next);
+            // A standing queue inflates the minimum RTT, and with it the BDP.
+            self.probe = (probe.owns_queue() || next.base() >= self.bdp()).then_some(next);
         }
-        let trip = self.trip();
+        let min_rtt = self.min_rtt();
         match self.stage {
-            Stage::Drain if in_flight as f64 <= self.held() * 1.05 + (LEAST * self.mtu) as f64 => {
-                // Not with the round that sends less.
-                self.stage = Stage::Cruise(fastrand::usize(2..PHASES.len()), now);
+            Stage::Drain if in_flight as f64 <= self.bdp() * 1.05 + (MIN_WINDOW * self.mtu) as f64 => {
+                // Start at a random phase with a gain of 1.
+                self.stage = Stage::ProbeBandwidth(fastrand::usize(2..PHASES.len()), now);
             }
-            Stage::Cruise(phase, since) if now.saturating_duration_since(since) > trip => {
-                self.stage = Stage::Cruise((phase + 1) % PHASES.len(), now);
+            Stage::ProbeBandwidth(phase, since) if now.saturating_duration_since(since) > min_rtt => {
+                self.stage = Stage::ProbeBandwidth((phase + 1) % PHASES.len(), now);
             }
             _ => {}
         }
@@ -214,8 +214,8 @@ impl Estimate {
     /// Starts to compete if the queue has grown so long that the window does not yield the target rate.
     fn check_contention(&mut self, now: Instant, latest_rate: f64) {
         self.target = self.target.max(CONTENDED * self.rate());
-        let is_starved = self.target * self.smoothed_rtt.as_secs_f64() > self.held() + self.slack();
-        if (self.stage != Stage::Start && is_starved) || self.started_behind_queue(latest_rate) {
+        let is_starved = self.target * self.smoothed_rtt.as_secs_f64() > self.bdp() + self.slack();
+        if (self.stage != Stage::Startup && is_starved) || self.started_behind_queue(latest_rate) {
             // A flow that starts behind a queue has seen only its share of the link.
             let target = if self.round < EARLY_ROUNDS { self.rate() } else { self.target };
             let target = target.min(MAX_OVERSHOOT * latest_rate);
@@ -225,16 +225,16 @@ impl Estimate {
 
     /// Whether the drain after startup lowered the rate and left the queue. A queue of our own would have gone at the full rate.
     fn started_behind_queue(&self, latest_rate: f64) -> bool {
-        matches!(self.stage, Stage::Cruise(..))
+        matches!(self.stage, Stage::ProbeBandwidth(..))
             && self.round < EARLY_ROUNDS
-            && self.trip() > LONG_RTT
-            && self.smoothed_rtt.mul_f64(CONTENDED_EARLY) > self.trip()
+            && self.min_rtt() > LONG_RTT
+            && self.smoothed_rtt.mul_f64(CONTENDED_EARLY) > self.min_rtt()
             && latest_rate < CONTENDED_EARLY * self.rate()
     }
 
-    fn note_rate(&mut self, rate: f64, idle: bool) {
-        // Who had nothing to send has not seen what the path carries, unless it was more than ever.
-        if idle && rate <= self.rate() {
+    fn record_rate(&mut self, rate: f64, app_limited: bool) {
+        // An application-limited sample underestimates the bandwidth, so it counts only as a new maximum.
+        if app_limited && rate <= self.rate() {
             return;
         }
         while self.rates.back().is_some_and(|(_, lower)| *lower <= rate) {
@@ -243,32 +243,32 @@ impl Estimate {
         self.rates.push_back((self.round, rate));
     }
 
-    fn end_round(&mut self, idle: bool) {
-        // A few words now and then say nothing, and must not make forget what is known.
-        if idle {
+    fn end_round(&mut self, app_limited: bool) {
+        // Sparse traffic must not age out the bandwidth estimate.
+        if app_limited {
             return;
         }
         self.round += 1;
-        while self.rates.len() > 1 && self.rates[0].0 + ROUNDS < self.round {
+        while self.rates.len() > 1 && self.rates[0].0 + RATE_WINDOW_ROUNDS < self.round {
             self.rates.pop_front();
         }
-        if self.stage != Stage::Start {
+        if self.stage != Stage::Startup {
             return;
         }
         let rate = self.rate();
-        if rate >= GROWTH * self.best.0 {
-            self.best = (rate, 0);
+        if rate >= STARTUP_GROWTH * self.startup_rate.0 {
+            self.startup_rate = (rate, 0);
         } else {
-            self.best.1 += 1;
-            if self.best.1 >= 2 {
+            self.startup_rate.1 += 1;
+            if self.startup_rate.1 >= 2 {
                 self.stage = Stage::Drain;
             }
         }
     }
 
-    /// Bytes that the path holds without a queue.
-    fn held(&self) -> f64 {
-        self.rate() * self.trip().as_secs_f64()
+    /// The bandwidth-delay product, in bytes.
+    fn bdp(&self) -> f64 {
+        self.rate() * self.min_rtt().as_secs_f64()
     }
 
     fn is_recent(&self, loss: Option<u64>) -> bool {
@@ -281,11 +281,11 @@ impl Estimate {
         1.0 + amplitude * (PHASES[phase] - 1.0)
     }
 
-    /// Bytes in flight beyond what the path holds.
+    /// Bytes in flight beyond the BDP.
     fn slack(&self) -> f64 {
         let after_loss = self.is_recent(self.last_loss);
         // A short path keeps most of it: there, scheduling delays exceed the RTT.
-        let time = if after_loss { SLACK.saturating_sub(self.trip()).max(SLACK_AFTER_LOSS) } else { SLACK };
+        let time = if after_loss { SLACK.saturating_sub(self.min_rtt()).max(SLACK_AFTER_LOSS) } else { SLACK };
         self.rate() * time.as_secs_f64()
     }
 
@@ -294,23 +294,23 @@ impl Estimate {
         self.probe.as_ref().map(|_| (PACING_GAIN * self.window() as f64 / self.smoothed_rtt.as_secs_f64()) as u64)
     }
 
-    /// Bytes that may be under way.
+    /// The congestion window, in bytes.
     pub(crate) fn window(&self) -> u64 {
-        let (first, least) = (FIRST * self.mtu, LEAST * self.mtu);
+        let (initial, min) = (INITIAL_WINDOW * self.mtu, MIN_WINDOW * self.mtu);
         if self.rates.is_empty() {
-            return first;
+            return initial;
         }
         if let Some(probe) = &self.probe {
-            return probe.window() as u64 + least;
+            return probe.window() as u64 + min;
         }
         let slack = self.slack();
         let window = match self.stage {
-            Stage::Start if self.round < 3 => (2.0 * self.held() + slack).max(first as f64),
-            Stage::Start => 2.0 * self.held() + slack,
-            Stage::Drain => self.held(),
-            Stage::Cruise(phase, _) => self.gain(phase) * self.held() + slack,
+            Stage::Startup if self.round < 3 => (2.0 * self.bdp() + slack).max(initial as f64),
+            Stage::Startup => 2.0 * self.bdp() + slack,
+            Stage::Drain => self.bdp(),
+            Stage::ProbeBandwidth(phase, _) => self.gain(phase) * self.bdp() + slack,
         };
-        window as u64 + least
+        window as u64 + min
     }
 }
 

@@ -1,13 +1,13 @@
-//! How far those who write to a connection may be ahead of what it carries, and how fast they may write.
+//! Backpressure and rate limits for the writers of one connection.
 //!
-//! QUIC takes whatever fits into the send window, and that is made for links that are fast and long. On a thin one it is
-//! minutes' worth: a bulk would fill it, and nobody else could write a word. So whoever writes much waits here for its
-//! turn, until little more is in flight than the link carries. Urgent data may exceed that. Writers are ordered by
+//! QUIC accepts whatever fits into the send window, which is sized for fast paths with a high RTT. On a slow link that
+//! is minutes of data, so one bulk transfer would block every other stream. Bulk writers therefore wait here until
+//! little more is unacknowledged than the path carries. Urgent writes may exceed that. Writers are ordered by
 //! [`Priority`]; the order on the link itself is the streams' QUIC priority.
 //!
-//! How much is under way is an estimate from what the congestion control is told. Packets carry a little more than what
-//! was written, so less is counted as acknowledged than was. The estimate is therefore rather too large, until the
-//! connection has nothing left to send, which says exactly how much there is.
+//! The unacknowledged bytes are estimated from the congestion controller's events. Packets have overhead, so only a
+//! part of each acknowledged packet is subtracted. The estimate errs high until the connection is application-limited,
+//! which gives the exact figure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,83 +17,84 @@ use rhio_core::settings::net::Compression;
 use rhio_core::wire::packed::Effort;
 use tokio::sync::Notify;
 
-use super::rate_limit::Limit;
+use super::rate_limit::RateLimit;
 use crate::priority::{Priority, WriteQueue};
 
-/// Frames that are smaller are urgent, whatever their stream's priority: questions, answers, single messages.
-pub(crate) const SMALL: usize = 4 * 1024;
-/// What may be under way beyond what the link carries, besides [`AHEAD`].
-const LEAST_AHEAD: u64 = 128 * 1024;
-/// The same as time, so that a fast link is never kept waiting by whoever writes.
-const AHEAD: Duration = Duration::from_millis(50);
-/// What urgent writes may have under way beyond that.
-const URGENT: u64 = 8 * 1024 * 1024;
+/// Frames up to this length are urgent at any stream priority: requests, responses and single messages.
+pub(crate) const SMALL_FRAME_LEN: usize = 4 * 1024;
+/// Unacknowledged bytes that are allowed on top of two congestion windows and [`WRITE_AHEAD`].
+const MIN_WRITE_AHEAD: u64 = 128 * 1024;
+/// A further allowance, as time at the path's rate, so that a fast link never waits for a writer.
+const WRITE_AHEAD: Duration = Duration::from_millis(50);
+/// Further unacknowledged bytes that only urgent writes may use.
+const URGENT_ALLOWANCE: u64 = 8 * 1024 * 1024;
 /// Bytes of users' reads that may be expedited at once. The allowance refills at half the rate of the connection.
 pub(super) const MAX_BURST: u64 = 3 * 1024 * 1024;
-/// What is written at once is so much time's worth of what the path carries, so that others have their turn soon; but never
-/// less than so many bytes.
-const PIECE: (Duration, u64) = (Duration::from_millis(250), 16 * 1024);
-/// A wait looks again after this long, whatever it was told.
-const AGAIN: Duration = Duration::from_millis(250);
+/// One write carries this much time at the path's rate, so that other writers get their turn soon, but at least
+/// [`MIN_WRITE_LEN`] bytes.
+const WRITE_INTERVAL: Duration = Duration::from_millis(250);
+const MIN_WRITE_LEN: u64 = 16 * 1024;
+/// A waiting writer checks again after this long, even without a notification.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Paths with a shorter way there and back are not worth any work on what is sent, unless a rate limit slows them.
-pub(super) const NEAR: Duration = Duration::from_millis(1);
-/// Nor are those that carry more than this, in bytes per second.
-const FAST: u64 = 60_000_000;
-/// Those that carry less are worth much work.
-const SLOW: u64 = 1_000_000;
+/// Compression does not pay on paths with a lower RTT, unless a rate limit slows them.
+pub(super) const LOW_RTT: Duration = Duration::from_millis(1);
+/// Compression does not pay from this rate on, in bytes per second.
+const FAST_RATE: u64 = 60_000_000;
+/// Below this rate, in bytes per second, a higher compression level pays.
+const SLOW_RATE: u64 = 1_000_000;
 
-/// One connection's flow.
+/// The send state of one connection. The congestion controller updates it, and writers wait on it.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    /// Bytes handed to the connection that are not known to have arrived.
-    pub(super) ahead: AtomicU64,
-    /// Bytes that the congestion control lets be under way.
+    /// Bytes written to the connection and not yet acknowledged.
+    pub(super) unacked: AtomicU64,
+    /// The congestion window, in bytes.
     pub(super) window: AtomicU64,
-    /// Bytes per second that the path is thought to carry; 0 while unknown.
+    /// The estimated bandwidth in bytes per second; 0 while unknown.
     pub(super) rate: AtomicU64,
-    /// Shortest time there and back, in microseconds; 0 while unknown.
-    pub(super) nearest: AtomicU64,
-    /// The path that sent last: a connection may have several, and those that rest know nothing.
-    pub(super) active: AtomicU64,
+    /// In microseconds; 0 while unknown.
+    pub(super) min_rtt: AtomicU64,
+    /// The path that sent last. A connection may have several, and idle ones have no useful estimate.
+    pub(super) active_path: AtomicU64,
     /// Packets that were acknowledged, and that were lost. The library's statistics include ACK-only packets, of which
     /// iroh drops up to half on a busy receiver: it discards a transmit whenever polling the socket is pending.
     pub(super) acked: AtomicU64,
     pub(super) lost: AtomicU64,
-    room: Notify,
-    /// Where writers of a bulk wait for room, one after the other: whoever has had a turn goes to its end.
+    capacity: Notify,
+    /// Bulk writers wait here for capacity, and rejoin at the back after each write.
     queue: WriteQueue,
     /// What is left of [`MAX_BURST`].
     pub(super) burst: AtomicU64,
-    /// What this connection may send, and what all may.
-    limits: [Arc<Limit>; 2],
+    /// The rate limits of this connection and of the whole node.
+    limits: [Arc<RateLimit>; 2],
     compression: Compression,
 }
 
 impl Flow {
-    pub(crate) fn new(all: Arc<Limit>, compression: Compression) -> Arc<Self> {
+    pub(crate) fn new(node_limit: Arc<RateLimit>, compression: Compression) -> Arc<Self> {
         Arc::new(Self {
-            ahead: AtomicU64::new(0),
+            unacked: AtomicU64::new(0),
             window: AtomicU64::new(0),
             rate: AtomicU64::new(0),
-            nearest: AtomicU64::new(0),
-            active: AtomicU64::new(0),
+            min_rtt: AtomicU64::new(0),
+            active_path: AtomicU64::new(0),
             acked: AtomicU64::new(0),
             lost: AtomicU64::new(0),
-            room: Notify::new(),
+            capacity: Notify::new(),
             queue: WriteQueue::default(),
             burst: AtomicU64::new(MAX_BURST),
-            limits: [Arc::default(), all],
+            limits: [Arc::default(), node_limit],
             compression,
         })
     }
 
-    /// Bytes per second that this connection may send; `None` for as many as it can.
+    /// Sets this connection's rate limit in bytes per second; `None` removes it.
     pub(crate) fn set_max_rate(&self, rate: Option<u64>) {
         self.limits[0].set(rate);
     }
 
-    /// Bytes per second that the path is thought to carry.
+    /// The estimated bandwidth, in bytes per second.
     pub(crate) fn rate(&self) -> Option<u64> {
         Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
     }
@@ -114,92 +115,93 @@ impl Flow {
         (acked > 0).then(|| lost as f64 / (acked + lost) as f64)
     }
 
-    /// The shortest time there and back; zero while unknown.
-    pub(crate) fn nearest(&self) -> Duration {
-        Duration::from_micros(self.nearest.load(Ordering::Relaxed))
+    /// Zero while unknown.
+    pub(crate) fn min_rtt(&self) -> Duration {
+        Duration::from_micros(self.min_rtt.load(Ordering::Relaxed))
     }
 
-    /// How much work is to be put into making a batch smaller; `None` for none.
+    /// How hard to compress; `None` for not at all.
     pub(crate) fn effort(&self) -> Option<Effort> {
-        let rate = self.usable_rate().unwrap_or(FAST);
-        let is_capped = self.max_rate().is_some_and(|max| max < FAST);
-        let effort = if rate < SLOW { Effort::Much } else { Effort::Little };
+        let rate = self.usable_rate().unwrap_or(FAST_RATE);
+        let is_capped = self.max_rate().is_some_and(|max| max < FAST_RATE);
+        let effort = if rate < SLOW_RATE { Effort::Much } else { Effort::Little };
         match self.compression {
             Compression::Never => None,
             Compression::Always => Some(effort),
-            Compression::Auto => (is_capped || (self.nearest() >= NEAR && rate < FAST)).then_some(effort),
+            Compression::Auto => (is_capped || (self.min_rtt() >= LOW_RTT && rate < FAST_RATE)).then_some(effort),
         }
     }
 
-    /// Bytes that a write may take at once, so that others have their turn.
-    pub(crate) fn piece(&self) -> usize {
-        let (time, least) = PIECE;
-        let path = self.rate().map_or(u64::MAX, |rate| (rate / 1000 * time.as_millis() as u64).max(least));
-        let limits = self.limits.iter().map(|limit| limit.piece());
+    /// The longest single write in bytes, so that other writers get their turn.
+    pub(crate) fn max_write_len(&self) -> usize {
+        let path =
+            self.rate().map_or(u64::MAX, |rate| (rate / 1000 * WRITE_INTERVAL.as_millis() as u64).max(MIN_WRITE_LEN));
+        let limits = self.limits.iter().map(|limit| limit.max_write_len());
         limits.min().unwrap_or(usize::MAX).min(usize::try_from(path).unwrap_or(usize::MAX))
     }
 
-    /// Waits until so many bytes may be written. What is urgent and small only keeps to the rate, whatever is under way.
-    /// What is not urgent is history.
-    pub(crate) async fn turn(&self, bytes: usize, urgent: bool) {
+    /// Waits until `bytes` may be written. A small urgent write waits only for the rate limits. Other writes than
+    /// urgent ones have [`Priority::History`].
+    pub(crate) async fn acquire(&self, bytes: usize, urgent: bool) {
         if !urgent {
-            return self.bulk_turn(bytes, Priority::History, false).await;
+            return self.acquire_bulk(bytes, Priority::History, false).await;
         }
         for limit in &self.limits {
-            limit.turn(bytes, None).await;
+            limit.acquire(bytes, None).await;
         }
-        if bytes <= SMALL {
-            self.ahead.fetch_add(bytes as u64, Ordering::Relaxed);
+        if bytes <= SMALL_FRAME_LEN {
+            self.unacked.fetch_add(bytes as u64, Ordering::Relaxed);
         } else {
-            self.urgent_room(bytes).await;
+            self.wait_for_urgent_capacity(bytes).await;
         }
     }
 
-    /// Waits until so many bytes of a bulk may be written. Expedited ones queue only for the rate limits.
-    pub(crate) async fn bulk_turn(&self, bytes: usize, priority: Priority, is_expedited: bool) {
+    /// Waits until `bytes` of bulk data may be written. Expedited writes queue only for the rate limits.
+    pub(crate) async fn acquire_bulk(&self, bytes: usize, priority: Priority, is_expedited: bool) {
         for limit in &self.limits {
-            limit.turn(bytes, Some(priority)).await;
+            limit.acquire(bytes, Some(priority)).await;
         }
         if is_expedited {
-            self.urgent_room(bytes).await;
+            self.wait_for_urgent_capacity(bytes).await;
         } else {
-            self.queue.acquire(priority, || self.take(bytes, false).then_some(()).ok_or(AGAIN)).await;
+            self.queue.acquire(priority, || self.try_reserve(bytes, false).then_some(()).ok_or(RECHECK_INTERVAL)).await;
         }
     }
 
-    /// Takes so many bytes from the allowance for expedited reads, if it has them.
+    /// Takes `bytes` from the allowance for expedited reads. `false` if too little is left.
     pub(crate) fn expedite(&self, bytes: u64) -> bool {
         self.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
-    async fn urgent_room(&self, bytes: usize) {
+    async fn wait_for_urgent_capacity(&self, bytes: usize) {
         loop {
-            let changed = self.room.notified();
-            if self.take(bytes, true) {
+            let changed = self.capacity.notified();
+            if self.try_reserve(bytes, true) {
                 return;
             }
-            let _ = tokio::time::timeout(AGAIN, changed).await;
+            let _ = tokio::time::timeout(RECHECK_INTERVAL, changed).await;
         }
     }
 
-    /// Counts bytes as in flight, if there is room.
-    fn take(&self, bytes: usize, urgent: bool) -> bool {
-        let most = self.most(urgent);
-        let taken = |ahead: u64| (ahead < most).then_some(ahead + bytes as u64);
-        self.ahead.fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken).is_ok()
+    /// Counts `bytes` as unacknowledged, if there is capacity.
+    fn try_reserve(&self, bytes: usize, urgent: bool) -> bool {
+        let max = self.max_unacked(urgent);
+        let reserve = |unacked: u64| (unacked < max).then_some(unacked + bytes as u64);
+        self.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reserve).is_ok()
     }
 
-    /// There may be room again.
+    /// Wakes the writers, because there may be capacity again.
     pub(super) fn wake(&self) {
-        self.room.notify_waiters();
+        self.capacity.notify_waiters();
         self.queue.wake();
     }
 
-    /// With so much under way nobody may write more.
-    fn most(&self, urgent: bool) -> u64 {
+    /// Writers wait while this many bytes are unacknowledged.
+    fn max_unacked(&self, urgent: bool) -> u64 {
         let rate = self.rate.load(Ordering::Relaxed);
-        let ahead = LEAST_AHEAD + 2 * self.window.load(Ordering::Relaxed) + rate / 1000 * AHEAD.as_millis() as u64;
-        ahead + if urgent { URGENT } else { 0 }
+        let max =
+            MIN_WRITE_AHEAD + 2 * self.window.load(Ordering::Relaxed) + rate / 1000 * WRITE_AHEAD.as_millis() as u64;
+        max + if urgent { URGENT_ALLOWANCE } else { 0 }
     }
 }
 
@@ -211,66 +213,66 @@ mod tests {
         Flow::new(Arc::default(), compression)
     }
 
-    async fn is_let_in(flow: &Flow, bytes: usize, urgent: bool) -> bool {
-        tokio::time::timeout(Duration::from_millis(20), flow.turn(bytes, urgent)).await.is_ok()
+    async fn is_admitted(flow: &Flow, bytes: usize, urgent: bool) -> bool {
+        tokio::time::timeout(Duration::from_millis(20), flow.acquire(bytes, urgent)).await.is_ok()
     }
 
     #[tokio::test]
-    async fn a_bulk_waits_for_what_is_under_way_and_what_is_urgent_does_not() {
+    async fn bulk_writes_wait_for_capacity_and_urgent_ones_do_not() {
         let flow = flow(Compression::Auto);
-        assert!(is_let_in(&flow, 1 << 20, false).await, "nothing is under way");
-        assert!(!is_let_in(&flow, 1 << 20, false).await);
-        assert!(is_let_in(&flow, 1 << 20, true).await);
-        flow.ahead.store(u64::MAX / 2, Ordering::Relaxed);
-        assert!(!is_let_in(&flow, 1 << 20, true).await);
-        assert!(is_let_in(&flow, 100, true).await);
-        flow.ahead.store(0, Ordering::Relaxed);
-        assert!(is_let_in(&flow, 1 << 20, false).await);
+        assert!(is_admitted(&flow, 1 << 20, false).await, "nothing is in flight");
+        assert!(!is_admitted(&flow, 1 << 20, false).await);
+        assert!(is_admitted(&flow, 1 << 20, true).await);
+        flow.unacked.store(u64::MAX / 2, Ordering::Relaxed);
+        assert!(!is_admitted(&flow, 1 << 20, true).await);
+        assert!(is_admitted(&flow, 100, true).await);
+        flow.unacked.store(0, Ordering::Relaxed);
+        assert!(is_admitted(&flow, 1 << 20, false).await);
     }
 
     #[tokio::test]
-    async fn those_who_write_much_take_turns() {
+    async fn bulk_writers_take_turns() {
         let flow = flow(Compression::Auto);
         let turns: Arc<[AtomicU64; 3]> = Arc::default();
         for writer in 0..3 {
             let (flow, turns) = (Arc::clone(&flow), Arc::clone(&turns));
             tokio::spawn(async move {
                 for _ in 0..100 {
-                    flow.turn(1 << 20, false).await;
+                    flow.acquire(1 << 20, false).await;
                     turns[writer].fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
-        let had = || turns.iter().map(|turns| turns.load(Ordering::Relaxed)).collect::<Vec<_>>();
+        let counts = || turns.iter().map(|turns| turns.load(Ordering::Relaxed)).collect::<Vec<_>>();
         for written in 1..=9 {
-            // There is room for one of them.
-            flow.ahead.store(0, Ordering::Relaxed);
+            // There is capacity for one writer.
+            flow.unacked.store(0, Ordering::Relaxed);
             flow.wake();
-            while had().iter().sum::<u64>() < written {
+            while counts().iter().sum::<u64>() < written {
                 tokio::task::yield_now().await;
             }
         }
-        assert!(had().iter().all(|turns| *turns >= 2), "{:?}", had());
+        assert!(counts().iter().all(|turns| *turns >= 2), "{:?}", counts());
     }
 
     #[test]
-    fn pieces_are_small_where_the_path_is_slow() {
+    fn writes_are_short_on_a_slow_path() {
         let flow = flow(Compression::Auto);
-        assert_eq!(flow.piece(), usize::MAX, "nothing is known yet");
-        for (rate, piece) in [(1000, 16_384), (32_000, 16_384), (400_000, 100_000), (100_000_000, 25_000_000)] {
+        assert_eq!(flow.max_write_len(), usize::MAX, "no estimate yet");
+        for (rate, len) in [(1000, 16_384), (32_000, 16_384), (400_000, 100_000), (100_000_000, 25_000_000)] {
             flow.rate.store(rate, Ordering::Relaxed);
-            assert_eq!(flow.piece(), piece, "{rate} bytes a second");
+            assert_eq!(flow.max_write_len(), len, "{rate} bytes a second");
         }
     }
 
     #[tokio::test]
-    async fn small_writes_keep_to_the_rate_as_well() {
+    async fn small_writes_obey_the_rate_limit() {
         for urgent in [false, true] {
             let flow = flow(Compression::Auto);
             flow.set_max_rate(Some(32_000));
             let mut written = 0;
             // Each is 100 ms' worth.
-            while written < 20 && is_let_in(&flow, flow.piece(), urgent).await {
+            while written < 20 && is_admitted(&flow, flow.max_write_len(), urgent).await {
                 written += 1;
             }
             assert!(written < 20, "urgent: {urgent}");
@@ -278,29 +280,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_urgent_does_not_wait_for_a_bulk_that_keeps_to_the_rate() {
+    async fn urgent_writes_overtake_rate_limited_bulk_writes() {
         let flow = flow(Compression::Auto);
         flow.set_max_rate(Some(32_000));
         for _ in 0..20 {
             let flow = Arc::clone(&flow);
-            tokio::spawn(async move { flow.turn(flow.piece(), false).await });
+            tokio::spawn(async move { flow.acquire(flow.max_write_len(), false).await });
         }
-        // All of them have begun to wait.
+        // Let all of them start waiting.
         tokio::task::yield_now().await;
-        assert!(is_let_in(&flow, 100, true).await);
+        assert!(is_admitted(&flow, 100, true).await);
     }
 
     #[test]
-    fn work_is_put_into_batches_where_the_path_is_slow() {
+    fn compression_effort_rises_as_the_path_slows() {
         let flow = flow(Compression::Auto);
-        assert_eq!(flow.effort(), None, "nothing is known yet");
+        assert_eq!(flow.effort(), None, "no estimate yet");
         for (micros, rate, effort) in [
             (200, 10_000_000, None),
             (100_000, 125_000_000, None),
             (2000, 12_000_000, Some(Effort::Little)),
             (600_000, 32_000, Some(Effort::Much)),
         ] {
-            flow.nearest.store(micros, Ordering::Relaxed);
+            flow.min_rtt.store(micros, Ordering::Relaxed);
             flow.rate.store(rate, Ordering::Relaxed);
             assert_eq!(flow.effort(), effort, "{micros} µs, {rate} bytes a second");
         }
@@ -311,15 +313,15 @@ mod tests {
     #[test]
     fn a_rate_limit_makes_a_fast_path_worth_compressing() {
         for (micros, rate) in [(0, 0), (200, 500_000_000), (100_000, 125_000_000)] {
-            let node = Arc::<Limit>::default();
+            let node = Arc::<RateLimit>::default();
             let flow = Flow::new(Arc::clone(&node), Compression::Auto);
-            flow.nearest.store(micros, Ordering::Relaxed);
+            flow.min_rtt.store(micros, Ordering::Relaxed);
             flow.rate.store(rate, Ordering::Relaxed);
             for (of_peer, of_node, effort) in [
                 (Some(10_000_000), None, Some(Effort::Little)),
                 (None, Some(10_000_000), Some(Effort::Little)),
-                (Some(FAST), Some(100_000), Some(Effort::Much)),
-                (Some(FAST), None, None),
+                (Some(FAST_RATE), Some(100_000), Some(Effort::Much)),
+                (Some(FAST_RATE), None, None),
                 (None, None, None),
             ] {
                 flow.set_max_rate(of_peer);

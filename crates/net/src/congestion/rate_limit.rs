@@ -1,4 +1,4 @@
-//! A limit to how fast something is sent.
+//! Send rate limits. A [`Pacer`] computes delays without IO, and a [`RateLimit`] shares one among concurrent writers.
 
 use std::time::{Duration, Instant};
 
@@ -6,48 +6,48 @@ use parking_lot::Mutex;
 
 use crate::priority::{Priority, WriteQueue};
 
-/// Time's worth of bytes that are sent at once.
-const PIECE: Duration = Duration::from_millis(100);
-/// However slow, so many bytes are.
-const LEAST: u64 = 1200;
-/// How far urgent writes may run ahead of the rate that is allowed: it holds for them as well, but they go first.
-const HASTE: Duration = Duration::from_millis(250);
-/// Time that is made up for when nothing was sent in it: whoever waits wakes up a little late, however short the wait.
-const LATE: Duration = Duration::from_millis(10);
+/// One write carries this much time at the configured rate.
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+/// The shortest write in bytes, however low the rate.
+const MIN_WRITE_LEN: u64 = 1200;
+/// How far urgent writes may run ahead of the rate. They count against it, but go first.
+const URGENT_LEAD: Duration = Duration::from_millis(250);
+/// Idle time that is credited, because timers fire a little late.
+const MAX_CREDIT: Duration = Duration::from_millis(10);
 
-/// A limit that many writers keep together.
+/// A rate limit that several writers share.
 #[derive(Debug, Default)]
-pub(crate) struct Limit {
-    pace: Mutex<Pace>,
-    /// Where writers of a bulk wait, one after the other. Only the first of them is counted, so that what is urgent finds
-    /// little before it, however many there are.
+pub(crate) struct RateLimit {
+    pacer: Mutex<Pacer>,
+    /// Bulk writers wait here. Only the first is counted by the pacer, so an urgent write has little ahead of it
+    /// however many wait.
     queue: WriteQueue,
 }
 
-impl Limit {
+impl RateLimit {
     /// Changes the rate, in bytes per second; `None` for no limit.
     pub(crate) fn set(&self, rate: Option<u64>) {
-        self.pace.lock().set(rate);
+        self.pacer.lock().set(rate);
     }
 
     /// Bytes per second; `None` for no limit.
     pub(crate) fn rate(&self) -> Option<u64> {
-        self.pace.lock().rate
+        self.pacer.lock().rate
     }
 
-    /// Bytes to write at once.
-    pub(crate) fn piece(&self) -> usize {
-        self.pace.lock().piece()
+    /// The longest single write, in bytes.
+    pub(crate) fn max_write_len(&self) -> usize {
+        self.pacer.lock().max_write_len()
     }
 
-    /// Waits until so many bytes may be written. Without a priority they are urgent.
-    pub(crate) async fn turn(&self, bytes: usize, priority: Option<Priority>) {
-        if self.pace.lock().rate.is_none() {
+    /// Waits until `bytes` may be written. Without a priority the write is urgent.
+    pub(crate) async fn acquire(&self, bytes: usize, priority: Option<Priority>) {
+        if self.pacer.lock().rate.is_none() {
             return;
         }
         let wait = match priority {
-            Some(priority) => self.queue.acquire(priority, || self.pace.lock().take_bulk(bytes, Instant::now())).await,
-            None => self.pace.lock().take(bytes, Instant::now()).saturating_sub(HASTE),
+            Some(priority) => self.queue.acquire(priority, || self.pacer.lock().take_bulk(bytes, Instant::now())).await,
+            None => self.pacer.lock().take(bytes, Instant::now()).saturating_sub(URGENT_LEAD),
         };
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
@@ -55,30 +55,31 @@ impl Limit {
     }
 }
 
-/// Lets so many bytes through in a second. Without a rate it lets through whatever comes.
+/// Spaces writes to a rate in bytes per second. Without a rate, nothing is delayed.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct Pacer {
     rate: Option<u64>,
-    /// When everything that was let through is through at this rate.
+    /// When all counted bytes have been sent at this rate.
     free_at: Option<Instant>,
-    /// When the last bulk write is through.
+    /// When the last bulk write has been sent at this rate.
     bulk_until: Option<Instant>,
 }
 
-impl Pace {
+impl Pacer {
     pub(crate) fn set(&mut self, rate: Option<u64>) {
         if self.rate != rate {
             *self = Self { rate: rate.map(|rate| rate.max(1)), ..Self::default() };
         }
     }
 
-    pub(crate) fn piece(&self) -> usize {
-        let bytes = self.rate.map_or(u64::MAX, |rate| (rate / 1000 * PIECE.as_millis() as u64).max(LEAST));
+    pub(crate) fn max_write_len(&self) -> usize {
+        let bytes =
+            self.rate.map_or(u64::MAX, |rate| (rate / 1000 * WRITE_INTERVAL.as_millis() as u64).max(MIN_WRITE_LEN));
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// [`Self::take`], once the last bulk write is through; until then it fails with the time left. So the next writer is
-    /// chosen as late as possible.
+    /// Like [`Self::take`], but fails with the remaining time until the last bulk write has been sent. The next writer
+    /// is thus chosen as late as possible.
     fn take_bulk(&mut self, bytes: usize, now: Instant) -> Result<Duration, Duration> {
         if let Some(until) = self.bulk_until.filter(|until| *until > now) {
             return Err(until - now);
@@ -88,12 +89,12 @@ impl Pace {
         Ok(wait)
     }
 
-    /// Counts bytes that are sent now or soon; returns how long they should wait.
+    /// Counts bytes that are about to be sent, and returns how long to delay them.
     pub(crate) fn take(&mut self, bytes: usize, now: Instant) -> Duration {
         let Some(rate) = self.rate else { return Duration::ZERO };
-        let begins = self.free_at.map_or(now, |free| free.max(now.checked_sub(LATE).unwrap_or(now)));
-        self.free_at = Some(begins + Duration::from_secs_f64(bytes as f64 / rate as f64));
-        begins.saturating_duration_since(now)
+        let start = self.free_at.map_or(now, |free| free.max(now.checked_sub(MAX_CREDIT).unwrap_or(now)));
+        self.free_at = Some(start + Duration::from_secs_f64(bytes as f64 / rate as f64));
+        start.saturating_duration_since(now)
     }
 }
 
@@ -102,31 +103,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_take_the_time_that_their_rate_gives_them() {
-        let (mut pace, now) = (Pace::default(), Instant::now());
-        assert_eq!((pace.take(1 << 30, now), pace.piece()), (Duration::ZERO, usize::MAX));
-        pace.set(Some(100_000));
-        assert_eq!(pace.piece(), 10_000);
-        let waits = [0, 0, 0].map(|_| pace.take(10_000, now).as_millis());
+    fn writes_are_delayed_according_to_the_rate() {
+        let (mut pacer, now) = (Pacer::default(), Instant::now());
+        assert_eq!((pacer.take(1 << 30, now), pacer.max_write_len()), (Duration::ZERO, usize::MAX));
+        pacer.set(Some(100_000));
+        assert_eq!(pacer.max_write_len(), 10_000);
+        let waits = [0, 0, 0].map(|_| pacer.take(10_000, now).as_millis());
         assert_eq!(waits, [0, 100, 200]);
-        let waits = [0, 0].map(|_| pace.take(10_000, now + Duration::from_secs(1)).as_millis());
-        assert_eq!(waits, [0, 90], "of what was not used little is kept");
-        pace.set(Some(1_000_000));
-        assert_eq!(pace.take(1, now), Duration::ZERO, "another rate counts from now on");
-        pace.set(None);
-        assert_eq!(pace.take(1 << 30, now), Duration::ZERO);
+        let waits = [0, 0].map(|_| pacer.take(10_000, now + Duration::from_secs(1)).as_millis());
+        assert_eq!(waits, [0, 90], "little idle time is credited");
+        pacer.set(Some(1_000_000));
+        assert_eq!(pacer.take(1, now), Duration::ZERO, "a new rate resets the pacer");
+        pacer.set(None);
+        assert_eq!(pacer.take(1 << 30, now), Duration::ZERO);
     }
 
     #[test]
-    fn a_rate_is_reached_although_who_waits_wakes_up_late() {
-        let (mut pace, begun) = (Pace::default(), Instant::now());
-        pace.set(Some(100_000_000));
-        let (mut passed, mut sent) = (Duration::ZERO, 0);
-        while passed < Duration::from_secs(1) {
+    fn rate_is_reached_despite_late_timers() {
+        let (mut pacer, started) = (Pacer::default(), Instant::now());
+        pacer.set(Some(100_000_000));
+        let (mut elapsed, mut sent) = (Duration::ZERO, 0);
+        while elapsed < Duration::from_secs(1) {
             // A tenth of a millisecond's worth.
-            let wait = pace.take(10_000, begun + passed);
+            let wait = pacer.take(10_000, started + elapsed);
             sent += 10_000;
-            passed += if wait.is_zero() { wait } else { wait + Duration::from_millis(2) };
+            elapsed += if wait.is_zero() { wait } else { wait + Duration::from_millis(2) };
         }
         assert!((99_000_000..=101_000_000).contains(&sent), "{sent}");
     }

@@ -30,10 +30,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The durably stored part of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: StoredLog
 pub struct Held {
-    /// The log's author.
     pub author: PublicKey,
-    /// The log.
     pub log: LogId,
     /// The last operation.
     pub head: Head,
@@ -80,7 +79,6 @@ impl Visibility for PeerVisibility<'_> {
 }
 
 impl Advertiser {
-    /// Creates an advertiser with an empty table.
     pub fn new(key: SigningKey, logs: Arc<dyn AdvertisedLogs>) -> Self {
         Self { me: key.verifying_key().into(), key, logs, table: watch::Sender::default() }
     }
@@ -89,16 +87,16 @@ impl Advertiser {
     pub async fn run(&self, stop: CancellationToken) {
         let mut advertised: BTreeMap<LogId, (OpSeq, Instant)> = BTreeMap::new();
         while !stop.is_cancelled() {
-            let held = self.logs.holds();
-            let ids: BTreeSet<_> = held.iter().map(|held| held.log).collect();
+            let stored = self.logs.holds();
+            let ids: BTreeSet<_> = stored.iter().map(|stored| stored.log).collect();
             advertised.retain(|log, _| ids.contains(log));
-            for held in held {
-                let is_due = advertised.get(&held.log).is_none_or(|(seq, at)| {
-                    at.elapsed() >= REFRESH_INTERVAL || (*seq != held.head.seq && at.elapsed() >= ADVERTISE_INTERVAL)
+            for stored in stored {
+                let is_due = advertised.get(&stored.log).is_none_or(|(seq, at)| {
+                    at.elapsed() >= REFRESH_INTERVAL || (*seq != stored.head.seq && at.elapsed() >= ADVERTISE_INTERVAL)
                 });
                 if is_due {
-                    advertised.insert(held.log, (held.head.seq, Instant::now()));
-                    self.advertise(held);
+                    advertised.insert(stored.log, (stored.head.seq, Instant::now()));
+                    self.advertise(stored);
                 }
             }
             self.table.send_if_modified(|table| {
@@ -112,7 +110,8 @@ impl Advertiser {
         }
     }
 
-    fn advertise(&self, Held { author, log, head, total }: Held) {
+    fn advertise(&self, stored: Held) {
+        let Held { author, log, head, total } = stored;
         let now = now();
         self.table.send_if_modified(|table| {
             let before = table.get(log, &self.me).map_or(0, |advertisement| advertisement.version);
@@ -122,10 +121,7 @@ impl Advertiser {
     }
 
     /// Verifies and returns an advertisement that the peer `from` sent. Stores it only if this node is or follows the
-    /// author.
-    ///
-    /// # Errors
-    /// If the encoding or the signature is invalid.
+    /// author. Fails if its encoding or signature is invalid.
     pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<SignedAdvertisement, DecodeError> {
         let is_verified =
             |by: &PublicKey, advertisement: &Advertisement| self.table.borrow().has(by, advertisement.log, &raw);

@@ -1,7 +1,7 @@
-//! Nodes tell each other of nodes: one stream for each connection, opened by who made it, on which both speak whenever
-//! they have something new.
+//! Exchanges peer records, availability advertisements and introductions. Each connection has one gossip stream. The
+//! dialling node opens it, and both sides send whatever is new.
 //!
-//! Nothing waits for it. What is told are hints that prove themselves: who is dialled must have the key.
+//! Replication never waits for gossip. Addresses are only hints, because a dial authenticates the peer's key.
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::pending;
@@ -25,99 +25,97 @@ use super::introducer::Introducer;
 use super::now;
 use super::own_addresses::Place;
 use super::peer_records::Discovery;
-use crate::congestion::rate_limit::Pace;
+use crate::congestion::rate_limit::Pacer;
 use crate::connection::Connection;
 use crate::links::{Incoming, Links};
 use crate::stream::{self, FrameReader, FrameWriter, StreamError, close};
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
-/// What is new is told at most this often.
-const PACE: Duration = Duration::from_millis(200);
-/// How long a node may take to take what it is told.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How often it is looked at where the other node is.
-const LOOK: Duration = Duration::from_secs(10);
-/// The wait before a conversation that broke off is begun again.
-const AGAIN: Duration = Duration::from_secs(10);
-/// Conversations that one node may have begun: each of its connections has one, and an old one may linger.
-const MAX_OF_PEER: usize = 8;
-/// What is read of one node, in bytes per second. Each frame counts for so many more, because signatures take time.
-const RATE: u64 = 256 * 1024;
-const PER_FRAME: usize = 1024;
+/// The delay before new statements are sent, which batches them.
+const SEND_INTERVAL: Duration = Duration::from_millis(200);
+/// How long opening the stream or sending one frame may take.
+const SEND_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often an idle session checks the peer's address and due introductions.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The delay before a failed session is reopened.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Inbound sessions per peer. Each of its connections has one, and an old one may linger.
+const MAX_SESSIONS_PER_PEER: usize = 8;
+/// The read rate of one session, in bytes per second.
+const MAX_READ_RATE: u64 = 256 * 1024;
+/// Bytes that each frame counts for in addition to its length, because verifying its signature takes time.
+const FRAME_COST: usize = 1024;
 
-/// What is spoken about; `None` for what this node takes no part in.
+/// The kinds of statement that this node exchanges; `None` disables one.
 #[derive(Clone, Default)]
 pub struct Topics {
-    /// Where nodes are.
+    /// Peer records.
     pub discovery: Option<Arc<Discovery>>,
-    /// What they hold.
+    /// Availability advertisements.
     pub advertiser: Option<Arc<Advertiser>>,
-    /// Which readers an author may name to others.
+    /// Introductions of replicas.
     pub introducer: Option<Arc<Introducer>>,
 }
 
-/// What nodes tell each other. Cheap to share.
+/// Runs this node's gossip sessions.
 pub struct Gossip {
     links: Links,
-    place: Arc<Place>,
+    own_addresses: Arc<Place>,
     topics: Topics,
-    /// How many conversations each node has begun here.
-    begun: Mutex<HashMap<PublicKey, usize>>,
+    /// The number of inbound sessions of each peer.
+    inbound: Mutex<HashMap<PublicKey, usize>>,
 }
 
-/// What the other node has heard, or said itself.
+/// The statements that the peer is known to have, because either side has sent them.
 #[derive(Default)]
-struct Has {
-    whereabouts: GossipState,
-    claims: PeerVersions,
-    invitation: Option<SignedIntroduction>,
+struct PeerState {
+    records: GossipState,
+    advertisements: PeerVersions,
+    introduction: Option<SignedIntroduction>,
 }
 
-/// A conversation that a node has begun; it ends when this goes.
-struct Guest<'a> {
+/// Counts an inbound session until it is dropped.
+struct InboundSession<'a> {
     gossip: &'a Gossip,
     peer: PublicKey,
 }
 
-impl Drop for Guest<'_> {
+impl Drop for InboundSession<'_> {
     fn drop(&mut self) {
-        let mut begun = self.gossip.begun.lock();
-        if let Some(count) = begun.get_mut(&self.peer) {
+        let mut inbound = self.gossip.inbound.lock();
+        if let Some(count) = inbound.get_mut(&self.peer) {
             *count -= 1;
         }
-        begun.retain(|_, count| *count > 0);
+        inbound.retain(|_, count| *count > 0);
     }
 }
 
 impl Gossip {
-    /// Nobody speaks yet. What others say of where this node is goes to `place`.
-    pub fn new(links: Links, place: Arc<Place>, topics: Topics) -> Self {
-        Self { links, place, topics, begun: Mutex::default() }
+    /// The addresses at which peers see this node are recorded in `own_addresses`.
+    pub fn new(links: Links, own_addresses: Arc<Place>, topics: Topics) -> Self {
+        Self { links, own_addresses, topics, inbound: Mutex::default() }
     }
 
-    /// Who holds what, as far as this node takes part in that.
     pub fn advertiser(&self) -> Option<&Advertiser> {
         self.topics.advertiser.as_deref()
     }
 
-    /// Which readers authors name to others, as far as this node takes part in that.
     pub fn introducer(&self) -> Option<&Introducer> {
         self.topics.introducer.as_deref()
     }
 
-    /// Whether this node takes part in anything.
-    fn is_silent(&self) -> bool {
+    fn is_disabled(&self) -> bool {
         self.topics.discovery.is_none() && self.topics.advertiser.is_none() && self.topics.introducer.is_none()
     }
 
-    /// Speaks on every connection that this node makes, until stopped.
+    /// Runs a session on every outbound connection, until stopped.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        if self.is_silent() {
+        if self.is_disabled() {
             return;
         }
         let mut changes = self.links.changes();
-        let mut talks = JoinSet::new();
+        let mut sessions = JoinSet::new();
         let mut running: BTreeSet<usize> = BTreeSet::new();
         loop {
             changes.borrow_and_update();
@@ -125,8 +123,8 @@ impl Gossip {
                 let id = connection.id();
                 if running.insert(id) {
                     let gossip = Arc::clone(&self);
-                    talks.spawn(async move {
-                        gossip.keep_talking(peer, &connection).await;
+                    sessions.spawn(async move {
+                        gossip.run_outbound(peer, &connection).await;
                         id
                     });
                 }
@@ -134,23 +132,23 @@ impl Gossip {
             tokio::select! {
                 () = stop.cancelled() => return,
                 _ = changes.changed() => {}
-                Some(ended) = talks.join_next() => {
+                Some(ended) = sessions.join_next() => {
                     running.retain(|id| !matches!(ended, Ok(ended) if ended == *id));
                 }
             }
         }
     }
 
-    /// Speaks until the connection is gone.
-    async fn keep_talking(&self, peer: PublicKey, connection: &Connection) {
+    /// Reopens the session until the connection is closed.
+    async fn run_outbound(&self, peer: PublicKey, connection: &Connection) {
         while connection.close_reason().is_none() {
-            let outcome = match tokio::time::timeout(PATIENCE, stream::open(connection)).await {
-                Ok(Ok((writer, reader))) => self.talk(peer, connection, writer, reader).await,
+            let outcome = match tokio::time::timeout(SEND_TIMEOUT, stream::open(connection)).await {
+                Ok(Ok((writer, reader))) => self.run_session(peer, connection, writer, reader).await,
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(StreamError::Timeout),
             };
             match outcome {
-                // It takes no part in this.
+                // The peer has gossip disabled, or too many sessions.
                 Err(StreamError::Closed(CloseCode::Unavailable)) => break,
                 Err(error) if error.is_violation() => {
                     warn!(
@@ -166,38 +164,37 @@ impl Gossip {
             }
             tokio::select! {
                 _ = connection.closed() => {}
-                () = tokio::time::sleep(AGAIN) => {}
+                () = tokio::time::sleep(RETRY_DELAY) => {}
             }
         }
         connection.closed().await;
     }
 
-    /// Speaks with a node that has begun to. `seen_at` is where it sees this one.
-    ///
-    /// # Errors
-    /// When the stream breaks, the node breaks the protocol, or this one takes no part.
+    /// Serves a session that a peer opened. `seen_at` is the address from its `Hello`. The stream is reset if gossip is
+    /// disabled or the peer has too many sessions.
+    // rename: serve
     pub async fn answer(&self, mut incoming: Incoming, seen_at: Option<SocketAddr>) -> Result<(), StreamError> {
         let peer = incoming.peer;
-        let guest = self.admit(peer);
-        if self.is_silent() || guest.is_none() {
+        let session = self.admit(peer);
+        if self.is_disabled() || session.is_none() {
             incoming.reader.stop(CloseCode::Unavailable);
             incoming.writer.reset(CloseCode::Unavailable);
             return Ok(());
         }
-        self.note_seen(peer, &incoming.connection, seen_at);
-        self.talk(peer, &incoming.connection, incoming.writer, incoming.reader).await
+        self.record_observed(peer, &incoming.connection, seen_at);
+        self.run_session(peer, &incoming.connection, incoming.writer, incoming.reader).await
     }
 
-    fn admit(&self, peer: PublicKey) -> Option<Guest<'_>> {
-        let mut begun = self.begun.lock();
-        let count = begun.entry(peer).or_default();
-        (*count < MAX_OF_PEER).then(|| {
+    fn admit(&self, peer: PublicKey) -> Option<InboundSession<'_>> {
+        let mut inbound = self.inbound.lock();
+        let count = inbound.entry(peer).or_default();
+        (*count < MAX_SESSIONS_PER_PEER).then(|| {
             *count += 1;
-            Guest { gossip: self, peer }
+            InboundSession { gossip: self, peer }
         })
     }
 
-    async fn talk(
+    async fn run_session(
         &self,
         peer: PublicKey,
         connection: &Connection,
@@ -207,64 +204,73 @@ impl Gossip {
         writer.set_priority(PRIORITY);
         let _session = self.introducer().map(|introducer| introducer.open_session(peer));
         let mut seen_at = connection.remote_address();
-        tell(&mut writer, Frame::Hello { seen_at }).await?;
+        send(&mut writer, Frame::Hello { seen_at }).await?;
         let mut book = self.topics.discovery.as_ref().map(|discovery| discovery.book());
-        let mut claims = self.topics.advertiser.as_ref().map(|advertiser| advertiser.subscribe());
-        let mut has = Has::default();
-        let mut pace = Pace::default();
-        pace.set(Some(RATE));
+        let mut advertisements = self.topics.advertiser.as_ref().map(|advertiser| advertiser.subscribe());
+        let mut state = PeerState::default();
+        let mut pacer = Pacer::default();
+        pacer.set(Some(MAX_READ_RATE));
         let mut read = reader.received();
         loop {
-            // A connection outlives a change of the other node's address, which only others can tell it of.
+            // A connection survives a change of the peer's public address, which the peer cannot see by itself.
             if connection.remote_address() != seen_at {
                 seen_at = connection.remote_address();
-                tell(&mut writer, Frame::Hello { seen_at }).await?;
+                send(&mut writer, Frame::Hello { seen_at }).await?;
             }
-            let due = book.as_mut().map(|book| book.borrow_and_update().due(&peer, &mut has.whereabouts, now()));
+            let due = book.as_mut().map(|book| book.borrow_and_update().due(&peer, &mut state.records, now()));
             for signed in due.unwrap_or_default() {
-                tell(&mut writer, Frame::Whereabouts(signed.raw().clone())).await?;
-                has.whereabouts.mark_known(&signed);
+                send(&mut writer, Frame::Whereabouts(signed.raw().clone())).await?;
+                state.records.mark_known(&signed);
             }
-            claims.iter_mut().for_each(|claims| drop(claims.borrow_and_update()));
-            let due = self.advertiser().map(|advertiser| advertiser.due(&peer, &mut has.claims)).unwrap_or_default();
+            advertisements.iter_mut().for_each(|advertisements| drop(advertisements.borrow_and_update()));
+            let due = self
+                .advertiser()
+                .map(|advertiser| advertiser.due(&peer, &mut state.advertisements))
+                .unwrap_or_default();
             let has_more = due.len() >= MAX_PER_ROUND;
             for signed in due {
-                tell(&mut writer, Frame::Claim(signed.raw().clone())).await?;
-                has.claims.mark_known(&signed);
+                send(&mut writer, Frame::Claim(signed.raw().clone())).await?;
+                state.advertisements.mark_known(&signed);
             }
             if let Some(signed) =
-                self.introducer().and_then(|introducer| introducer.due(&peer, has.invitation.as_ref()))
+                self.introducer().and_then(|introducer| introducer.due(&peer, state.introduction.as_ref()))
             {
-                tell(&mut writer, Frame::Invitation(signed.raw().clone())).await?;
-                has.invitation = Some(signed);
+                send(&mut writer, Frame::Invitation(signed.raw().clone())).await?;
+                state.introduction = Some(signed);
             }
             tokio::select! {
                 frame = reader.next() => {
                     let Some(frame) = frame? else { return Ok(()) };
-                    self.hear(peer, connection, frame, &mut has)?;
+                    self.receive(peer, connection, frame, &mut state)?;
                     let len = usize::try_from(reader.received() - read).unwrap_or(usize::MAX);
                     read = reader.received();
-                    // Whoever talks without an end is heard slowly.
-                    tokio::time::sleep(pace.take(len.saturating_add(PER_FRAME), std::time::Instant::now())).await;
+                    // Rate-limit reads, so that a flood cannot monopolise the CPU.
+                    tokio::time::sleep(pacer.take(len.saturating_add(FRAME_COST), std::time::Instant::now())).await;
                 }
-                () = changed(&mut book) => tokio::time::sleep(PACE).await,
-                () = changed(&mut claims) => tokio::time::sleep(PACE).await,
-                () = tokio::time::sleep(if has_more { PACE } else { LOOK }) => {}
+                () = changed(&mut book) => tokio::time::sleep(SEND_INTERVAL).await,
+                () = changed(&mut advertisements) => tokio::time::sleep(SEND_INTERVAL).await,
+                () = tokio::time::sleep(if has_more { SEND_INTERVAL } else { POLL_INTERVAL }) => {}
             }
         }
     }
 
-    fn hear(&self, peer: PublicKey, connection: &Connection, frame: Frame, has: &mut Has) -> Result<(), StreamError> {
+    fn receive(
+        &self,
+        peer: PublicKey,
+        connection: &Connection,
+        frame: Frame,
+        state: &mut PeerState,
+    ) -> Result<(), StreamError> {
         match frame {
-            Frame::Hello { seen_at } => self.note_seen(peer, connection, seen_at),
+            Frame::Hello { seen_at } => self.record_observed(peer, connection, seen_at),
             Frame::Whereabouts(raw) => {
                 if let Some(discovery) = &self.topics.discovery {
-                    has.whereabouts.mark_known(&discovery.hear(peer, raw)?);
+                    state.records.mark_known(&discovery.receive(peer, raw)?);
                 }
             }
             Frame::Claim(raw) => {
                 if let Some(advertiser) = self.advertiser() {
-                    has.claims.mark_known(&advertiser.receive(peer, raw)?);
+                    state.advertisements.mark_known(&advertiser.receive(peer, raw)?);
                 }
             }
             Frame::Invitation(raw) => {
@@ -277,22 +283,22 @@ impl Gossip {
         Ok(())
     }
 
-    fn note_seen(&self, by: PublicKey, connection: &Connection, at: Option<SocketAddr>) {
+    fn record_observed(&self, by: PublicKey, connection: &Connection, at: Option<SocketAddr>) {
         // An ephemeral port closes with its connection, so it is not worth advertising.
         if let Some(at) = at.filter(|_| !connection.is_ephemeral()) {
-            self.place.seen(by, at);
+            self.own_addresses.record_observed(by, at);
         }
     }
 }
 
-async fn tell(writer: &mut FrameWriter, frame: Frame) -> Result<(), StreamError> {
-    tokio::time::timeout(PATIENCE, writer.send(&frame)).await.map_err(|_| StreamError::Timeout)?
+async fn send(writer: &mut FrameWriter, frame: Frame) -> Result<(), StreamError> {
+    tokio::time::timeout(SEND_TIMEOUT, writer.send(&frame)).await.map_err(|_| StreamError::Timeout)?
 }
 
-/// Waits until there is something new; for ever when there is nothing to watch.
+/// Waits for a change. Never completes for a disabled topic.
 async fn changed<T>(watched: &mut Option<watch::Receiver<T>>) {
     match watched {
-        // Whoever writes it is there as long as anybody talks.
+        // The sender outlives every session.
         Some(watched) => drop(watched.changed().await),
         None => pending().await,
     }

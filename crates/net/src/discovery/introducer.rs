@@ -29,7 +29,7 @@ pub struct Introducer {
     me: PublicKey,
     key: SigningKey,
     links: Links,
-    place: Arc<Place>,
+    own_addresses: Arc<Place>,
     logs: Arc<dyn AdvertisedLogs>,
     table: Mutex<Introductions>,
     /// The number of open gossip sessions with each peer.
@@ -57,10 +57,17 @@ impl Drop for SessionGuard<'_> {
 }
 
 impl Introducer {
-    /// Creates an introducer with an empty table.
-    pub fn new(key: SigningKey, links: Links, place: Arc<Place>, logs: Arc<dyn AdvertisedLogs>) -> Self {
+    pub fn new(key: SigningKey, links: Links, own_addresses: Arc<Place>, logs: Arc<dyn AdvertisedLogs>) -> Self {
         let me = key.verifying_key().into();
-        Self { me, key, links, place, logs, table: Mutex::new(Introductions::new(me)), sessions: Mutex::default() }
+        Self {
+            me,
+            key,
+            links,
+            own_addresses,
+            logs,
+            table: Mutex::new(Introductions::new(me)),
+            sessions: Mutex::default(),
+        }
     }
 
     /// Registers a gossip session with `peer` until the guard is dropped.
@@ -72,7 +79,7 @@ impl Introducer {
     /// Refreshes this node's addresses and the introduced ones, until stopped.
     pub async fn run(&self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            self.place.look().await;
+            self.own_addresses.resolve_configured().await;
             self.update_links();
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -87,16 +94,13 @@ impl Introducer {
             return None;
         }
         // If any node may receive this node's peer record, the same applies to its introduction.
-        let to_anyone = self.links.acquaintances() == Readers::Anyone;
-        let introduction = Introduction::new(*author, now(), to_anyone, &self.place.addresses());
+        let to_anyone = self.links.audience() == Readers::Anyone;
+        let introduction = Introduction::new(*author, now(), to_anyone, &self.own_addresses.addresses());
         let is_due = last_sent.is_none_or(|last_sent| introduction.should_replace(last_sent.statement()));
         is_due.then(|| SignedIntroduction::sign(&self.key, introduction))
     }
 
-    /// Verifies and handles an introduction that the peer `from` sent.
-    ///
-    /// # Errors
-    /// If the encoding or the signature is invalid.
+    /// Verifies and handles an introduction that the peer `from` sent. Fails if its encoding or signature is invalid.
     pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<(), DecodeError> {
         let signed = SignedIntroduction::read(raw).map_err(|error| match error {
             StatementError::Decode(error) => error,
@@ -113,8 +117,8 @@ impl Introducer {
 
     /// Makes the unexpired introduced addresses available for dialling.
     fn update_links(&self) {
-        let named = self.table.lock().named(now());
-        self.links.learn(Origin::Introduction, named);
+        let addresses = self.table.lock().named(now());
+        self.links.set_discovered(Origin::Introduction, addresses);
     }
 
     /// The replicas that `author` has introduced.

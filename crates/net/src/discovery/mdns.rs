@@ -69,7 +69,7 @@ async fn listen(me: PublicKey, network: [u8; 8], links: &Links) -> io::Result<()
                 last_sent = Instant::now();
                 next_send = Instant::now() + ANNOUNCE_INTERVAL;
                 neighbours.expire(Instant::now());
-                links.learn(Origin::Mdns, neighbours.addresses());
+                links.set_discovered(Origin::Mdns, neighbours.addresses());
                 continue;
             }
         };
@@ -82,7 +82,7 @@ async fn listen(me: PublicKey, network: [u8; 8], links: &Links) -> io::Result<()
             Ok(Some(Packet::Here(node))) if node.network == network && links.known().contains(&node.key) => {
                 if node.key != me && neighbours.insert(&node, Instant::now()) {
                     debug!(peer = %node.key, addresses = ?node.addresses, "discovered a peer through mDNS");
-                    links.learn(Origin::Mdns, neighbours.addresses());
+                    links.set_discovered(Origin::Mdns, neighbours.addresses());
                 }
             }
             // Unknown peers, other networks, other services and malformed packets.

@@ -1,4 +1,4 @@
-//! Where this node is: as it is configured, as other nodes see it, and as the machine knows.
+//! Collects this node's own addresses: the configured ones, those that peers observe, and those of its interfaces.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,38 +15,37 @@ use tracing::debug;
 use crate::endpoint::resolver::resolve;
 use crate::links::Links;
 
-/// How often the names are resolved that this node has.
-const RESOLVE: Duration = Duration::from_secs(60);
-/// Addresses at which others see this node that it tells of.
-const MAX_SEEN: usize = 4;
+/// How often the configured names are resolved. It is also the timeout of one lookup.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
+/// How many observed addresses are announced.
+const MAX_OBSERVED: usize = 4;
 
-/// What is known of where this node is.
+/// The addresses at which peers may reach this node.
+// rename: OwnAddresses
 pub struct Place {
     links: Links,
-    /// Where the configuration says that it is.
     configured: Vec<NodeEndpoint>,
-    /// What that stood for when it was looked up last.
-    named: Mutex<Option<(Vec<SocketAddr>, Instant)>>,
-    /// At which address each node sees this one.
-    seen: Mutex<BTreeMap<PublicKey, SocketAddr>>,
+    /// The last resolution of `configured`, and its time.
+    resolved: Mutex<Option<(Vec<SocketAddr>, Instant)>>,
+    /// The address that each peer has observed.
+    observed: Mutex<BTreeMap<PublicKey, SocketAddr>>,
 }
 
 impl Place {
-    /// Nobody has seen it yet.
     pub fn new(links: Links, configured: Vec<NodeEndpoint>) -> Self {
-        Self { links, configured, named: Mutex::default(), seen: Mutex::default() }
+        Self { links, configured, resolved: Mutex::default(), observed: Mutex::default() }
     }
 
-    /// Finds out what the configured names stand for, unless that was done lately.
-    pub async fn look(&self) {
-        let is_known = {
-            let named = self.named.lock();
-            named.as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE)
+    /// Resolves the configured names, unless the last result is recent.
+    pub async fn resolve_configured(&self) {
+        let is_fresh = {
+            let resolved = self.resolved.lock();
+            resolved.as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE_INTERVAL)
         };
-        if self.configured.is_empty() || is_known {
+        if self.configured.is_empty() || is_fresh {
             return;
         }
-        let found = match tokio::time::timeout(RESOLVE, resolve(&self.configured)).await {
+        let found = match tokio::time::timeout(RESOLVE_INTERVAL, resolve(&self.configured)).await {
             Ok(Ok(found)) => Some(found),
             Ok(Err(error)) => {
                 debug!("failed to resolve this node's advertised addresses: {error}");
@@ -54,31 +53,31 @@ impl Place {
             }
             Err(_) => None,
         };
-        let mut named = self.named.lock();
-        // A name server that is away has moved nobody.
-        let found = found.or_else(|| named.take().map(|(before, _)| before)).unwrap_or_default();
-        *named = Some((found, Instant::now()));
+        let mut resolved = self.resolved.lock();
+        // Keep the previous addresses while DNS is down.
+        let found = found.or_else(|| resolved.take().map(|(before, _)| before)).unwrap_or_default();
+        *resolved = Some((found, Instant::now()));
     }
 
-    /// Another node sees this one at this address.
-    pub fn seen(&self, by: PublicKey, at: SocketAddr) {
-        // Anybody could have packets sent anywhere that way.
+    /// Records the address at which the peer `by` sees this node.
+    pub fn record_observed(&self, by: PublicKey, at: SocketAddr) {
+        // An unknown peer could otherwise direct traffic to any address.
         if self.links.known().contains(&by) && is_usable(&at) {
-            self.seen.lock().insert(by, at);
+            self.observed.lock().insert(by, at);
         }
     }
 
-    /// Its addresses, the likeliest first: what somebody has said, then where others see it, then what the machine knows.
+    /// The addresses, best first: configured, then observed by the most peers, then those of the interfaces.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let named = self.named.lock().clone();
-        let named = named.map(|(found, _)| found).unwrap_or_default();
+        let resolved = self.resolved.lock().clone();
+        let resolved = resolved.map(|(found, _)| found).unwrap_or_default();
         let mut counts: BTreeMap<SocketAddr, usize> = BTreeMap::new();
-        let seen = self.seen.lock().clone();
-        seen.values().for_each(|address| *counts.entry(*address).or_default() += 1);
-        let mut seen: Vec<_> = counts.into_iter().collect();
-        seen.sort_by_key(|(address, count)| (Reverse(*count), *address));
-        let seen = seen.into_iter().map(|(address, _)| address).take(MAX_SEEN);
-        let machines: BTreeSet<_> = self.links.own_addresses().into_iter().collect();
-        named.into_iter().chain(seen).chain(machines).collect()
+        let observed = self.observed.lock().clone();
+        observed.values().for_each(|address| *counts.entry(*address).or_default() += 1);
+        let mut observed: Vec<_> = counts.into_iter().collect();
+        observed.sort_by_key(|(address, count)| (Reverse(*count), *address));
+        let observed = observed.into_iter().map(|(address, _)| address).take(MAX_OBSERVED);
+        let interfaces: BTreeSet<_> = self.links.own_addresses().into_iter().collect();
+        resolved.into_iter().chain(observed).chain(interfaces).collect()
     }
 }

@@ -1,5 +1,5 @@
-//! Where nodes are: this one says it of itself, hears it of others, and dials by it. What is kept and who is told, the
-//! [`AddressBook`] decides.
+//! Signs this node's peer record, which lists its addresses, and makes the records of peers available for dialling. The
+//! [`AddressBook`] decides which records are stored and forwarded.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -25,87 +25,90 @@ use super::own_addresses::Place;
 use crate::links::Links;
 use crate::links::discovered::Origin;
 
-/// How often it is looked at whether this node is where it says.
-const LOOK: Duration = Duration::from_secs(1);
-/// It is said anew after this long, so that others know that it is still true.
-const RENEW: Duration = Duration::from_secs(3600);
-/// The longest pause between two changes of its addresses that a node tells of.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// How often this node's addresses are compared with its record.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// An unchanged record is signed again after this long, so that it does not expire.
+const RENEW_INTERVAL: Duration = Duration::from_secs(3600);
+/// The longest delay between two records with changed addresses.
+const MAX_HOLD_DOWN: Duration = Duration::from_secs(30);
 
-/// What this node knows of where nodes are.
+/// This node's table of peer records.
 pub struct Discovery {
     me: PublicKey,
     key: SigningKey,
     links: Links,
-    place: Arc<Place>,
+    own_addresses: Arc<Place>,
     book: watch::Sender<AddressBook>,
 }
 
-/// What this node says of itself.
-struct Own {
+/// The content of this node's record.
+struct OwnRecord {
     known: Readers,
-    /// The likeliest first.
+    /// Best first.
     addresses: Vec<SocketAddr>,
 }
 
-/// What this node said last of itself.
-struct Said {
-    own: Own,
+/// The last record that this node signed.
+struct Announced {
+    own: OwnRecord,
     at: Instant,
-    /// How long it tells of no other addresses. What one says goes from everybody to everybody: while many nodes meet, each
-    /// would say something else every second.
-    pause: Duration,
+    /// How long a change of addresses is held back. Every record is gossiped to every node, and while many nodes
+    /// connect, each one's observed addresses change every second.
+    hold_down: Duration,
 }
 
-impl Said {
-    fn is_due(&self, own: &Own) -> bool {
+impl Announced {
+    fn is_due(&self, own: &OwnRecord) -> bool {
         let since = self.at.elapsed();
-        // Which address others see most often changes all the time while they come: the order is no news.
-        let all = |own: &Own| own.addresses.iter().copied().collect::<BTreeSet<_>>();
-        since > RENEW || own.known != self.own.known || (since >= self.pause && all(own) != all(&self.own))
+        // The order changes constantly while peers connect, so it is ignored.
+        let all = |own: &OwnRecord| own.addresses.iter().copied().collect::<BTreeSet<_>>();
+        since > RENEW_INTERVAL || own.known != self.own.known || (since >= self.hold_down && all(own) != all(&self.own))
     }
 
-    /// The pause after saying something else now: twice as long as the last one, unless that was over long ago.
-    fn next_pause(&self) -> Duration {
-        if self.at.elapsed() > 2 * MAX_PAUSE { LOOK } else { Backoff::new(LOOK, MAX_PAUSE).after(self.pause) }
+    /// The hold-down for a record that is signed now. It doubles, and resets after a quiet period.
+    fn next_hold_down(&self) -> Duration {
+        if self.at.elapsed() > 2 * MAX_HOLD_DOWN {
+            POLL_INTERVAL
+        } else {
+            Backoff::new(POLL_INTERVAL, MAX_HOLD_DOWN).after(self.hold_down)
+        }
     }
 }
 
 impl Discovery {
-    /// Nothing is known yet.
-    pub fn new(key: SigningKey, links: Links, place: Arc<Place>) -> Self {
+    pub fn new(key: SigningKey, links: Links, own_addresses: Arc<Place>) -> Self {
         let me = key.verifying_key().into();
         let book = watch::Sender::new(AddressBook::new(me));
-        Self { me, key, links, place, book }
+        Self { me, key, links, own_addresses, book }
     }
 
-    /// Says where this node is, whenever that changes, until stopped.
+    /// Signs a new record whenever one is due, until stopped.
     pub async fn run(&self, stop: CancellationToken) {
-        let mut said: Option<Said> = None;
+        let mut announced: Option<Announced> = None;
         while !stop.is_cancelled() {
-            self.place.look().await;
-            let own = self.own();
-            self.meet(&own.known);
-            if said.as_ref().is_none_or(|said| said.is_due(&own)) || self.book.borrow().is_outdated() {
-                self.say(&own);
-                let pause = said.as_ref().map_or(LOOK, Said::next_pause);
-                said = Some(Said { own, at: Instant::now(), pause });
+            self.own_addresses.resolve_configured().await;
+            let own = self.own_record();
+            self.set_known(&own.known);
+            if announced.as_ref().is_none_or(|announced| announced.is_due(&own)) || self.book.borrow().is_outdated() {
+                self.announce(&own);
+                let hold_down = announced.as_ref().map_or(POLL_INTERVAL, Announced::next_hold_down);
+                announced = Some(Announced { own, at: Instant::now(), hold_down });
             }
-            // What was said long ago is no address any more.
-            self.show();
+            // Removes the addresses of expired records.
+            self.update_links();
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    fn own(&self) -> Own {
-        Own { known: self.links.acquaintances(), addresses: self.place.addresses() }
+    fn own_record(&self) -> OwnRecord {
+        OwnRecord { known: self.links.audience(), addresses: self.own_addresses.addresses() }
     }
 
-    /// Takes over whom this node knows.
-    fn meet(&self, known: &Readers) {
+    /// Updates the set of peers that the address book treats as known.
+    fn set_known(&self, known: &Readers) {
         let all = match known {
             Readers::Listed(known) => known.clone(),
             Readers::Anyone => self.links.known(),
@@ -113,17 +116,17 @@ impl Discovery {
         self.book.send_if_modified(|book| book.set_known(&all));
     }
 
-    fn say(&self, own: &Own) {
+    fn announce(&self, own: &OwnRecord) {
         self.book.send_modify(|book| {
             let now = now();
             let version = book.next_version(now);
-            let said = PeerRecord::new(version, &own.known, self.salt(version), &own.addresses);
-            debug!(addresses = ?said.addresses, "advertising this node's addresses");
-            book.set_own(SignedPeerRecord::sign(&self.key, said), now);
+            let record = PeerRecord::new(version, &own.known, self.salt(version), &own.addresses);
+            debug!(addresses = ?record.addresses, "advertising this node's addresses");
+            book.set_own(SignedPeerRecord::sign(&self.key, record), now);
         });
     }
 
-    /// Another one each time, which nobody can foresee.
+    /// A salt that is unpredictable and unique to the version.
     fn salt(&self, version: u64) -> [u8; 16] {
         let text = [&self.key.as_bytes()[..], &version.to_be_bytes()].concat();
         let mut salt = [0; 16];
@@ -131,49 +134,47 @@ impl Discovery {
         salt
     }
 
-    /// Takes in what another node brought, and gives it back when it is in order.
-    ///
-    /// # Errors
-    /// When nobody has signed it.
-    pub fn hear(&self, from: PublicKey, raw: Bytes) -> Result<SignedPeerRecord, DecodeError> {
+    /// Verifies, stores and returns a record that the peer `from` sent. Fails if its encoding or signature is invalid.
+    pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<SignedPeerRecord, DecodeError> {
         let is_known = |by: &PublicKey, _: &_| self.book.borrow().has(by, &raw);
         let signed = SignedPeerRecord::read_cached(raw.clone(), is_known).map_err(|error| match error {
             StatementError::Decode(error) => error,
             StatementError::Signature(_) => DecodeError::Invalid("peer record signature"),
         })?;
-        let mut heard = RecordOutcome::Known;
+        let mut outcome = RecordOutcome::Known;
         self.book.send_if_modified(|book| {
-            heard = book.receive(from, signed.clone(), now());
-            heard == RecordOutcome::News
+            outcome = book.receive(from, signed.clone(), now());
+            outcome == RecordOutcome::News
         });
-        if heard == RecordOutcome::News {
+        if outcome == RecordOutcome::News {
             let (of, addresses) = (signed.by(), &signed.statement().addresses);
             debug!(peer = %of, from = %from, ?addresses, "received a peer record");
-            self.show();
+            self.update_links();
         }
         Ok(signed)
     }
 
-    /// Takes in what this node knew before it was started anew. Returns whether it is of any use still.
+    /// Loads a record that was stored before a restart. Returns whether its peer still has a usable record.
+    // rename: restore
     pub fn remember(&self, signed: SignedPeerRecord) -> bool {
-        self.meet(&self.links.acquaintances());
+        self.set_known(&self.links.audience());
         let (of, mut is_new) = (signed.by(), false);
         self.book.send_if_modified(|book| {
             is_new = book.receive(self.me, signed, now()) == RecordOutcome::News;
             is_new
         });
-        self.show();
-        // Something newer may have come meanwhile.
+        self.update_links();
+        // A newer record may have arrived in the meantime.
         is_new || self.book.borrow().known_records().any(|signed| signed.by() == of)
     }
 
-    /// Has nodes dialled where they say that they are.
-    fn show(&self) {
+    /// Makes the addresses of unexpired records available for dialling.
+    fn update_links(&self) {
         let addresses = self.book.borrow().addresses(now());
-        self.links.learn(Origin::PeerRecord, addresses);
+        self.links.set_discovered(Origin::PeerRecord, addresses);
     }
 
-    /// What is known, now and whenever that changes.
+    /// Subscribes to the address book.
     pub fn book(&self) -> watch::Receiver<AddressBook> {
         self.book.subscribe()
     }

@@ -1,7 +1,7 @@
-//! Handshakes of those who dial this node: so many at once, none for long, and in a crowd only from proven addresses.
+//! Accepts inbound connections. Handshakes are limited in number and time, and under load need a validated address.
 //!
-//! Whoever is there costs a signature and a few kilobytes until its key is known. Existing connections share nothing with
-//! this but the processor: a handshake for which there is no room is dropped before anything is computed.
+//! A handshake costs a signature and a few kilobytes before the peer's key is known. One that exceeds the limit is
+//! dropped before any of that, so a flood takes little CPU from established connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,42 +15,39 @@ use crate::congestion::windows::Windows;
 use crate::connection::Connection;
 use crate::protocol::Alpns;
 
-/// How long a handshake may take, and the wait until somebody looks at the connection.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+/// Covers the handshake and the wait until the receiver takes the connection.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How much of a crowd is let in.
+/// Limits on concurrent handshakes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Handshakes under way at once. Who comes then is not answered, and tries again by itself.
+    /// The maximum in flight. Further clients get no response, and retransmit.
     pub(crate) handshakes: usize,
-    /// While so many are under way, whoever comes has to show first that it receives at its address.
-    pub(crate) crowd: usize,
+    /// From this many in flight, a client must first validate its address with a QUIC Retry.
+    pub(crate) retry_threshold: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { handshakes: 256, crowd: 32 }
+        Self { handshakes: 256, retry_threshold: 32 }
     }
 }
 
-/// What the loop works with.
+/// The accept loop of one endpoint.
 #[derive(Debug)]
-pub(crate) struct Door {
-    /// The endpoint.
+pub(crate) struct Acceptor {
     pub(crate) endpoint: iroh::Endpoint,
     /// The protocol versions that are offered.
     pub(crate) alpns: Alpns,
     /// The endpoint's port, unless it is the configured one.
     pub(crate) ephemeral_port: Option<u16>,
-    /// What new connections get.
     pub(crate) windows: Windows,
-    /// Tracks them until they close.
     pub(crate) registry: Arc<Registry>,
-    /// Where they go.
+    /// Receives the established connections.
     pub(crate) connections: mpsc::Sender<Connection>,
 }
 
-impl Door {
+impl Acceptor {
     /// Accepts until the endpoint closes, or until it is stopped, which abandons the handshakes in flight.
     pub(crate) async fn run(self, limits: Limits, stop: CancellationToken) {
         let slots = Arc::new(Semaphore::new(limits.handshakes));
@@ -60,9 +57,9 @@ impl Door {
                 incoming = self.endpoint.accept() => incoming,
             };
             let Some(incoming) = incoming else { return };
-            let under_way = limits.handshakes - slots.available_permits();
-            if under_way >= limits.crowd && !incoming.remote_addr_validated() {
-                // Fails only for those that have shown it already.
+            let in_flight = limits.handshakes - slots.available_permits();
+            if in_flight >= limits.retry_threshold && !incoming.remote_addr_validated() {
+                // Fails only if the address is already validated.
                 let _ = incoming.retry();
                 continue;
             }
@@ -73,7 +70,7 @@ impl Door {
             let handshake = self.handshake(incoming);
             tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
                 let _slot = slot;
-                if tokio::time::timeout(HANDSHAKE, handshake).await.is_err() {
+                if tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.is_err() {
                     tracing::debug!("inbound QUIC handshake timed out");
                 }
             }));
@@ -96,7 +93,7 @@ impl Door {
                     registry.add(&quic, ephemeral_port);
                     let version = alpns.version_of(quic.alpn());
                     let connection = Connection::new(quic, flow, version, ephemeral_port.is_some());
-                    // Nobody takes it over when the receiver is gone; then it is closed by being dropped.
+                    // If the receiver is gone, dropping the connection closes it.
                     drop(connections.send(connection).await);
                 }
                 Err(error) => tracing::debug!(%error, "inbound QUIC handshake failed"),

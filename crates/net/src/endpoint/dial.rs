@@ -16,8 +16,8 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use super::acceptor::{Door, Limits};
-use super::error::{DIAL, NetworkError};
+use super::acceptor::{Acceptor, Limits};
+use super::error::{DIAL_TIMEOUT, NetworkError};
 use super::port_search::{Route, Urgency};
 use super::resolver::resolve;
 use super::{Network, builder};
@@ -26,7 +26,7 @@ use crate::connection::Connection;
 /// Endpoints on ephemeral ports. Each carries one dialled connection.
 pub(super) const MAX_EPHEMERAL: usize = 128;
 /// Only its one peer has a reason to dial an ephemeral port.
-const EPHEMERAL_LIMITS: Limits = Limits { handshakes: 4, crowd: 2 };
+const EPHEMERAL_LIMITS: Limits = Limits { handshakes: 4, retry_threshold: 2 };
 /// Routes that one dial tries.
 const MAX_ROUTES: usize = 8;
 /// How long a handshake on a working route may take, on top of a few round trips.
@@ -37,11 +37,8 @@ const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const MAX_RESOLVING: usize = 8;
 
 impl Network {
-    /// Connects to a node. Names are resolved each time. When the configured port gets no prompt response, other source ports
-    /// are tried too.
-    ///
-    /// # Errors
-    /// When none of its addresses leads to it, within 10 s.
+    /// Connects to a node within 10 s. Names are resolved each time. When the configured port gets no prompt response,
+    /// other source ports are tried too.
     pub async fn dial(&self, peer: PublicKey, endpoints: &[NodeEndpoint]) -> Result<Connection, NetworkError> {
         self.dial_with(peer, endpoints, Urgency::Normal).await
     }
@@ -53,7 +50,7 @@ impl Network {
         endpoints: &'a [NodeEndpoint],
         urgency: Urgency,
     ) -> BoxFuture<'a, Result<Connection, NetworkError>> {
-        let race = timeout(DIAL, self.race(peer, endpoints, urgency));
+        let race = timeout(DIAL_TIMEOUT, self.race(peer, endpoints, urgency));
         let outcome = self.shared.stop.run_until_cancelled(race).map(|outcome| match outcome {
             Some(dialled) => dialled.unwrap_or(Err(NetworkError::Silent)),
             None => Err(NetworkError::Dial("the endpoint is closed".to_owned())),
@@ -72,7 +69,7 @@ impl Network {
             Err(_) if self.has_relays() => Vec::new(),
             resolved => resolved?,
         };
-        // Which of the relays the peer is at, only the relays know.
+        // The peer may be at any of the relays.
         let relayed = self.relays.iter().cloned().map(TransportAddr::Relay);
         let target = EndpointAddr::from_parts(id, direct.iter().copied().map(TransportAddr::Ip).chain(relayed));
         tokio::select! {
@@ -191,8 +188,8 @@ impl Network {
         let library = |error: &dyn std::fmt::Display| NetworkError::Library(error.to_string());
         let permit = Arc::clone(&self.shared.ephemeral).try_acquire_owned();
         let permit = permit.map_err(|_| library(&"too many connections from ephemeral ports"))?;
-        let names = self.inner.dns_resolver().map_err(|e| library(&e))?.clone();
-        let builder = builder(self.inner.secret_key().clone(), &self.alpns, &self.windows, names);
+        let dns = self.inner.dns_resolver().map_err(|e| library(&e))?.clone();
+        let builder = builder(self.inner.secret_key().clone(), &self.alpns, &self.windows, dns);
         let builder = builder.relay_mode(RelayMode::Disabled).clear_ip_transports().bind_addr(local);
         let endpoint = builder.map_err(|e| library(&e))?.bind().await.map_err(|e| library(&e))?;
 
@@ -200,7 +197,7 @@ impl Network {
         let stop = self.shared.stop.child_token();
         if let Some(connections) = self.shared.accepted.upgrade() {
             let (alpns, windows, registry) = (self.alpns.clone(), self.windows.clone(), self.shared.registry.clone());
-            let door = Door {
+            let acceptor = Acceptor {
                 endpoint: endpoint.clone(),
                 alpns,
                 ephemeral_port: Some(local.port()),
@@ -208,7 +205,7 @@ impl Network {
                 registry,
                 connections,
             };
-            tokio::spawn(door.run(EPHEMERAL_LIMITS, stop.clone()));
+            tokio::spawn(acceptor.run(EPHEMERAL_LIMITS, stop.clone()));
         }
         let (keep_open, connection) = oneshot::channel::<WeakConnectionHandle>();
         let (kept, registry) = (endpoint.clone(), Arc::clone(&self.shared.registry));

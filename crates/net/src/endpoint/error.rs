@@ -6,43 +6,31 @@ use std::time::Duration;
 use iroh::endpoint::{ConnectingError, ConnectionError, TransportErrorCode};
 use thiserror::Error;
 
-/// How long dialling may take, with finding out what the peer's names stand for.
-pub(super) const DIAL: Duration = Duration::from_secs(10);
-/// What TLS calls it when two sides have no protocol in common.
-const NO_PROTOCOL: u8 = 120;
+/// Covers name resolution and the handshake.
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The TLS alert `no_application_protocol`.
+const NO_APPLICATION_PROTOCOL: u8 = 120;
 
-/// The network can't be used.
 #[derive(Debug, Error)]
 pub enum NetworkError {
-    /// Somebody else has the port.
+    /// The port is in use, or privileged.
     #[error("cannot bind UDP port {port}: {reason}; free the port or choose another with --bind-port")]
-    Port {
-        /// The port.
-        port: u16,
-        /// The system's words.
-        reason: std::io::Error,
-    },
+    Port { port: u16, reason: std::io::Error },
     /// The configured address is not one of this host.
     #[error("cannot bind UDP address {address}: {reason}; set bind_address to an address of this host, or remove it")]
-    Address {
-        /// The address.
-        address: IpAddr,
-        /// The system's error.
-        reason: std::io::Error,
-    },
-    /// The library failed.
+    Address { address: IpAddr, reason: std::io::Error },
     #[error("peer network error: {0}")]
     Library(String),
-    /// None of the configured names leads anywhere.
     #[error("cannot resolve any address of the peer: {0}")]
     Unresolved(String),
-    /// Nobody answers.
-    #[error("connection timed out after {} s", DIAL.as_secs())]
+    #[error("connection timed out after {} s", DIAL_TIMEOUT.as_secs())]
+    // rename: Timeout
     Silent,
-    /// Who answers is of another network, or has a version of rhio that speaks another protocol.
+    /// ALPN negotiation failed.
     #[error("protocol mismatch: the peer has a different network_id or an incompatible rhio version")]
+    // rename: ProtocolMismatch
     Foreign,
-    /// Anything else, in the library's words.
+    /// Any other failed dial, with the library's message.
     #[error("QUIC connection failed: {0}")]
     Dial(String),
 }
@@ -63,7 +51,7 @@ impl From<ConnectingError> for NetworkError {
         match &error {
             ConnectingError::ConnectionError { source: ConnectionError::TimedOut, .. } => Self::Silent,
             ConnectingError::ConnectionError { source: ConnectionError::ConnectionClosed(closed), .. }
-                if closed.error_code == TransportErrorCode::crypto(NO_PROTOCOL) =>
+                if closed.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
             {
                 Self::Foreign
             }

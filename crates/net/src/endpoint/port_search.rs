@@ -27,7 +27,7 @@ const RESPONSE_TIMEOUT: Duration = HOLD_OFF.saturating_add(Duration::from_millis
 pub(crate) enum Urgency {
     /// A link was just lost, and another replica may take over at any moment.
     Failover,
-    /// Nothing is known about the peer.
+    /// The peer has not failed recently.
     Normal,
     /// The peer has been down for several dials.
     Background,

@@ -9,16 +9,16 @@ use tokio::task::JoinSet;
 
 use super::error::NetworkError;
 
-/// How long it is waited for all names where some are known. A name server that is away takes longer to say nothing.
-const NAMES: Duration = Duration::from_secs(2);
+/// How long to wait for the remaining lookups if one has succeeded. An unreachable DNS server takes longer to time out.
+const LOOKUP_GRACE: Duration = Duration::from_secs(2);
 
-/// What names stand for, as far as somebody says so in time.
+/// The addresses of all endpoints that resolve in time. Fails if there are none.
 pub(crate) async fn resolve(endpoints: &[NodeEndpoint]) -> Result<Vec<SocketAddr>, NetworkError> {
-    let mut asked = JoinSet::new();
-    for (place, endpoint) in endpoints.iter().cloned().enumerate() {
-        asked.spawn(async move { (place, look_up(&endpoint).await) });
+    let mut lookups = JoinSet::new();
+    for (index, endpoint) in endpoints.iter().cloned().enumerate() {
+        lookups.spawn(async move { (index, look_up(&endpoint).await) });
     }
-    gather(asked, NAMES).await
+    gather(lookups, LOOKUP_GRACE).await
 }
 
 async fn look_up(endpoint: &NodeEndpoint) -> Result<Vec<SocketAddr>, String> {
@@ -26,22 +26,22 @@ async fn look_up(endpoint: &NodeEndpoint) -> Result<Vec<SocketAddr>, String> {
     found.map(Vec::from_iter).map_err(|error| format!("{endpoint}: {error}"))
 }
 
-/// The addresses that come, in the order of their names. After this time those that are there are enough.
+/// Collects the addresses in the order of their endpoints. After `grace`, it returns as soon as it has any.
 async fn gather(
-    mut asked: JoinSet<(usize, Result<Vec<SocketAddr>, String>)>,
-    patience: Duration,
+    mut lookups: JoinSet<(usize, Result<Vec<SocketAddr>, String>)>,
+    grace: Duration,
 ) -> Result<Vec<SocketAddr>, NetworkError> {
     let (mut found, mut failures) = (BTreeMap::new(), Vec::new());
-    let mut over = std::pin::pin!(tokio::time::sleep(patience));
+    let mut deadline = std::pin::pin!(tokio::time::sleep(grace));
     loop {
         tokio::select! {
-            answer = asked.join_next() => match answer {
-                Some(Ok((place, Ok(addresses)))) => drop(found.insert(place, addresses)),
+            joined = lookups.join_next() => match joined {
+                Some(Ok((index, Ok(addresses)))) => drop(found.insert(index, addresses)),
                 Some(Ok((_, Err(failure)))) => failures.push(failure),
                 Some(Err(_)) => {}
                 None => break,
             },
-            () = &mut over, if !found.is_empty() => break,
+            () = &mut deadline, if !found.is_empty() => break,
         }
     }
     let addresses: Vec<_> = found.into_values().flatten().collect();
@@ -57,19 +57,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_nobody_answers_for_holds_up_no_other_address() {
+    async fn hanging_lookup_does_not_hold_back_other_addresses() {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let mut asked = JoinSet::new();
-        asked.spawn(std::future::pending());
-        asked.spawn(async move { (2, Ok(vec![address(2)])) });
-        asked.spawn(async move { (1, Ok(vec![address(1)])) });
-        assert_eq!(soon(gather(asked, Duration::from_millis(100))).await.unwrap(), [address(1), address(2)]);
-        // Where there is no other, its answer is waited for.
-        let mut asked = JoinSet::new();
-        asked.spawn(async move {
+        let mut lookups = JoinSet::new();
+        lookups.spawn(std::future::pending());
+        lookups.spawn(async move { (2, Ok(vec![address(2)])) });
+        lookups.spawn(async move { (1, Ok(vec![address(1)])) });
+        assert_eq!(soon(gather(lookups, Duration::from_millis(100))).await.unwrap(), [address(1), address(2)]);
+        // The only lookup is awaited beyond the grace period.
+        let mut lookups = JoinSet::new();
+        lookups.spawn(async move {
             tokio::time::sleep(Duration::from_millis(50)).await;
             (0, Ok(vec![address(3)]))
         });
-        assert_eq!(soon(gather(asked, Duration::ZERO)).await.unwrap(), [address(3)]);
+        assert_eq!(soon(gather(lookups, Duration::ZERO)).await.unwrap(), [address(3)]);
     }
 }

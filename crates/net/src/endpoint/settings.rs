@@ -7,16 +7,15 @@ use rustls_pki_types::CertificateDer;
 
 pub use crate::congestion::LibraryController; // alias
 
-/// How this node takes part in the network. The default is directly, as fast as it can.
+/// The default is all addresses of the host, without relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transport {
     /// The address of every UDP socket; `None` for all addresses of the host.
     pub bind_address: Option<IpAddr>,
-    /// Whether batches are made smaller before they are sent.
     pub compression: Compression,
-    /// Addresses of relays, `https://…`, by which nodes reach each other that can't do so directly.
+    /// URLs of the relays that connect nodes without a direct path.
     pub relays: Vec<String>,
-    /// Who vouches for the relays, besides the authorities that browsers know.
+    /// CA certificates for the relays, in addition to the public roots.
     pub relay_roots: Vec<CertificateDer<'static>>,
 }
 

@@ -5,8 +5,8 @@ use iroh::endpoint::{ConnectingError, ConnectionError, PathId};
 use rhio_core::settings::net::NodeEndpoint;
 
 use super::*;
-use crate::congestion::controller::Observed;
-use crate::congestion::windows::STRANGER_WINDOW;
+use crate::congestion::controller::PathController;
+use crate::congestion::windows::UNADMITTED_WINDOW;
 
 const SOON: Duration = Duration::from_secs(10);
 const NETWORK: &str = "network";
@@ -28,7 +28,7 @@ async fn node(n: u8) -> (Network, mpsc::Receiver<Connection>) {
     Network::bind(&key(n), NETWORK, 0).await.expect("a free port")
 }
 
-/// Two connected endpoints: who dialled, who accepted.
+/// Two connected endpoints: the dialling one, then the accepting one.
 async fn pair() -> (Network, Connection, Network, Connection) {
     let (a, _) = node(1).await;
     let (b, mut incoming) = node(2).await;
@@ -37,35 +37,35 @@ async fn pair() -> (Network, Connection, Network, Connection) {
     (a, dialled, b, accepted)
 }
 
-fn is_ours(connection: &Connection) -> bool {
+fn has_own_controller(connection: &Connection) -> bool {
     let state = connection.quic().congestion_state(PathId::ZERO).expect("the first path");
-    state.into_any().is::<Observed>()
+    state.into_any().is::<PathController>()
 }
 
-/// How many bytes are sent until nothing more than signs of life is, however long the machine takes for them.
-async fn sent_until_still(from: &Connection, before: u64) -> u64 {
-    let (mut sent, mut still) = (0, 0);
-    while still < 5 {
+/// The bytes sent until only keep-alives follow, however slow the machine is.
+async fn sent_until_idle(from: &Connection, before: u64) -> u64 {
+    let (mut sent, mut idle_polls) = (0, 0);
+    while idle_polls < 5 {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let now = from.quic().stats().udp_tx.bytes - before;
-        still = if now > sent + 10_000 { 0 } else { still + 1 };
+        idle_polls = if now > sent + 10_000 { 0 } else { idle_polls + 1 };
         sent = now;
     }
     sent
 }
 
-/// Sends bytes over a new stream; returns what has arrived when nothing comes any more, or everything has.
-async fn carry(from: &Connection, to: &Connection, len: usize) -> usize {
-    let (mut send, _answers) = soon(from.open_bi()).await.expect("a stream");
+/// Sends `len` bytes on a new stream, and returns how many arrive.
+async fn transfer(from: &Connection, to: &Connection, len: usize) -> usize {
+    let (mut send, _unused) = soon(from.open_bi()).await.expect("a stream");
     let before = from.quic().stats().udp_tx.bytes;
     let writing = tokio::spawn(async move {
         let _ = send.write_all(&vec![7; len]).await;
         let _ = send.finish();
         let _ = send.stopped().await;
     });
-    let (_answers, mut recv) = soon(to.accept_bi()).await.expect("a stream");
+    let (_unused, mut recv) = soon(to.accept_bi()).await.expect("a stream");
     // Nothing is read until the sender has filled its window.
-    sent_until_still(from, before).await;
+    sent_until_idle(from, before).await;
     let mut arrived = 0;
     while let Ok(Some(chunk)) = soon(recv.read_chunk(1 << 20)).await {
         arrived += chunk.len();
@@ -75,52 +75,52 @@ async fn carry(from: &Connection, to: &Connection, len: usize) -> usize {
 }
 
 #[tokio::test]
-async fn who_dials_and_who_accepts_have_the_same_congestion_control_and_move_data_both_ways() {
+async fn both_ends_use_our_controller_and_transfer_data() {
     let (a, dialled, b, accepted) = pair().await;
-    assert!(is_ours(&dialled) && is_ours(&accepted));
+    assert!(has_own_controller(&dialled) && has_own_controller(&accepted));
     assert_eq!(dialled.quic().remote_id(), b.inner.id());
     assert_eq!(accepted.quic().remote_id(), a.inner.id());
     accepted.set_receive_window(b.share(1));
     let len = 3 << 20;
-    assert_eq!(carry(&dialled, &accepted, len).await, len);
-    assert_eq!(carry(&accepted, &dialled, len).await, len);
+    assert_eq!(transfer(&dialled, &accepted, len).await, len);
+    assert_eq!(transfer(&accepted, &dialled, len).await, len);
     a.close(SOON).await;
     b.close(SOON).await;
 }
 
-/// What has been accepted for sending while nobody reads: the windows are full then.
-async fn under_way(from: &Connection) -> usize {
-    let (mut send, _answers) = soon(from.open_bi()).await.expect("a stream");
+/// The bytes that are sent while the peer does not read, which fill its window.
+async fn fill_window(from: &Connection) -> usize {
+    let (mut send, _unused) = soon(from.open_bi()).await.expect("a stream");
     let before = from.quic().stats().udp_tx.bytes;
     let writing = tokio::spawn(async move { send.write_all(&vec![7; 40 << 20]).await });
-    let sent = sent_until_still(from, before).await;
+    let sent = sent_until_idle(from, before).await;
     writing.abort();
     usize::try_from(sent).expect("a few bytes")
 }
 
 #[tokio::test]
-async fn a_stranger_has_a_small_window_until_it_is_admitted() {
+async fn peer_has_a_small_window_until_it_is_admitted() {
     let (_a, dialled, b, accepted) = pair().await;
-    let sent = under_way(&dialled).await;
-    let (least, most) = (STRANGER_WINDOW as usize / 2, 2 * STRANGER_WINDOW as usize);
-    assert!((least..most).contains(&sent), "{sent} bytes were sent");
+    let sent = fill_window(&dialled).await;
+    let (min, max) = (UNADMITTED_WINDOW as usize / 2, 2 * UNADMITTED_WINDOW as usize);
+    assert!((min..max).contains(&sent), "{sent} bytes were sent");
     accepted.set_receive_window(b.share(1));
-    let sent = under_way(&dialled).await;
+    let sent = fill_window(&dialled).await;
     assert!(sent > 10 << 20, "{sent} bytes were sent");
 }
 
 #[tokio::test]
-async fn both_sides_have_windows_for_a_fast_and_long_path() {
+async fn both_ends_have_windows_for_a_large_bdp() {
     let (_a, dialled, b, accepted) = pair().await;
     accepted.set_receive_window(b.share(1));
     for from in [&dialled, &accepted] {
-        let sent = under_way(from).await;
-        assert!(sent >= 20_000_000, "{sent} bytes were sent, and nobody read");
+        let sent = fill_window(from).await;
+        assert!(sent >= 20_000_000, "{sent} bytes were sent without a read");
     }
 }
 
 #[tokio::test]
-async fn another_network_has_no_protocol_in_common() {
+async fn different_network_id_is_a_protocol_mismatch() {
     let (a, _) = node(1).await;
     let (b, mut incoming) = Network::bind(&key(2), "another", 0).await.expect("a free port");
     let error = a.dial(key(2).verifying_key().into(), &local(&b)).await.expect_err("another network");
@@ -129,14 +129,14 @@ async fn another_network_has_no_protocol_in_common() {
 }
 
 #[test]
-fn silence_is_told_from_other_failures() {
+fn timeout_is_distinguished_from_other_dial_errors() {
     let failed = |error: ConnectionError| NetworkError::from(ConnectingError::from(error));
     assert!(matches!(failed(ConnectionError::TimedOut), NetworkError::Silent));
     assert!(matches!(failed(ConnectionError::Reset), NetworkError::Dial(_)));
 }
 
 #[tokio::test]
-async fn who_answers_with_another_key_is_not_the_node() {
+async fn dial_fails_if_the_peer_has_another_key() {
     let (a, _) = node(1).await;
     let (b, _incoming) = node(2).await;
     assert!(a.dial(key(3).verifying_key().into(), &local(&b)).await.is_err());
@@ -170,8 +170,8 @@ async fn the_port_is_free_again_when_the_endpoint_is_dropped() {
     soon(free).await;
 }
 
-/// The first packets of so many handshakes, which nobody goes on with.
-async fn first_packets(count: u8) -> Vec<Vec<u8>> {
+/// The Initial packets of `count` handshakes that are never completed.
+async fn initial_packets(count: u8) -> Vec<Vec<u8>> {
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let endpoint = NodeEndpoint { host: "127.0.0.1".into(), port: socket.local_addr().expect("an address").port() };
     let (network, _) = node(99).await;
@@ -183,7 +183,7 @@ async fn first_packets(count: u8) -> Vec<Vec<u8>> {
     let mut buffer = [0; 2048];
     while found.len() < count.into() {
         let len = soon(socket.recv(&mut buffer)).await.expect("a packet");
-        // A long header of the kind Initial: flags, version, and the connection id that the first keys come from.
+        // An Initial packet starts with flags, the version, and the connection id from which its keys are derived.
         if buffer[0] & 0xf0 == 0xc0 {
             let id = buffer[6..6 + usize::from(buffer[5])].to_vec();
             found.entry(id).or_insert_with(|| buffer[..len].to_vec());
@@ -193,10 +193,10 @@ async fn first_packets(count: u8) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_flood_of_handshakes_from_many_addresses_disturbs_nobody() {
-    let flood = first_packets(24).await;
-    for (handshakes, enters) in [(4, false), (5, true)] {
-        let limits = Limits { handshakes, crowd: 4 };
+async fn handshake_flood_does_not_disturb_established_connections() {
+    let flood = initial_packets(24).await;
+    for (handshakes, is_accepted) in [(4, false), (5, true)] {
+        let limits = Limits { handshakes, retry_threshold: 4 };
         let alpns = Alpns::new(NETWORK, Version::LATEST);
         let (b, mut incoming) =
             Network::bind_with(&key(2), alpns, 0, &Transport::loopback(), limits).await.expect("a free port");
@@ -212,12 +212,12 @@ async fn a_flood_of_handshakes_from_many_addresses_disturbs_nobody() {
             socket.send_to(packet, target).expect("sent");
             sockets.push(socket);
         }
-        // Four handshakes are under way that will not end soon. Who shows its address gets in when there is a fifth.
+        // Four handshakes are stuck. A client that validates its address gets in only if there is a fifth slot.
         let (c, _) = node(3).await;
         let late =
             tokio::time::timeout(Duration::from_secs(2), c.dial(key(2).verifying_key().into(), &local(&b))).await;
-        assert_eq!(matches!(late, Ok(Ok(_))), enters, "{late:?}");
+        assert_eq!(matches!(late, Ok(Ok(_))), is_accepted, "{late:?}");
         let len = 3 << 20;
-        assert_eq!(carry(&dialled, &accepted, len).await, len);
+        assert_eq!(transfer(&dialled, &accepted, len).await, len);
     }
 }

@@ -1,4 +1,4 @@
-//! Keeps a connection with one node.
+//! The task that keeps a connection with one peer, and redials with backoff.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::report::Unconnected;
-use super::{Links, Purpose, REPEAT, path_probe};
+use super::{LOG_INTERVAL, Links, Purpose, path_probe};
 use crate::connection::{Connection, Ended};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::Urgency;
@@ -37,17 +37,17 @@ impl Purpose {
     fn backoff(self) -> Backoff {
         match self {
             Self::Wanted | Self::Named => Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
-            Self::Company => Backoff::new(MIN_BACKOFF, MAX_DISCOVERY_BACKOFF),
+            Self::Discovery => Backoff::new(MIN_BACKOFF, MAX_DISCOVERY_BACKOFF),
         }
     }
 }
 
 impl Links {
-    /// Keeps a connection with a node, for ever: dials when there is none, with backoff, and at once when other
-    /// addresses of it become known or a link with it is lost. One that is not wanted may have made the connection itself.
-    pub(super) async fn keep(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
+    /// Dials whenever there is no connection, until stopped. The backoff is skipped when the peer's addresses change or
+    /// a connection with it is lost. Except for [`Purpose::Wanted`], an inbound connection suffices.
+    pub(super) async fn keep_connected(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
         let mut wait = MIN_BACKOFF;
-        let mut failure_log = Throttle::new(REPEAT);
+        let mut failure_log = Throttle::new(LOG_INTERVAL);
         let mut failures: u32 = 0;
         loop {
             let endpoints = self.endpoints(&peer);
@@ -56,31 +56,31 @@ impl Links {
                 Urgency::Normal if failures >= DOWN_AFTER => Urgency::Background,
                 urgency => urgency,
             };
-            let theirs = self.get(&peer).filter(|_| purpose != Purpose::Wanted);
-            let is_theirs = theirs.is_some();
-            let connection = match theirs {
+            let existing = self.get(&peer).filter(|_| purpose != Purpose::Wanted);
+            let is_existing = existing.is_some();
+            let connection = match existing {
                 Some(connection) => Some(connection),
                 None => tokio::select! {
                     // The endpoint closes right after the stop, and that is no failed dial.
                     biased;
                     () = stop.cancelled() => return,
-                    () = self.moved(&peer, &endpoints) => {
+                    () = self.endpoints_changed(&peer, &endpoints) => {
                         failures = 0;
                         continue;
                     }
                     () = self.next_loss(&peer, loss), if urgency != Urgency::Failover => continue,
                     dialled = self.inner.network.dial_with(peer, &endpoints, urgency) => {
-                        self.note_dialled(peer, purpose, &endpoints, dialled, &mut failure_log)
+                        self.finish_dial(peer, purpose, &endpoints, dialled, &mut failure_log)
                     }
                 },
             };
             failures = if connection.is_some() { 0 } else { failures.saturating_add(1) };
             let mut is_rejected = false;
             if let Some(connection) = connection {
-                let begun = Instant::now();
+                let started = Instant::now();
                 let ended = tokio::select! {
                     () = stop.cancelled() => {
-                        if !is_theirs {
+                        if !is_existing {
                             close(&connection, CloseCode::Done);
                         }
                         return;
@@ -97,11 +97,11 @@ impl Links {
                         Ended::Silent
                     }
                 };
-                if begun.elapsed() > MAX_BACKOFF {
+                if started.elapsed() > MAX_BACKOFF {
                     wait = MIN_BACKOFF;
                 }
                 is_rejected = matches!(ended, Ended::ByPeer(code) if code != CloseCode::Done);
-                if purpose == Purpose::Company && ended == Ended::ByPeer(CloseCode::Refused) {
+                if purpose == Purpose::Discovery && ended == Ended::ByPeer(CloseCode::Refused) {
                     wait = REFUSAL_BACKOFF;
                 }
             }
@@ -111,15 +111,15 @@ impl Links {
             let jitter = Duration::from_millis(fastrand::u64(..=wait.as_millis() as u64 / 4));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.moved(&peer, &endpoints) => (wait, failures) = (MIN_BACKOFF, 0),
+                () = self.endpoints_changed(&peer, &endpoints) => (wait, failures) = (MIN_BACKOFF, 0),
                 () = self.next_loss(&peer, loss) => (wait, failures) = (MIN_BACKOFF, 0),
                 () = tokio::time::sleep(wait + jitter) => wait = purpose.backoff().after(wait),
             }
         }
     }
 
-    /// Takes over a connection that was made, or says why there is none.
-    fn note_dialled(
+    /// Registers a new connection, or records and logs why the dial failed.
+    fn finish_dial(
         &self,
         peer: PublicKey,
         purpose: Purpose,
@@ -135,8 +135,8 @@ impl Links {
             }
             Err(error) => error,
         };
-        let why = Unconnected::NotMade(error.to_string());
-        self.inner.records.lock().change(peer, |record| record.last_error = Some(why));
+        let failure = Unconnected::NotMade(error.to_string());
+        self.inner.records.lock().update(peer, |record| record.last_error = Some(failure));
         if matches!(error, NetworkError::Dial(_)) && self.recent_loss(&peer).is_some() {
             // A peer that is still shutting down aborts the handshake.
             debug!(peer = %peer, %error, "failed to reconnect to peer; retrying");
@@ -158,11 +158,11 @@ impl Links {
         None
     }
 
-    /// Waits until other addresses of a node are known than these.
-    async fn moved(&self, peer: &PublicKey, from: &[NodeEndpoint]) {
+    /// Waits until the peer's endpoints differ from `from`.
+    async fn endpoints_changed(&self, peer: &PublicKey, from: &[NodeEndpoint]) {
         let mut changed = self.changes();
         while self.endpoints(peer) == from {
-            // The sender is in here.
+            // It cannot fail while `self` holds the sender.
             let _ = changed.changed().await;
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rhio_core::id::PublicKey;
 use rhio_core::settings::net::NodeEndpoint;
 
-/// Whom this node knows.
+/// The peers as the configuration defines them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
     /// Nodes with the addresses to dial; some are known by key alone.
@@ -15,20 +15,21 @@ pub struct Directory {
     pub names: BTreeMap<PublicKey, String>,
     /// Any node of the network may connect.
     pub open: bool,
-    /// Nodes that some publication lists by itself.
+    /// Nodes that a publication lists as readers.
     pub allowed: BTreeSet<PublicKey>,
-    /// Nodes that a connection is kept with, because something is subscribed there.
+    /// Authors of subscriptions. A connection is kept with each.
     pub wanted: BTreeSet<PublicKey>,
-    /// Connections are kept with all of them, to hear where others are and to tell them where this node is.
+    /// Whether to keep connections with other known nodes too, to exchange peer records.
+    // rename: dials_known_peers
     pub keeps_company: bool,
-    /// Bytes per second that this node may send in all; `None` for as many as it can.
+    /// The node's total send rate limit, in bytes per second.
     pub max_rate: Option<u64>,
-    /// The same for single nodes.
+    /// Send rate limits for single peers, in bytes per second.
     pub max_rates: BTreeMap<PublicKey, u64>,
 }
 
 impl Directory {
-    /// Every node that it has by its key.
+    /// Every node whose key is configured.
     pub(super) fn known(&self) -> BTreeSet<PublicKey> {
         self.nodes.keys().chain(&self.allowed).chain(&self.wanted).copied().collect()
     }

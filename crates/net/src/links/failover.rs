@@ -26,7 +26,7 @@ pub(super) struct Loss {
 }
 
 impl Links {
-    pub(super) fn note_loss(&self, peer: PublicKey) {
+    pub(super) fn record_loss(&self, peer: PublicKey) {
         let mut losses = self.inner.losses.lock();
         losses.retain(|_, loss| loss.at.elapsed() < FAILOVER_WINDOW);
         let in_a_row = losses.get(&peer).map_or(1, |loss| loss.in_a_row + 1);

@@ -10,21 +10,15 @@ use crate::stream::{FrameReader, FrameWriter, StreamError, reject_unsupported};
 
 /// A stream that a peer opened.
 pub struct Incoming {
-    /// Who, by the connection's own authentication.
+    /// Authenticated by the QUIC handshake.
     pub peer: PublicKey,
-    /// The way back.
     pub writer: FrameWriter,
-    /// What it says.
     pub reader: FrameReader,
-    /// Its connection.
     pub connection: Connection,
 }
 
 impl Incoming {
     /// The kind of the request, if it is one that a capability adds. It stays unread.
-    ///
-    /// # Errors
-    /// When the stream breaks.
     pub async fn extension_kind(&mut self) -> Result<Option<u8>, StreamError> {
         if self.connection.version() < Version::V2 {
             return Ok(None);
@@ -33,10 +27,7 @@ impl Incoming {
     }
 
     /// Reads the request. `None` when there is nothing to serve: the stream is empty, or the request is unknown and the
-    /// stream has been reset with `Unsupported`.
-    ///
-    /// # Errors
-    /// As [`FrameReader::next`]. On protocol version 1 an unknown request is a violation.
+    /// stream has been reset with `Unsupported`. On protocol version 1 an unknown request is a violation.
     pub async fn request(&mut self) -> Result<Option<Frame>, StreamError> {
         match self.reader.next().await {
             Err(StreamError::Bad(error)) if self.connection.version() >= Version::V2 && is_unknown_request(&error) => {

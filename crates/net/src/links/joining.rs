@@ -1,7 +1,8 @@
-//! Both sides of a join. The joiner uses a connection of its own, which carries one request and is then closed.
+//! Both sides of a join, in which a new node redeems an invite token. The joiner uses a connection of its own, which
+//! carries one request and is then closed.
 //!
-//! While an invite is open, an unknown node gets a short time to send that request. Its connection is never registered, keeps
-//! the receive window of a stranger, and is sent nothing but a verdict.
+//! While an invite is open, an unknown node gets a short time to send that request. Its connection is never registered,
+//! keeps the small initial receive window, and is sent nothing but a verdict.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -26,7 +27,8 @@ use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
 /// Unknown nodes that are screened at once.
 pub(super) const MAX_CANDIDATES: usize = 32;
-/// How long a request may take to arrive. Shorter than `TAKEN`, so that a refused node never believes it is connected.
+/// How long a request may take to arrive. Shorter than `ADMISSION_TIMEOUT`, so that a refused node never believes it is
+/// connected.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the verdict may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -44,7 +46,6 @@ pub trait Inviter: Send + Sync {
 /// Why a join has no verdict.
 #[derive(Debug, Error)]
 pub enum JoinError {
-    /// No connection.
     #[error(transparent)]
     Dial(#[from] NetworkError),
     /// The inviter was rolled back.
@@ -76,10 +77,8 @@ impl Links {
         self.inner.network.relays()
     }
 
-    /// Presents a token to its inviter. Returns the verdict, and the endpoints that are worth dialling later.
-    ///
-    /// # Errors
-    /// When there is no verdict within 18 s.
+    /// Presents a token to its inviter, within 18 s. Returns the verdict, and the endpoints that are worth dialling
+    /// later.
     pub async fn join(&self, token: &Token) -> Result<(Verdict, Vec<NodeEndpoint>), JoinError> {
         let own: Vec<IpAddr> = self.own_addresses().iter().map(SocketAddr::ip).collect();
         let is_local = |ip: IpAddr| ip.is_loopback() || own.contains(&ip);
@@ -96,7 +95,8 @@ impl Links {
         if !is_same_host && !endpoints.iter().all(is_loopback) {
             endpoints.retain(|at| !is_loopback(at));
         }
-        let reply = timeout(REPLY_TIMEOUT, ask(&connection, token.proof())).await.unwrap_or(Err(StreamError::Timeout));
+        let reply =
+            timeout(REPLY_TIMEOUT, request_join(&connection, token.proof())).await.unwrap_or(Err(StreamError::Timeout));
         let verdict = match (reply, connection.close_reason()) {
             // Without an open invite it refuses every unknown node.
             (Err(_), Some(Ended::ByPeer(CloseCode::Refused))) => Ok(Verdict::Invalid),
@@ -107,16 +107,13 @@ impl Links {
         Ok((verdict?, endpoints))
     }
 
-    /// Answers a stream whose [`Incoming::extension_kind`] is a join request.
-    ///
-    /// # Errors
-    /// When the stream breaks, or the request is invalid or late.
+    /// Serves a stream whose [`Incoming::extension_kind`] is a join request.
     pub async fn serve_join(&self, mut incoming: Incoming) -> Result<(), StreamError> {
         let proof = timeout(REQUEST_TIMEOUT, read_proof(&mut incoming)).await.map_err(|_| StreamError::Timeout)??;
-        self.answer(incoming, proof).await
+        self.respond(incoming, proof).await
     }
 
-    async fn answer(&self, mut incoming: Incoming, proof: Proof) -> Result<(), StreamError> {
+    async fn respond(&self, mut incoming: Incoming, proof: Proof) -> Result<(), StreamError> {
         let reply = async {
             let verdict = match self.inviter() {
                 Some(inviter) => inviter.redeem(incoming.peer, proof).await,
@@ -144,7 +141,7 @@ impl Links {
         self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(async move {
             match timeout(REQUEST_TIMEOUT, first_request(peer, &connection)).await {
                 Ok(Some((incoming, proof))) => {
-                    if let Err(error) = links.answer(incoming, proof).await {
+                    if let Err(error) = links.respond(incoming, proof).await {
                         debug!(peer = %peer, %error, "failed to reply to a join request");
                     }
                     let _ = timeout(LINGER, connection.closed()).await;
@@ -159,7 +156,7 @@ impl Links {
     }
 }
 
-async fn ask(connection: &Connection, proof: Proof) -> Result<Verdict, StreamError> {
+async fn request_join(connection: &Connection, proof: Proof) -> Result<Verdict, StreamError> {
     let (mut writer, mut reader) = stream::open(connection).await?;
     writer.send_bytes(proof.encode()).await?;
     Ok(Verdict::decode(reader.next_raw(MAX_FRAME_LEN).await?)?)

@@ -7,7 +7,7 @@
 use futures_util::StreamExt;
 use iroh::endpoint::{PathEvent, SendStream};
 
-use crate::congestion::windows::IDLE;
+use crate::congestion::windows::IDLE_TIMEOUT;
 use crate::connection::Connection;
 
 /// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
@@ -33,5 +33,5 @@ pub(super) async fn send(connection: &Connection) -> Option<SendStream> {
 /// Waits for the acknowledgement of a probe. Returns `false` on timeout.
 pub(super) async fn probe(connection: &Connection) -> bool {
     let Some(send) = send(connection).await else { return true };
-    tokio::time::timeout(IDLE, send.stopped()).await.is_ok()
+    tokio::time::timeout(IDLE_TIMEOUT, send.stopped()).await.is_ok()
 }

@@ -1,4 +1,4 @@
-//! What is remembered of each peer, for whoever looks: kept in memory only.
+//! Statistics of each peer for the status and metrics. They are kept in memory only.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,16 +13,17 @@ use crate::connection::{Connection, Ended};
 use crate::protocol::{Capabilities, Version};
 use crate::savings::Saved;
 
-/// What a peer's connections did that are over, and how many there were.
+/// Counters over a peer's connections. The table holds those of closed connections; a report adds the open ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: PeerStats
 pub struct PeerRecord {
     /// Connections made, in either direction.
     pub connects: u64,
-    /// UDP payload that came through connections that are over.
+    /// UDP payload bytes received.
     pub received: u64,
-    /// UDP payload that went out through them.
+    /// UDP payload bytes sent.
     pub sent: u64,
-    /// Bytes that the peer did not have to send through them.
+    /// Bytes that the peer did not have to send.
     pub saved: Saved,
     /// Why the last attempt failed, or the last connection ended.
     pub last_error: Option<Unconnected>,
@@ -30,10 +31,13 @@ pub struct PeerRecord {
 
 /// Why there is no connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ConnectionFailure
 pub enum Unconnected {
-    /// The last one ended so.
+    /// The last connection was closed.
+    // rename: Closed
     Ended(Ended),
-    /// None could be made, for this reason.
+    /// The last dial failed, with this message.
+    // rename: Dial
     NotMade(String),
 }
 
@@ -47,63 +51,60 @@ impl fmt::Display for Unconnected {
 }
 
 impl Unconnected {
-    /// Whether the other node does not let this one in.
+    /// Whether the peer refused this node.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Ended(Ended::ByPeer(CloseCode::Refused)))
     }
 }
 
-/// The records, at most so many.
+/// The statistics of a bounded number of peers.
 #[derive(Debug)]
-pub struct PeerRecords {
-    of: HashMap<PublicKey, PeerRecord>,
+pub struct StatsTable {
+    peers: HashMap<PublicKey, PeerRecord>,
     max: usize,
 }
 
-impl PeerRecords {
-    /// None yet; strangers get no record once there are `max`.
+impl StatsTable {
+    /// Once `max` peers have an entry, further ones get none.
     pub fn new(max: usize) -> Self {
-        Self { of: HashMap::new(), max }
+        Self { peers: HashMap::new(), max }
     }
 
-    /// What is known of a peer.
     pub fn get(&self, peer: &PublicKey) -> PeerRecord {
-        self.of.get(peer).cloned().unwrap_or_default()
+        self.peers.get(peer).cloned().unwrap_or_default()
     }
 
-    /// Changes what is known of a peer.
-    pub fn change(&mut self, peer: PublicKey, change: impl FnOnce(&mut PeerRecord)) {
-        if self.of.len() < self.max || self.of.contains_key(&peer) {
-            change(self.of.entry(peer).or_default());
+    /// Updates a peer's entry, unless it has none and the table is full.
+    pub fn update(&mut self, peer: PublicKey, change: impl FnOnce(&mut PeerRecord)) {
+        if self.peers.len() < self.max || self.peers.contains_key(&peer) {
+            change(self.peers.entry(peer).or_default());
         }
     }
 }
 
-/// How a live connection is.
+/// A snapshot of an open connection.
 #[derive(Clone, Debug, PartialEq)]
+// rename: ConnectionStats
 pub struct Live {
     /// Whether this node dialled.
     pub dialled: bool,
-    /// Since when.
+    /// When it was established.
     pub since: SystemTime,
-    /// The address that is talked to: the peer's, or a relay's.
+    /// The remote address of the selected path: the peer's, or a relay's URL.
     pub remote: Option<String>,
-    /// Whether a relay is between the two.
     pub is_relayed: bool,
-    /// Round-trip time.
     pub round_trip: Option<Duration>,
-    /// Share of the packets sent there that were lost, without ACK-only packets and MTU probes; `None` before any arrived.
+    /// The fraction of sent packets that were lost, without ACK-only packets and MTU probes; `None` before the first
+    /// acknowledgement.
     pub loss: Option<f64>,
-    /// Bytes per second that the path there is thought to carry.
+    /// The estimated send bandwidth, in bytes per second.
     pub rate: Option<u64>,
-    /// The protocol version.
     pub version: Version,
     /// The peer's capabilities; `None` until they arrive.
     pub capabilities: Option<Capabilities>,
 }
 
 impl Live {
-    /// Looks at a connection.
     pub fn of(connection: &Connection, dialled: bool, since: SystemTime) -> Self {
         let paths = connection.quic().paths();
         let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
@@ -126,26 +127,25 @@ impl Live {
     }
 }
 
-/// UDP payload of a connection: received, sent.
+/// The UDP payload bytes that a connection has received and sent.
 pub fn traffic(connection: &Connection) -> (u64, u64) {
     let stats = connection.quic().stats();
     (stats.udp_rx.bytes, stats.udp_tx.bytes)
 }
 
-/// A peer as it is now.
+/// The current state of one peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerReport {
-    /// Which one.
     pub peer: PublicKey,
     /// Whether the configuration names it.
     pub known: bool,
-    /// The addresses of it that are configured.
+    /// Its configured addresses.
     pub addresses: Vec<String>,
-    /// The others that are known of it, and how each became known.
+    /// Its discovered addresses.
     pub discovered: Vec<(SocketAddr, Origin)>,
-    /// Whether something is subscribed there.
+    /// Whether it is the author of a subscription.
     pub wanted: bool,
-    /// The connection, when there is one.
+    /// The preferred open connection.
     pub live: Option<Live>,
     /// Sums over all connections.
     pub record: PeerRecord,
@@ -156,12 +156,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_get_no_record_once_there_are_too_many() {
-        let mut records = PeerRecords::new(1);
+    fn full_table_ignores_new_peers() {
+        let mut table = StatsTable::new(1);
         let [a, b] = [1, 2].map(|n| p2panda_core::SigningKey::from_bytes(&[n; 32]).verifying_key().into());
-        records.change(a, |record| record.connects += 1);
-        records.change(b, |record| record.connects += 1);
-        records.change(a, |record| record.connects += 1);
-        assert_eq!((records.get(&a).connects, records.get(&b).connects), (2, 0));
+        table.update(a, |record| record.connects += 1);
+        table.update(b, |record| record.connects += 1);
+        table.update(a, |record| record.connects += 1);
+        assert_eq!((table.get(&a).connects, table.get(&b).connects), (2, 0));
     }
 }

@@ -75,9 +75,6 @@ impl Capabilities {
     }
 
     /// Reads exactly one frame. Invalid names are skipped, so the result is safe to print.
-    ///
-    /// # Errors
-    /// When it is another frame, or breaks its layout or a bound.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         let mut payload = Decoder::new(payload_of(KIND, frame)?);
         let (mut names, mut count) = (BTreeSet::new(), 0);

@@ -16,7 +16,7 @@ use super::extension;
 use operation::Previous;
 use section::History;
 
-/// The capability's name.
+/// The node accepts [`KIND`].
 pub const CAPABILITY: &str = "compact-batches";
 /// The frame's kind.
 pub const KIND: u8 = 37;
@@ -69,7 +69,7 @@ impl Encoder {
         Some(extension::encode(KIND, &out))
     }
 
-    /// Frees the history. The next frame tells the receiver.
+    /// Frees the history. The next frame resets the receiver's too.
     pub fn release(&mut self) {
         self.history = History::default();
     }
@@ -95,9 +95,6 @@ pub struct Decoder {
 
 impl Decoder {
     /// Rebuilds a batch from a frame's payload. An error ends the stream.
-    ///
-    /// # Errors
-    /// When the payload breaks its layout or a bound.
     pub fn decode(&mut self, payload: Bytes) -> Result<Decoded, DecodeError> {
         let wire_len = payload.len();
         let mut reader = codec::Decoder::new(payload);

@@ -4,7 +4,7 @@ use rhio_core::codec::DecodeError;
 
 use crate::priority::Priority;
 
-/// The capability's name.
+/// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "content-priority";
 /// The kind of the request frame.
 pub const REQUEST: u8 = 20;
@@ -27,9 +27,6 @@ pub fn encode(priority: Priority) -> [u8; PAYLOAD_LEN] {
 }
 
 /// Reads a request's payload. An unknown priority is the lowest.
-///
-/// # Errors
-/// When it is not one byte.
 pub fn decode(payload: &[u8]) -> Result<Priority, DecodeError> {
     match payload {
         [2] => Ok(Priority::User),

@@ -25,11 +25,10 @@ pub const MAX_RESPONSE_LEN: usize = 32 * (MAX_BLOCKS as usize + 2 * 64);
 /// The payload of a [`REQUEST`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HashRequest {
-    /// The blob.
     pub hash: BlobHash,
     /// From one to [`MAX_BLOCKS`] blocks.
     pub blocks: Range<u64>,
-    /// That of the transfer that needs them.
+    /// The priority of the transfer that needs the hashes.
     pub priority: Priority,
 }
 
@@ -45,10 +44,7 @@ impl HashRequest {
         [&self.hash.as_bytes()[..], &first.to_be_bytes(), &count.to_be_bytes(), &priority].concat()
     }
 
-    /// Reads a payload.
-    ///
-    /// # Errors
-    /// When it has another length, or the number of blocks is out of bounds.
+    /// Decodes a payload. Fails if it has another length, or the number of blocks is out of bounds.
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
         let (mut payload, what) = (Decoder::new(payload), "range of blocks");
         let hash = BlobHash::from_bytes(payload.array32("blob hash")?);

@@ -44,9 +44,6 @@ pub fn encode(bucket: &str, key: &ObjectKey, epoch: Option<u64>) -> Vec<u8> {
 }
 
 /// Reads the request's payload.
-///
-/// # Errors
-/// When it is truncated, or a name is invalid.
 pub fn decode(payload: Bytes) -> Result<(String, ObjectKey, Option<u64>), DecodeError> {
     let mut payload = Decoder::new(payload);
     let bucket = payload.string16(MAX_BUCKET_LEN, "bucket")?;

@@ -26,9 +26,6 @@ pub fn encode(kind: u8, payload: &[u8]) -> Bytes {
 }
 
 /// The payload of exactly one frame.
-///
-/// # Errors
-/// When the frame is of another kind or malformed, or its payload exceeds `max_len`.
 pub fn decode(kind: u8, max_len: usize, frame: Bytes) -> Result<Bytes, DecodeError> {
     let payload = payload_of(kind, frame)?;
     if payload.len() > max_len {

@@ -31,9 +31,6 @@ pub struct Header {
 
 impl Header {
     /// Reads the header of a [`Frame`].
-    ///
-    /// # Errors
-    /// For another frame format, an unknown kind, or a length above the bound.
     pub fn decode(bytes: [u8; HEADER_LEN], version: Version) -> Result<Self, DecodeError> {
         let header = Self::unchecked(bytes, version)?;
         let fields = if header.has_fields { MAX_FIELDS_OVERHEAD } else { 0 };
@@ -42,9 +39,6 @@ impl Header {
     }
 
     /// Reads the `len` bytes that follow the header.
-    ///
-    /// # Errors
-    /// When the fields or the frame break their layout or a bound.
     pub fn frame(self, payload: Bytes) -> Result<Frame, DecodeError> {
         let payload = self.skip_fields(payload)?;
         Frame::decode(self.plain(payload.len())?, payload)
@@ -100,8 +94,11 @@ pub(super) fn payload_of(kind: u8, frame: Bytes) -> Result<Bytes, DecodeError> {
     rest.finish().map(|()| payload)
 }
 
-/// Whether a stream's first frame failed to decode because it asks for something that a later release added: a kind of frame,
-/// or a kind of log in `Watch`, `Seek` or `Pull`.
+/// Whether a stream's first frame failed to decode because it asks for something that a later release added: a kind of
+/// frame, or a kind of log in `Watch`, `Seek` or `Pull`.
+///
+/// rhio-core's released `DecodeError` has no variant for these, so this matches its field names. The tests below pin
+/// each one.
 pub fn is_unknown_request(error: &DecodeError) -> bool {
     matches!(error, DecodeError::Invalid("frame kind" | "kind of interest" | "kind of pull"))
 }

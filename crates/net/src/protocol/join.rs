@@ -9,7 +9,7 @@ use rhio_core::wire::HEADER_LEN;
 use super::extension;
 use super::header::payload_of;
 
-/// The capability's name.
+/// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "join";
 /// Most bytes of either frame, with its header.
 pub const MAX_FRAME_LEN: usize = extension::max_frame_len(32);
@@ -44,9 +44,6 @@ impl Proof {
     }
 
     /// Reads exactly one request frame.
-    ///
-    /// # Errors
-    /// When it is another frame, or breaks its layout.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         let mut payload = Decoder::new(payload_of(REQUEST, frame)?);
         let proof = payload.array32("proof")?;
@@ -74,9 +71,6 @@ impl Verdict {
     }
 
     /// Reads exactly one reply frame.
-    ///
-    /// # Errors
-    /// When it is another frame, or breaks its layout.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         let mut payload = Decoder::new(payload_of(REPLY, frame)?);
         let code = payload.u8("verdict")?;

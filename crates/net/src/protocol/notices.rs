@@ -1,4 +1,4 @@
-//! The stream on which an author tells a subscriber what its publications do not deliver. The payloads are JSON.
+//! The stream on which an author reports to a subscriber what its publications do not deliver. The payloads are JSON.
 
 /// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "publication-notices";

@@ -1,5 +1,5 @@
-//! The notice with which a subscriber tells an author that it stores only part of a bucket. Its payload is the bucket's
-//! name. It has no response, and holds until the subscriber ends the stream.
+//! A subscriber's notice to an author that it stores only part of a bucket. The payload is the bucket's name. It has no
+//! response, and holds until the subscriber ends the stream.
 
 /// The node accepts [`NOTICE`].
 pub const CAPABILITY: &str = "partial-replica";

@@ -21,7 +21,7 @@ pub const BACKLOG: &str = "consumer-backlog";
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
-/// Service and capability: a random id that tells processes with one key apart.
+/// Service and capability: a random id that distinguishes processes with the same key.
 pub const INSTANCE: &str = "instance-id";
 /// Service and capability: the author's signed statements of which records it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";

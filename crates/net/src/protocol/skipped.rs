@@ -1,5 +1,5 @@
-//! The notice with which a subscriber tells a queue's author that it has skipped messages up to a position. It follows the
-//! `Pull`, before any `Applied`. Its payload is the sequence u64 and the timestamp u64.
+//! A subscriber's notice to a queue's author that it has skipped messages up to a position. It follows the `Pull`,
+//! before any `Applied`. The payload is the sequence u64 and the timestamp u64.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder};
@@ -19,9 +19,6 @@ pub fn encode(through: Position) -> Vec<u8> {
 }
 
 /// Reads the payload.
-///
-/// # Errors
-/// When it is too short.
 pub fn decode(payload: Bytes) -> Result<Position, DecodeError> {
     let mut payload = Decoder::new(payload);
     Ok(Position { seq: SourceSeq(payload.u64("sequence")?), time: payload.u64("timestamp")? })

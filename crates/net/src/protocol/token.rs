@@ -33,15 +33,14 @@ pub enum TokenError {
 /// What a node needs to join the inviter.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// Who issued it.
     pub inviter: PublicKey,
     /// See [`network_check`](Self::network_check).
     pub network: u64,
     /// In milliseconds since the Unix epoch, by the inviter's clock.
     pub expires: u64,
-    /// Random.
+    /// See [`Self::random_secret`].
     pub secret: [u8; 32],
-    /// Where the inviter is.
+    /// The inviter's addresses.
     pub endpoints: Vec<NodeEndpoint>,
     /// The inviter's relays.
     pub relays: Vec<String>,
@@ -59,7 +58,7 @@ impl Token {
     /// Most bytes of the text.
     pub const MAX_LEN: usize = 12 * 1024;
 
-    /// Tells networks apart without naming them.
+    /// A hash that distinguishes networks without revealing their ids.
     pub fn network_check(network_id: &str) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = blake3::derive_key("rhio invite network", network_id.as_bytes());
         u64::from_be_bytes([a, b, c, d, e, f, g, h])
@@ -76,20 +75,15 @@ impl Token {
         Proof(blake3::derive_key("rhio invite proof", &self.body()))
     }
 
-    /// The text.
-    ///
-    /// # Errors
-    /// When [`parse`](Self::parse) would refuse it: too many addresses, or an invalid one.
+    /// Encodes the token as text. Fails if [`parse`](Self::parse) would refuse it: too many addresses, or an invalid
+    /// one.
     pub fn encode(&self) -> Result<String, TokenError> {
         self.check()?;
         let body = self.body();
         Ok(format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&[&body[..], &checksum(&body)].concat())))
     }
 
-    /// Reads the text. Hosts and relays of the result are safe to print.
-    ///
-    /// # Errors
-    /// When it is not exactly what [`encode`](Self::encode) returns.
+    /// Parses exactly what [`encode`](Self::encode) returns. Hosts and relays of the result are safe to print.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
         let encoded = text.strip_prefix(PREFIX).ok_or(TokenError::Prefix)?;
         if text.len() > Self::MAX_LEN {

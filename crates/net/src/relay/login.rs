@@ -29,10 +29,8 @@ pub fn verify_session(header: &[u8], export: impl FnOnce(&[u8], &[u8]) -> Option
     (suffix == expected && key.verify(signed, &signature)).then(|| key.into())
 }
 
-/// The key that signed the challenge together with one of `urls`, which come from [`signed_url`].
-///
-/// # Errors
-/// [`DecodeError::Signature`] when it signed something else, such as the URL of another relay.
+/// The key that signed the challenge together with one of `urls`, which come from [`signed_url`]. Fails with
+/// [`DecodeError::Signature`] if it signed anything else, such as the URL of another relay.
 pub fn verify_url(message: &[u8], challenge: &[u8; CHALLENGE_LEN], urls: &[String]) -> Result<PublicKey, DecodeError> {
     let Some((key, signature, [])) = message.strip_prefix(&[CLIENT_AUTH]).and_then(split_signed) else {
         return Err(DecodeError::Message);

@@ -1,11 +1,11 @@
-//! The library's connections to relays go through this process, as through an HTTP proxy.
+//! A local HTTP proxy through which iroh connects to relays.
 //!
-//! The library keeps some packets for each relay. It drops them while it connects, but not when a relay refuses at once, and
-//! then sends nothing to any other relay until it has forgotten that one, a minute later. So nobody is refused here: a
-//! connection waits for a relay that is away. That is also how the relay is found again the moment it is back.
+//! iroh queues a few packets for each relay. It drops them while it is connecting, but not if the connection is refused
+//! at once. The full queue then blocks sends to every other relay for a minute. This proxy therefore holds a CONNECT
+//! request open while its relay is down, and retries. That also reconnects as soon as the relay is back.
 //!
-//! The library measures on the same way how far each relay is. For that it asks for a connection too, or, where a relay has no
-//! TLS, for a page. It waits for the answers before it chooses one, so a page is refused at once when its relay is away.
+//! iroh measures each relay's latency through the proxy too: with CONNECT, or with GET if the relay has no TLS. It
+//! waits for all results before it chooses a relay, so a GET is not retried.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,42 +20,42 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long a connection waits for its relay. The library gives up after 10 s, with the handshakes that follow, and has
-/// dropped what it keeps after 3.
-const PATIENCE: Duration = Duration::from_secs(6);
-/// How long one attempt may take, and the wait until the next.
-const ATTEMPT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(250));
-/// Time for the library to say where it wants to go.
-const REQUEST: Duration = Duration::from_secs(5);
-/// Bytes of the longest request.
-const MAX_REQUEST: usize = 2048;
-/// Connections at once. There is one for each relay, and one that takes its place.
+/// How long a CONNECT waits for its relay. iroh drops its queued packets after 3 s, and times out after 10 s including
+/// the handshakes that follow.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The timeout of one TCP connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long iroh may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_REQUEST_LEN: usize = 2048;
+/// Each relay has one connection, and briefly a second one that replaces it.
 const MAX_CONNECTIONS: usize = 64;
-/// Bytes that are carried at once.
-const BUFFER: usize = 64 * 1024;
+/// The copy buffer of each direction.
+const BUFFER_LEN: usize = 64 * 1024;
 
-/// An open port of this machine's own.
+/// The proxy, bound to a loopback port.
 #[derive(Debug)]
-pub(crate) struct Detour {
+pub(crate) struct RelayProxy {
     listener: TcpListener,
     address: RelayUrl,
-    /// Host and port of each relay. It leads nowhere else.
+    /// `host:port` of each relay. Other targets are refused.
     relays: BTreeSet<String>,
 }
 
-impl Detour {
+impl RelayProxy {
     pub(crate) async fn bind(relays: &[RelayUrl]) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = format!("http://{}", listener.local_addr()?).parse().map_err(io::Error::other)?;
-        Ok(Self { listener, address, relays: relays.iter().filter_map(place).collect() })
+        Ok(Self { listener, address, relays: relays.iter().filter_map(authority).collect() })
     }
 
-    /// What the library takes for a proxy.
+    /// The proxy URL to configure in iroh.
     pub(crate) fn address(&self) -> &RelayUrl {
         &self.address
     }
 
-    /// Carries connections until stopped.
+    /// Serves connections until stopped.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let Self { listener, relays, .. } = self;
         let (relays, slots) = (Arc::new(relays), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
@@ -65,15 +65,15 @@ impl Detour {
                 () = stop.cancelled() => return,
                 accepted = listener.accept() => accepted,
             };
-            let Ok((near, _)) = accepted else {
+            let Ok((client, _)) = accepted else {
                 // Out of file descriptors, most likely.
-                sleep(ATTEMPT.1).await;
+                sleep(RETRY_INTERVAL).await;
                 continue;
             };
             let (relays, stop) = (Arc::clone(&relays), stop.clone());
             tokio::spawn(async move {
-                let carried = stop.run_until_cancelled(carry(near, &relays)).await;
-                if let Some(Err(error)) = carried {
+                let forwarded = stop.run_until_cancelled(forward(client, &relays)).await;
+                if let Some(Err(error)) = forwarded {
                     tracing::debug!(%error, "relay connection ended");
                 }
                 drop(slot);
@@ -82,54 +82,54 @@ impl Detour {
     }
 }
 
-/// Host and port, as the library asks for them.
-fn place(relay: &RelayUrl) -> Option<String> {
+/// `host:port`, as in a CONNECT request.
+fn authority(relay: &RelayUrl) -> Option<String> {
     Some(format!("{}:{}", relay.host_str()?, relay.port_or_known_default()?))
 }
 
-async fn carry(mut near: TcpStream, relays: &BTreeSet<String>) -> io::Result<()> {
-    near.set_nodelay(true)?;
-    let (asked, page) = timeout(REQUEST, request(&mut near)).await??;
-    let Some(relay) = relays.get(&asked) else {
-        return near.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
+async fn forward(mut client: TcpStream, relays: &BTreeSet<String>) -> io::Result<()> {
+    client.set_nodelay(true)?;
+    let (target, get_request) = timeout(REQUEST_TIMEOUT, read_request(&mut client)).await??;
+    let Some(relay) = relays.get(&target) else {
+        return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
     };
-    let begun = Instant::now();
-    let mut far = loop {
-        let error = match timeout(ATTEMPT.0, TcpStream::connect(relay)).await {
-            Ok(Ok(far)) => break far,
+    let started = Instant::now();
+    let mut upstream = loop {
+        let error = match timeout(CONNECT_TIMEOUT, TcpStream::connect(relay)).await {
+            Ok(Ok(upstream)) => break upstream,
             Ok(Err(error)) => error,
-            Err(late) => late.into(),
+            Err(elapsed) => elapsed.into(),
         };
-        if page.is_some() || begun.elapsed() >= PATIENCE {
-            near.write_all(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n").await?;
+        if get_request.is_some() || started.elapsed() >= RELAY_TIMEOUT {
+            client.write_all(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n").await?;
             return Err(error);
         }
-        sleep(ATTEMPT.1).await;
+        sleep(RETRY_INTERVAL).await;
     };
-    far.set_nodelay(true)?;
-    match page {
-        Some(request) => far.write_all(&request).await?,
-        None => near.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?,
+    upstream.set_nodelay(true)?;
+    match get_request {
+        Some(request) => upstream.write_all(&request).await?,
+        None => client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?,
     }
-    tokio::io::copy_bidirectional_with_sizes(&mut near, &mut far, BUFFER, BUFFER).await?;
+    tokio::io::copy_bidirectional_with_sizes(&mut client, &mut upstream, BUFFER_LEN, BUFFER_LEN).await?;
     Ok(())
 }
 
-/// Reads a request with its header: for which relay it is, and when it is for a page, all of it. Nothing may follow before it is
-/// answered.
-async fn request(near: &mut TcpStream) -> io::Result<(String, Option<Vec<u8>>)> {
+/// Reads a request's head. Returns its `host:port`, and for a GET also the bytes to forward. The client must send
+/// nothing more before the response.
+async fn read_request(client: &mut TcpStream) -> io::Result<(String, Option<Vec<u8>>)> {
     let mut text = Vec::new();
     while !text.ends_with(b"\r\n\r\n") {
-        if text.len() >= MAX_REQUEST || near.read_buf(&mut text).await? == 0 {
+        if text.len() >= MAX_REQUEST_LEN || client.read_buf(&mut text).await? == 0 {
             return Err(io::ErrorKind::InvalidData.into());
         }
     }
-    let mut words = text.split(|byte| *byte == b' ');
-    match (words.next(), words.next().map(std::str::from_utf8)) {
-        (Some(b"CONNECT"), Some(Ok(place))) => Ok((place.to_owned(), None)),
+    let mut parts = text.split(|byte| *byte == b' ');
+    match (parts.next(), parts.next().map(std::str::from_utf8)) {
+        (Some(b"CONNECT"), Some(Ok(authority))) => Ok((authority.to_owned(), None)),
         (Some(b"GET"), Some(Ok(url))) => {
-            let place = url.parse().ok().as_ref().and_then(place);
-            Ok((place.ok_or(io::ErrorKind::InvalidData)?, Some(text)))
+            let authority = url.parse().ok().as_ref().and_then(authority);
+            Ok((authority.ok_or(io::ErrorKind::InvalidData)?, Some(text)))
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -139,68 +139,70 @@ async fn request(near: &mut TcpStream) -> io::Result<(String, Option<Vec<u8>>)> 
 mod tests {
     use super::*;
 
-    async fn ask(detour: &Detour, place: &str) -> TcpStream {
-        let port = detour.address.port().expect("a port");
-        let mut near = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("a connection");
-        near.write_all(format!("CONNECT {place} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).await.expect("written");
-        near
+    async fn send_connect(proxy: &RelayProxy, authority: &str) -> TcpStream {
+        let port = proxy.address.port().expect("a port");
+        let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("a connection");
+        client.write_all(format!("CONNECT {authority} HTTP/1.1\r\nhost: x\r\n\r\n").as_bytes()).await.expect("written");
+        client
     }
 
-    async fn answer(near: &mut TcpStream) -> String {
+    async fn read_status(client: &mut TcpStream) -> String {
         let mut text = [0; 12];
-        timeout(PATIENCE, near.read_exact(&mut text)).await.expect("in time").expect("an answer");
+        timeout(RELAY_TIMEOUT, client.read_exact(&mut text)).await.expect("in time").expect("a response");
         String::from_utf8_lossy(&text).into_owned()
     }
 
     #[tokio::test]
-    async fn a_connection_waits_for_a_relay_that_is_away_and_leads_nowhere_else() {
+    async fn connect_waits_for_its_relay_and_other_targets_are_refused() {
         let taken = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let place = taken.local_addr().expect("an address").to_string();
+        let authority = taken.local_addr().expect("an address").to_string();
         drop(taken);
-        let relay = format!("http://{place}").parse().expect("an address");
-        let detour = Detour::bind(&[relay]).await.expect("a port");
-        let (mut near, mut other) = (ask(&detour, &place).await, ask(&detour, "127.0.0.1:22").await);
+        let relay = format!("http://{authority}").parse().expect("an address");
+        let proxy = RelayProxy::bind(&[relay]).await.expect("a port");
+        let (mut client, mut other) =
+            (send_connect(&proxy, &authority).await, send_connect(&proxy, "127.0.0.1:22").await);
         let stop = CancellationToken::new();
-        tokio::spawn(detour.run(stop.clone()));
-        assert_eq!(answer(&mut other).await, "HTTP/1.1 403");
-        let early = timeout(Duration::from_millis(600), near.peek(&mut [0])).await;
-        assert!(early.is_err(), "nobody is refused yet");
-        let relay = TcpListener::bind(&place).await.expect("the port is free again");
-        let (mut far, _) = timeout(PATIENCE, relay.accept()).await.expect("in time").expect("a connection");
-        assert_eq!(answer(&mut near).await, "HTTP/1.1 200");
-        far.write_all(b"12345678").await.expect("written");
+        tokio::spawn(proxy.run(stop.clone()));
+        assert_eq!(read_status(&mut other).await, "HTTP/1.1 403");
+        let early = timeout(Duration::from_millis(600), client.peek(&mut [0])).await;
+        assert!(early.is_err(), "the request is still pending");
+        let relay = TcpListener::bind(&authority).await.expect("the port is free again");
+        let (mut upstream, _) = timeout(RELAY_TIMEOUT, relay.accept()).await.expect("in time").expect("a connection");
+        assert_eq!(read_status(&mut client).await, "HTTP/1.1 200");
+        upstream.write_all(b"12345678").await.expect("written");
         let mut text = [0; 7 + 8];
-        timeout(PATIENCE, near.read_exact(&mut text)).await.expect("in time").expect("bytes");
+        timeout(RELAY_TIMEOUT, client.read_exact(&mut text)).await.expect("in time").expect("bytes");
         assert_eq!(&text, b" OK\r\n\r\n12345678");
         stop.cancel();
     }
 
     #[tokio::test]
-    async fn a_page_is_asked_for_where_a_relay_is_and_not_waited_for() {
+    async fn get_is_forwarded_and_fails_at_once_if_the_relay_is_down() {
         let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let place = relay.local_addr().expect("an address");
-        let detour = Detour::bind(&[format!("http://{place}").parse().expect("an address")]).await.expect("a port");
-        let port = detour.address.port().expect("a port");
+        let authority = relay.local_addr().expect("an address");
+        let proxy =
+            RelayProxy::bind(&[format!("http://{authority}").parse().expect("an address")]).await.expect("a port");
+        let port = proxy.address.port().expect("a port");
         let stop = CancellationToken::new();
-        tokio::spawn(detour.run(stop.clone()));
+        tokio::spawn(proxy.run(stop.clone()));
         let get = async |url: String| {
-            let mut near = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("a connection");
+            let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("a connection");
             let request = format!("GET {url} HTTP/1.1\r\nhost: x\r\n\r\n");
-            near.write_all(request.as_bytes()).await.expect("written");
-            (near, request)
+            client.write_all(request.as_bytes()).await.expect("written");
+            (client, request)
         };
-        let (mut near, request) = get(format!("http://{place}/ping")).await;
-        let (mut far, _) = timeout(PATIENCE, relay.accept()).await.expect("in time").expect("a connection");
+        let (mut client, request) = get(format!("http://{authority}/ping")).await;
+        let (mut upstream, _) = timeout(RELAY_TIMEOUT, relay.accept()).await.expect("in time").expect("a connection");
         let mut arrived = vec![0; request.len()];
-        timeout(PATIENCE, far.read_exact(&mut arrived)).await.expect("in time").expect("a request");
+        timeout(RELAY_TIMEOUT, upstream.read_exact(&mut arrived)).await.expect("in time").expect("a request");
         assert_eq!(arrived, request.as_bytes());
-        far.write_all(b"HTTP/1.1 204").await.expect("written");
-        assert_eq!(answer(&mut near).await, "HTTP/1.1 204");
-        assert_eq!(answer(&mut get("http://127.0.0.1:22/ping".to_owned()).await.0).await, "HTTP/1.1 403");
-        drop((relay, far));
-        let begun = Instant::now();
-        assert_eq!(answer(&mut get(format!("http://{place}/ping")).await.0).await, "HTTP/1.1 502");
-        assert!(begun.elapsed() < PATIENCE);
+        upstream.write_all(b"HTTP/1.1 204").await.expect("written");
+        assert_eq!(read_status(&mut client).await, "HTTP/1.1 204");
+        assert_eq!(read_status(&mut get("http://127.0.0.1:22/ping".to_owned()).await.0).await, "HTTP/1.1 403");
+        drop((relay, upstream));
+        let started = Instant::now();
+        assert_eq!(read_status(&mut get(format!("http://{authority}/ping")).await.0).await, "HTTP/1.1 502");
+        assert!(started.elapsed() < RELAY_TIMEOUT);
         stop.cancel();
     }
 }

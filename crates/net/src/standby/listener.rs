@@ -46,7 +46,7 @@ impl Listener {
         if address.is_ipv6() {
             sockopt::set_ipv6_v6only(&socket, true)?;
         }
-        let _ = sockopt::set_socket_recv_buffer_size(&socket, buffers::WANTED);
+        let _ = sockopt::set_socket_recv_buffer_size(&socket, buffers::REQUESTED_SIZE);
         rustix::net::bind(&socket, &address)?;
         let socket = std::net::UdpSocket::from(socket);
         // This also makes the socket non-blocking.

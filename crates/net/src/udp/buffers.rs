@@ -1,23 +1,21 @@
-//! How much the system keeps of what arrives before anybody reads it, and of what is to be sent.
+//! Sizes of the kernel's UDP socket buffers.
 
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 
 use rustix::net::sockopt;
 
-/// What the library asks for, for its own socket.
-pub(crate) const WANTED: usize = 7 * 1024 * 1024;
-/// With less, packets are lost at high rates whenever the machine is busy for a few milliseconds.
+/// The size in bytes that the QUIC library requests for its socket.
+pub(crate) const REQUESTED_SIZE: usize = 7 * 1024 * 1024;
+/// With a smaller buffer, a scheduling delay of a few milliseconds drops packets at high rates.
+// rename: RECOMMENDED_SIZE
 pub const ENOUGH: usize = 1024 * 1024;
 
-/// Bytes that a socket gets for what arrives and for what it sends.
-///
-/// # Errors
-/// When the system gives no socket.
+/// The sizes of the receive and the send buffer that the kernel grants, in bytes.
 pub fn granted() -> io::Result<(usize, usize)> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-    sockopt::set_socket_recv_buffer_size(&socket, WANTED)?;
-    sockopt::set_socket_send_buffer_size(&socket, WANTED)?;
-    // Linux doubles what it grants, for what it needs itself.
+    sockopt::set_socket_recv_buffer_size(&socket, REQUESTED_SIZE)?;
+    sockopt::set_socket_send_buffer_size(&socket, REQUESTED_SIZE)?;
+    // Linux reports twice the size, to cover its own overhead.
     Ok((sockopt::socket_recv_buffer_size(&socket)? / 2, sockopt::socket_send_buffer_size(&socket)? / 2))
 }

@@ -1,4 +1,4 @@
-//! A UDP load balancer that pins each source address to a backend for good, like conntrack while packets flow.
+//! A UDP load balancer that permanently pins each source address to a backend, like conntrack while packets flow.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

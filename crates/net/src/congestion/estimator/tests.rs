@@ -22,7 +22,7 @@ fn shared(queue_ms: u64) -> Link {
 }
 
 enum Sender {
-    Own(Box<Estimate>),
+    Own(Box<Estimator>),
     /// After RFC 9438. Windows are in packets.
     Cubic {
         window: f64,
@@ -48,10 +48,10 @@ impl Sender {
     fn on_result(&mut self, now: Instant, sent: Instant, arrived: bool, in_flight: u64) {
         match self {
             Self::Own(estimate) if arrived => {
-                estimate.acknowledged(now, sent, PACKET, false);
-                estimate.end(now, in_flight);
+                estimate.on_ack(now, sent, PACKET, false);
+                estimate.on_end_acks(now, in_flight);
             }
-            Self::Own(estimate) => estimate.lost(PACKET),
+            Self::Own(estimate) => estimate.on_loss(PACKET),
             Self::Cubic { reduced: Some((at, _)), .. } if sent <= *at => {}
             Self::Cubic { window, max, reduced, reno, .. } if !arrived => {
                 *max = if *window < *max { 0.85 * *window } else { *window };
@@ -83,7 +83,7 @@ struct Flow {
 
 #[derive(Debug)]
 struct Outcome {
-    /// Of the link's rate, for each flow.
+    /// Each flow's fraction of the link's rate.
     shares: Vec<f64>,
     /// Fraction of the packets that found the queue full.
     dropped: f64,
@@ -97,7 +97,7 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
     let at = |seconds| epoch + Duration::from_secs(seconds);
     let flow = |&(is_own, start): &(bool, u64)| {
         let sender = if is_own {
-            Sender::Own(Box::new(Estimate::new(1452, (epoch, Duration::ZERO))))
+            Sender::Own(Box::new(Estimator::new(1452, (epoch, Duration::ZERO))))
         } else {
             Sender::Cubic { window: 10.0, max: 0.0, reduced: None, reno: 0.0, ssthresh: link.ssthresh }
         };
@@ -144,7 +144,7 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
 }
 
 #[test]
-fn a_link_is_filled_whatever_its_length_and_what_it_loses() {
+fn link_is_saturated_at_any_rtt_and_loss_rate() {
     for one_way in [1, 25, 50, 100].map(Duration::from_millis) {
         for loss in [0.0, 0.001, 0.02] {
             let outcome = simulate(Link { rate: 12.5e6, one_way, loss, ..shared(100) }, &[(true, 0)], 0..10);
@@ -154,7 +154,7 @@ fn a_link_is_filled_whatever_its_length_and_what_it_loses() {
 }
 
 #[test]
-fn a_thin_link_is_filled_without_a_long_queue() {
+fn slow_link_is_saturated_without_a_long_queue() {
     let outcome =
         simulate(Link { rate: 32e3, one_way: Duration::from_millis(300), ..shared(100) }, &[(true, 0)], 0..60);
     assert!(outcome.shares[0] > 0.8 && outcome.dropped < 0.4, "{outcome:?}");
@@ -181,7 +181,7 @@ fn a_flow_that_starts_behind_a_standing_queue_soon_has_a_quarter() {
 }
 
 #[test]
-fn a_long_path_without_other_flows_is_filled() {
+fn high_rtt_path_without_other_flows_is_saturated() {
     let outcome = simulate(Link { one_way: Duration::from_millis(300), ..shared(1000) }, &[(true, 0)], 10..40);
     assert!(outcome.shares[0] > 0.95, "{outcome:?}");
 }

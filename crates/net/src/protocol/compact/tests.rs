@@ -111,7 +111,7 @@ fn a_message_like_an_earlier_one_costs_little_more_than_its_signature() {
 }
 
 #[test]
-fn what_is_large_or_would_change_stays_plain_and_leaves_the_stream_intact() {
+fn large_or_irreproducible_batches_stay_plain_and_keep_the_stream_intact() {
     let (mut log, mut encoder, mut decoder) = (Log::default(), Encoder::default(), Decoder::default());
     let mut altered = log.frame(b"signed").to_vec();
     *altered.last_mut().unwrap() ^= 1;
@@ -151,13 +151,13 @@ fn no_changed_bit_or_truncation_yields_another_signed_batch() {
 #[test]
 fn a_section_cannot_expand_beyond_its_bound() {
     let zeros = zstd::bulk::compress(&vec![0; 8 << 20], 1).unwrap();
-    let claiming = |len: u64| {
+    let with_declared_len = |len: u64| {
         let mut payload = vec![RESET];
         codec::put_varint(&mut payload, len);
         codec::put_varint(&mut payload, zeros.len() as u64 - 4);
         payload.put_slice(&zeros[4..]);
         Decoder::default().decode(payload.into()).unwrap_err()
     };
-    assert!(matches!(claiming(8 << 20), DecodeError::TooLarge { .. }));
-    assert_eq!(claiming(MAX_PLAIN_LEN as u64), DecodeError::Invalid("compressed section"));
+    assert!(matches!(with_declared_len(8 << 20), DecodeError::TooLarge { .. }));
+    assert_eq!(with_declared_len(MAX_PLAIN_LEN as u64), DecodeError::Invalid("compressed section"));
 }
