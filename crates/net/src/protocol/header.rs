@@ -102,3 +102,62 @@ pub(super) fn payload_of(kind: u8, frame: Bytes) -> Result<Bytes, DecodeError> {
 pub fn is_unknown_request(error: &DecodeError) -> bool {
     matches!(error, DecodeError::Invalid("frame kind" | "kind of interest" | "kind of pull"))
 }
+
+#[cfg(test)]
+mod tests {
+    use rhio_core::id::{LogId, OpSeq};
+    use rhio_core::wire::{Interest, Pull, Want};
+
+    use super::*;
+
+    /// Neither a kind of frame nor a kind of log, and without [`HAS_FIELDS`].
+    const UNASSIGNED: u8 = 0x3f;
+
+    fn decode(frame: Vec<u8>) -> Result<Frame, DecodeError> {
+        let frame = Bytes::from(frame);
+        Header::decode(*frame.first_chunk().unwrap(), Version::V2)?.frame(frame.slice(HEADER_LEN..))
+    }
+
+    /// The error for a valid frame in which the byte `from_end` bytes before the end is replaced.
+    fn error_with(frame: &Frame, from_end: usize, byte: u8) -> DecodeError {
+        let mut bytes = frame.encode().to_vec();
+        assert_eq!(decode(bytes.clone()).as_ref(), Ok(frame));
+        let index = bytes.len() - from_end;
+        bytes[index] = byte;
+        decode(bytes).unwrap_err()
+    }
+
+    #[test]
+    fn unknown_frame_kind_is_an_unknown_request() {
+        let error = decode(vec![VERSION, UNASSIGNED, 0, 0, 0, 0]).unwrap_err();
+        assert_eq!(error, DecodeError::Invalid("frame kind"));
+        assert!(is_unknown_request(&error));
+    }
+
+    #[test]
+    fn unknown_log_kind_in_watch_or_seek_is_an_unknown_request() {
+        let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
+        let interest = Interest::Bucket("abc".to_owned());
+        for frame in [Frame::Watch(interest.clone()), Frame::Seek { author, interest }] {
+            // The kind precedes the name and its length u16.
+            let error = error_with(&frame, 1 + 2 + 3, UNASSIGNED);
+            assert_eq!(error, DecodeError::Invalid("kind of interest"));
+            assert!(is_unknown_request(&error));
+        }
+    }
+
+    #[test]
+    fn unknown_log_kind_in_pull_is_an_unknown_request() {
+        let pull = Pull { log: LogId::from_bytes([1; 32]), next: OpSeq(0), held: None, want: Want::Bucket };
+        let error = error_with(&Frame::Pull(pull), 1, UNASSIGNED);
+        assert_eq!(error, DecodeError::Invalid("kind of pull"));
+        assert!(is_unknown_request(&error));
+    }
+
+    #[test]
+    fn malformed_known_request_is_not_an_unknown_request() {
+        // The bucket's name is not UTF-8.
+        let error = error_with(&Frame::Watch(Interest::Bucket("abc".to_owned())), 1, 0xff);
+        assert!(!is_unknown_request(&error), "{error}");
+    }
+}
