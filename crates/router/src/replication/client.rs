@@ -1,6 +1,9 @@
 //! The subscriber's side of log replication, for any kind of log: recovers local state, selects a provider, watches its
 //! logs, and retries. A [`LogConsumer`] applies them.
 
+pub mod log_watch;
+pub mod source_selection;
+
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::error::Error;
@@ -21,15 +24,15 @@ use tracing::warn;
 
 use super::context::Context;
 use super::control::Control;
-use super::log_watch::LogWatch;
-use super::replica::{LogReplica, LogReplicas};
-use super::source_selection::{Provider, Wanted, find};
-use super::upstream::Upstream;
+use super::forwarding::upstream::Upstream;
+use super::logs::replica::{LogReplica, LogReplicas};
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{EntryStatus, Lag, Rejection};
+use log_watch::LogWatch;
+use source_selection::{Provider, Wanted, find};
 
 /// The minimum time between comparisons of a log's head with one provider's. A lagging replica reports a new head with each
 /// batch.

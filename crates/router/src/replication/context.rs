@@ -9,9 +9,9 @@ use rhio_nats::state::StateStore;
 use rhio_net::gossip::Gossip;
 use rhio_net::links::Links;
 
-use super::forks::Forks;
 use super::grants::Grants;
 use super::instances::Instances;
+use super::logs::forks::Forks;
 use super::notices::store::NoticeStore;
 use super::receipt_store::Receipts;
 use crate::runtime::barrier::Barrier;

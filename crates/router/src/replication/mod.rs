@@ -1,32 +1,47 @@
 //! Replicates signed logs of any kind between nodes.
 //!
-//! [`server`] sends a log and [`client`] receives one, from the peer that [`source_selection`] picks. [`grants`] say
-//! who may forward an author's logs, and [`redirect`] offloads readers to replicas.
+//! | module | job |
+//! | --- | --- |
+//! | [`client`], [`server`] | receive and send a log; [`coalescing`] delays their progress reports |
+//! | [`forwarding`], [`grants`] | let replicas serve an author's logs |
+//! | [`logs`] | the stored logs: local replicas, search, forks |
+//! | [`recovery`] | returns a log to an author that has lost its end |
+//! | [`receipts`], [`receipt_store`] | subscribers' signed statements of what they store |
+//! | [`notices`] | what a publication does not deliver |
+//! | [`control`] | pause and resync |
+//! | [`services`] | requests to a peer's named services |
+//! | [`duplicate_keys`], [`instances`] | detect several nodes with one key |
+//! | [`peer_records`] | persists discovered addresses |
+//!
+//! The stores that [`context`] holds do not import it, so they are kept apart from the tasks that use them.
 
-pub mod audit_queue;
 pub mod client;
 pub mod coalescing;
 pub mod context;
 pub mod control;
 pub mod duplicate_keys;
-pub mod forks;
-pub mod format1;
-pub mod grant_issuer;
-pub mod granted_log;
+pub mod forwarding;
 pub mod grants;
 pub mod instances;
-pub mod log_search;
-pub mod log_watch;
+pub mod logs;
 pub mod notices;
 pub mod peer_records;
-pub mod readership;
 pub mod receipt_store;
 pub mod receipts;
 pub mod recovery;
-pub mod redirect;
-pub mod replica;
 pub mod server;
 pub mod services;
 pub mod session_error;
-pub mod source_selection;
-pub mod upstream;
+
+pub use client::log_watch; // alias
+pub use client::source_selection; // alias
+pub use forwarding::grant_issuer; // alias
+pub use forwarding::granted_log; // alias
+pub use forwarding::redirect; // alias
+pub use forwarding::upstream; // alias
+pub use logs::forks; // alias
+pub use logs::format1; // alias
+pub use logs::replica; // alias
+pub use logs::search as log_search; // alias
+pub use receipts::audit_queue;
+pub use server::readership; // alias // alias

@@ -1,5 +1,8 @@
 //! Serves a log of any kind to a subscriber. A [`ServedLog`] supplies the payloads.
 
+mod flow_control;
+pub mod readership;
+
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,15 +27,13 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::context::Context;
-use super::readership::{Presence, Readership};
 use super::recovery;
 use super::session_error::SessionError;
 use crate::runtime::quotas::{Quotas, Share};
 use crate::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, RESPONSE_TIMEOUT, within};
 use crate::status::{Count, EntryStatus};
 use flow_control::FlowControl;
-
-mod flow_control;
+use readership::{Presence, Readership};
 
 /// Live data goes after control frames.
 pub const LIVE_PRIORITY: i32 = 1;

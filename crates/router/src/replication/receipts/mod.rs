@@ -5,6 +5,7 @@
 //! accepting node holds of the other, so a signer needs no state of its own to correct them or to keep its versions ordered.
 
 pub mod audit;
+pub mod audit_queue;
 pub mod chain;
 pub mod destinations;
 pub mod downlink;

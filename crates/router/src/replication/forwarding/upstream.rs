@@ -13,10 +13,10 @@ use rhio_net::protocol::service::OMISSIONS;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::context::Context;
-use super::control::Control;
-use super::replica::{HEARTBEAT_INTERVAL, LogReplicas};
-use super::services;
+use crate::replication::context::Context;
+use crate::replication::control::Control;
+use crate::replication::logs::replica::{HEARTBEAT_INTERVAL, LogReplicas};
+use crate::replication::services;
 use crate::runtime::clock::now_nanos;
 use crate::runtime::supervisor::backoff;
 

@@ -20,9 +20,9 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::context::Context;
-use super::grants::Grants;
 use super::log_watch::{Event, LogWatch};
+use crate::replication::context::Context;
+use crate::replication::grants::Grants;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::Diagnostic;

@@ -11,9 +11,9 @@ use rhio_core::wire::{CloseCode, Interest};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::context::Context;
-use super::grants::{Grants, KnownGrants};
-use super::replica::LogReplica;
+use crate::replication::context::Context;
+use crate::replication::grants::{Grants, KnownGrants};
+use crate::replication::logs::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 
 /// Watches the replica's end and the grants.

@@ -13,9 +13,9 @@ use rhio_core::sources::redirect::{Candidate, Coverage, Redirects};
 use rhio_core::wire::Frame;
 use rhio_net::links::Incoming;
 
-use super::context::Context;
-use super::readership::{Reader, Readership};
-use super::session_error::SessionError;
+use crate::replication::context::Context;
+use crate::replication::server::readership::{Reader, Readership};
+use crate::replication::session_error::SessionError;
 use crate::runtime::clock::{monotonic_millis, now_millis};
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 

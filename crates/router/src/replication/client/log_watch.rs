@@ -15,8 +15,8 @@ use rhio_net::connection::Connection;
 use rhio_net::gossip::Gossip;
 use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
 
-use super::context::Context;
-use super::grants::Grants;
+use crate::replication::context::Context;
+use crate::replication::grants::Grants;
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 
 pub type Event = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -10,7 +10,7 @@ use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
 
-use super::context::Context;
+use crate::replication::context::Context;
 use crate::runtime::clock::now_millis;
 
 /// How often the retained range of the logs is checked.
