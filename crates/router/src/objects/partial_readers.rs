@@ -1,5 +1,5 @@
-//! Keeps an author from redirecting readers to partial replicas. It would otherwise take one for a full replica that has not
-//! advertised the catalog yet.
+//! Both ends of the notice that a subscriber stores only part of a bucket. It keeps the author from redirecting readers
+//! to that subscriber, which would otherwise look like a full replica that has not advertised the catalog yet.
 
 use std::collections::BTreeMap;
 

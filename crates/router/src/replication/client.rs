@@ -1,5 +1,5 @@
-//! The subscriber's side of log replication, for any kind of log: recovers local state, selects a provider, watches its
-//! logs, and retries. A [`LogConsumer`] applies them.
+//! The subscriber's side of log replication, for any kind of log. It recovers local state, selects a provider
+//! ([`source_selection`]), watches its logs ([`log_watch`]), and retries. A [`LogConsumer`] applies the logs.
 
 pub mod log_watch;
 pub mod source_selection;
@@ -51,14 +51,15 @@ pub enum Fault<'a> {
     /// The provider is connected and does not respond. Its NATS may have been down since it started.
     PeerTimeout,
     /// A replica lacks the next operation.
+    // rename: Gap
     Lacking(Gap),
     /// The provider has nothing now; another may.
+    // rename: Unavailable
     Nothing,
     /// Not an error: restart now.
     Restart,
     /// Not an error: retry shortly.
     Transient,
-    /// Anything else.
     Other,
 }
 
@@ -82,31 +83,24 @@ pub trait LogConsumer: Send + Sync {
     fn held(&self) -> &LogReplicas;
 
     /// Opens the destination and recovers local state, before any provider is contacted.
-    ///
-    /// # Errors
-    /// When the destination is missing, or NATS does not respond.
     fn prepare(&self) -> impl Future<Output = Result<Self::Recovered, Self::Failure>> + Send;
 
     /// Work that needs no provider. Runs until one is found.
-    fn idle(&self, _here: &mut Self::Recovered) -> impl Future<Output = Infallible> + Send {
+    fn idle(&self, _recovered: &mut Self::Recovered) -> impl Future<Output = Infallible> + Send {
         pending()
     }
 
     /// Takes the recovered state back, because the provider refused.
-    fn abandon(&self, _here: Self::Recovered) {}
+    fn abandon(&self, _recovered: Self::Recovered) {}
 
-    /// Verifies and applies the logs from this provider.
-    ///
-    /// # Errors
-    /// Any failure; the next attempt resumes from the checkpoint.
+    /// Verifies and applies the logs from this provider, until it fails. The next attempt resumes from the checkpoint.
     fn follow(
         &self,
-        here: Self::Recovered,
+        recovered: Self::Recovered,
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> impl Future<Output = Result<Infallible, Self::Failure>> + Send;
 
-    /// Classifies a failure.
     fn fault(failure: &Self::Failure) -> Fault<'_>;
 
     /// Describes a failure for the operator.
@@ -114,14 +108,11 @@ pub trait LogConsumer: Send + Sync {
 }
 
 /// Requests a log, and reports the local head.
-///
-/// # Errors
-/// When the stream fails, or the provider does not read the request.
 pub async fn pull<E>(connection: &Connection, pull: Pull, head: Option<Head>) -> Result<(FrameWriter, FrameReader), E>
 where
     E: From<StreamError> + From<PeerTimeout>,
 {
-    let asking = async {
+    let request = async {
         let (mut writer, reader) = stream::open(connection).await?;
         writer.send(&Frame::Pull(pull)).await?;
         if let Some(head) = head {
@@ -129,13 +120,10 @@ where
         }
         Ok((writer, reader))
     };
-    within(RESPONSE_TIMEOUT, asking).await
+    within(RESPONSE_TIMEOUT, request).await
 }
 
 /// Acknowledges a log up to `head`, which is durable.
-///
-/// # Errors
-/// When the stream fails, or the provider does not read.
 pub async fn acknowledge<E>(writer: &mut FrameWriter, head: Head) -> Result<(), E>
 where
     E: From<StreamError> + From<PeerTimeout>,
@@ -157,25 +145,31 @@ pub async fn compare(
 ) {
     for state in reported {
         let log = state.descriptor.id();
-        let (Some(held), Some(theirs)) = (held.find(log), state.head) else { continue };
-        let is_ours = |ours: Head| ours.seq < theirs.seq || ours == theirs;
+        let (Some(replica), Some(theirs)) = (held.find(log), state.head) else { continue };
+        let is_consistent = |ours: Head| ours.seq < theirs.seq || ours == theirs;
         let is_due = compared.get(&log).is_none_or(|at| at.elapsed() >= COMPARE_INTERVAL);
-        if is_due && !held.end().borrow().head.is_none_or(is_ours) {
+        if is_due && !replica.end().borrow().head.is_none_or(is_consistent) {
             compared.insert(log, Instant::now());
-            examine(cx, status, provider, &held, Some(theirs)).await;
+            check_fork(cx, status, provider, &replica, Some(theirs)).await;
         }
     }
 }
 
 /// Checks whether the provider has a fork of the log, and reports it. `reported` is the provider's head, if known.
-async fn examine(cx: &Context, status: &EntryStatus, provider: &Provider, held: &LogReplica, reported: Option<Head>) {
-    if cx.forks.examine(&provider.connection, held, reported).await {
-        let words = format!(
+async fn check_fork(
+    cx: &Context,
+    status: &EntryStatus,
+    provider: &Provider,
+    replica: &LogReplica,
+    reported: Option<Head>,
+) {
+    if cx.forks.examine(&provider.connection, replica, reported).await {
+        let message = format!(
             "author {} signed two conflicting versions of log {}; the evidence is at /api/v1/forks",
-            held.descriptor.author,
-            held.log.short()
+            replica.descriptor.author,
+            replica.log.short()
         );
-        status.diagnostic(&Diagnostic::new(ErrorCode::Forked, words));
+        status.diagnostic(&Diagnostic::new(ErrorCode::Forked, message));
     }
 }
 
@@ -186,9 +180,9 @@ pub struct Subscriber<F> {
     /// The candidates, and how each has performed.
     providers: Providers,
     /// No provider has the next operation.
-    stuck: bool,
+    is_stuck: bool,
     /// The last provider was a replica.
-    away: bool,
+    was_on_replica: bool,
     /// The connection on which the author last had nothing to serve, as when it shuts down.
     unserved_on: Option<Connection>,
     conflicts: WriteConflicts,
@@ -201,22 +195,23 @@ impl<F: LogConsumer> Subscriber<F> {
             cx,
             consumer,
             providers,
-            stuck: false,
-            away: false,
+            is_stuck: false,
+            was_on_replica: false,
             unserved_on: None,
             conflicts: WriteConflicts::default(),
         }
     }
 
     /// Records the outcome for the next source selection.
-    fn remember(&mut self, provider: &Provider, lasted: Duration, failure: &F::Failure) {
+    fn record_outcome(&mut self, provider: &Provider, duration: Duration, failure: &F::Failure) {
         let (peer, now) = (provider.peer, now_millis());
-        if lasted > MAX_BACKOFF {
+        if duration > MAX_BACKOFF {
             self.providers.served(peer);
         }
-        (self.stuck, self.away) = (false, provider.is_replica());
+        self.is_stuck = false;
+        self.was_on_replica = provider.is_replica();
         match F::fault(failure) {
-            Fault::Lacking(gap) => self.stuck = !self.providers.lacks(peer, gap, now),
+            Fault::Lacking(gap) => self.is_stuck = !self.providers.lacks(peer, gap, now),
             Fault::Violation(..) if provider.is_replica() => self.providers.ban(peer, now),
             Fault::Stream(error) if provider.is_replica() && error.is_violation() => self.providers.ban(peer, now),
             // A better provider is available.
@@ -238,7 +233,7 @@ impl<F: LogConsumer> Subscriber<F> {
     }
 
     /// Whether the provider's log does not continue the local replica, which may be a fork.
-    fn is_another(failure: &F::Failure) -> bool {
+    fn may_be_fork(failure: &F::Failure) -> bool {
         matches!(
             F::fault(failure),
             Fault::Stream(StreamError::Closed(CloseCode::Diverged)) | Fault::Violation(Rejection::Order, _)
@@ -246,9 +241,10 @@ impl<F: LogConsumer> Subscriber<F> {
     }
 
     /// Reports a stall or a violation, and closes the connection after either.
-    fn conclude(&self, Provider { peer, connection, .. }: &Provider, failure: &F::Failure) {
+    fn report_failure(&self, provider: &Provider, failure: &F::Failure) {
+        let Provider { peer, connection, .. } = provider;
         let status = self.consumer.entry().status();
-        let (refusal, code) = match F::fault(failure) {
+        let (rejection, code) = match F::fault(failure) {
             Fault::Stalled => {
                 status.restarted();
                 warn!(
@@ -261,11 +257,11 @@ impl<F: LogConsumer> Subscriber<F> {
                 stream::close(connection, CloseCode::Stalled);
                 return;
             }
-            Fault::Violation(refusal, code) => (refusal, code),
+            Fault::Violation(rejection, code) => (rejection, code),
             Fault::Stream(error) if error.is_violation() => (Rejection::Protocol, error.code()),
             _ => return,
         };
-        status.refused(refusal, &F::diagnostic(failure));
+        status.refused(rejection, &F::diagnostic(failure));
         warn!(
             parent: status.span(),
             code = "peer_data_rejected",
@@ -285,25 +281,25 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, F::Failure> {
-        let Self { cx, consumer, providers, away, unserved_on, .. } = self;
+        let Self { cx, consumer, providers, was_on_replica, unserved_on, .. } = self;
         cx.state.ensure().await?;
         consumer.control().load(&cx.state).await?;
-        let mut here = consumer.prepare().await?;
+        let mut recovered = consumer.prepare().await?;
         let wanted = Wanted {
             author: consumer.author(),
             interest: consumer.interest(),
             status: consumer.entry().status(),
-            was_on_replica: *away,
+            was_on_replica: *was_on_replica,
             unserved_on: unserved_on.take(),
         };
         let (provider, watch) = tokio::select! {
             found = find::<F::Failure>(cx, &wanted, providers) => found,
-            never = consumer.idle(&mut here) => match never {},
+            never = consumer.idle(&mut recovered) => match never {},
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let outcome = match watch {
             Ok(mut watch) => {
-                let mut following = pin!(consumer.follow(here, &provider, &mut watch));
+                let mut following = pin!(consumer.follow(recovered, &provider, &mut watch));
                 let upstream = Upstream { author: wanted.author, provider: Some(provider.peer) };
                 let monitoring = Box::pin(upstream.monitor(cx, &wanted.interest, consumer.held(), consumer.control()));
                 tokio::select! {
@@ -317,18 +313,18 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
                 }
             }
             Err(failure) => {
-                consumer.abandon(here);
+                consumer.abandon(recovered);
                 Err(failure)
             }
         };
         let Err(failure) = outcome;
-        if Self::is_another(&failure) {
-            for held in self.consumer.held().all() {
-                examine(&self.cx, self.consumer.entry().status(), &provider, &held, None).await;
+        if Self::may_be_fork(&failure) {
+            for replica in self.consumer.held().all() {
+                check_fork(&self.cx, self.consumer.entry().status(), &provider, &replica, None).await;
             }
         }
-        self.remember(&provider, begun.elapsed(), &failure);
-        self.conclude(&provider, &failure);
+        self.record_outcome(&provider, started.elapsed(), &failure);
+        self.report_failure(&provider, &failure);
         Err(failure)
     }
 
@@ -346,7 +342,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
             Fault::Stream(StreamError::Closed(CloseCode::Unavailable)) => {
                 RetryAction::Transient(F::diagnostic(failure))
             }
-            Fault::Lacking(_) if !self.stuck => RetryAction::Immediately,
+            Fault::Lacking(_) if !self.is_stuck => RetryAction::Immediately,
             Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) => RetryAction::Immediately,
             Fault::Restart => RetryAction::Immediately,
             Fault::State(StateError::Refused { .. }) => self.conflicts.classify_error(Diagnostic::new(

@@ -1,4 +1,4 @@
-//! Coalesces progress reports on metered links, where each costs as much as a small message.
+//! Coalesces acknowledgements and log lists on metered links, where each costs as much as a small message.
 
 use std::future::pending;
 use std::time::Duration;
@@ -12,11 +12,13 @@ const ACK_INTERVAL: Duration = Duration::from_secs(3);
 /// The longest delay of an acknowledgement. A failing provider waits 5 s for one.
 const MAX_ACK_DELAY: Duration = Duration::from_secs(4);
 /// Unacknowledged operations and record bytes that end the delay. Both stay far below the provider's window.
-const MAX_UNACKED: (u64, u64) = (256, 128 * 1024);
+const MAX_UNACKED_OPERATIONS: u64 = 256;
+const MAX_UNACKED_BYTES: u64 = 128 * 1024;
 /// The longest delay of a list of logs.
 const LIST_INTERVAL: Duration = Duration::from_secs(5);
 /// Unlisted messages and bytes of one log that end the delay.
-const MAX_UNLISTED: (u64, u64) = (1000, 1024 * 1024);
+const MAX_UNLISTED_MESSAGES: u64 = 1000;
+const MAX_UNLISTED_BYTES: u64 = 1024 * 1024;
 
 /// Decides when a subscriber sends `Applied`.
 #[derive(Debug, Default)]
@@ -31,8 +33,8 @@ impl DelayedAck {
     pub fn committed(&mut self, head: Head, bytes: u64, may_delay: bool) -> bool {
         let is_recent = |(at, seq, before): (Instant, u64, u64)| {
             at.elapsed() < ACK_INTERVAL
-                && head.seq.0.saturating_sub(seq) < MAX_UNACKED.0
-                && bytes.saturating_sub(before) < MAX_UNACKED.1
+                && head.seq.0.saturating_sub(seq) < MAX_UNACKED_OPERATIONS
+                && bytes.saturating_sub(before) < MAX_UNACKED_BYTES
         };
         self.delayed = (may_delay && self.sent.is_some_and(is_recent)).then_some((head, bytes));
         if self.delayed.is_none() {
@@ -58,8 +60,9 @@ pub fn may_delay_list(sent: &[LogState], current: &[LogState], age: Duration) ->
         let grown = new.total.since(total);
         let has_only_grown =
             new.total.covers(total) && LogState { head, through, total, pending, ..new.clone() } == *old;
-        let is_little =
-            |waiting: u64| grown.items.saturating_add(waiting) < MAX_UNLISTED.0 && grown.bytes < MAX_UNLISTED.1;
+        let is_little = |waiting: u64| {
+            grown.items.saturating_add(waiting) < MAX_UNLISTED_MESSAGES && grown.bytes < MAX_UNLISTED_BYTES
+        };
         old == new || has_only_grown && head.is_some() && pending == Some(0) && new.pending.is_some_and(is_little)
     };
     age < LIST_INTERVAL && sent.len() == current.len() && sent.iter().zip(current).all(is_minor)

@@ -1,4 +1,4 @@
-//! What the log server and the log client use.
+//! The state that the log server, the log client and their background tasks share.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
 use rhio_core::settings::router::Forwarding;
 use rhio_nats::state::StateStore;
-use rhio_net::gossip::Gossip;
+use rhio_net::discovery::gossip::Gossip;
 use rhio_net::links::Links;
 
 use super::grants::Grants;

@@ -1,6 +1,6 @@
 //! Requests the [instance id](super::instances) on each connection, and reports a peer's key that several nodes use.
 //!
-//! A connection is asked again only after another instance has responded, so a healthy link carries one request.
+//! The request is repeated only after another instance has responded, so a healthy connection carries just one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::services::{self, PeerRequestError};
 use crate::runtime::supervisor::backoff;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// The delay before a connection is asked again.
+/// The delay before the request is repeated.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The same once the duplicate is reported.
 const REPORTED_INTERVAL: Duration = Duration::from_secs(5);

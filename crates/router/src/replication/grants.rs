@@ -22,7 +22,7 @@ use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 /// The maximum number of grants per author.
 const MAX_OFFERS: usize = 256;
 /// The maximum number of superseded grants that are remembered.
-const MAX_FORMER: usize = 64;
+const MAX_SUPERSEDED: usize = 64;
 /// The maximum number of queued refresh requests. A replica repeats one that is dropped.
 const MAX_REFRESHES: usize = 64;
 
@@ -38,7 +38,7 @@ pub struct Grants {
     by_log: Mutex<HashMap<LogId, Arc<SignedGrant>>>,
     loaded: watch::Sender<bool>,
     /// Own grants that a narrower one has replaced, oldest first. Replicas may still apply them.
-    former: Mutex<VecDeque<Arc<SignedGrant>>>,
+    superseded: Mutex<VecDeque<Arc<SignedGrant>>>,
     /// Authors that refuse this node. Their grants may be outdated, so they admit no other reader.
     refusing: Mutex<BTreeSet<PublicKey>>,
     refreshes: broadcast::Sender<LogId>,
@@ -46,12 +46,13 @@ pub struct Grants {
 
 impl Grants {
     pub fn new(me: PublicKey, state: Arc<StateStore>) -> Self {
-        let (known, by_log, former, refusing) = Default::default();
+        let (known, by_log, superseded, refusing) = Default::default();
         let refreshes = broadcast::Sender::new(MAX_REFRESHES);
-        Self { me, state, known, by_log, loaded: watch::Sender::new(false), former, refusing, refreshes }
+        Self { me, state, known, by_log, loaded: watch::Sender::new(false), superseded, refusing, refreshes }
     }
 
     /// Loads the stored grants and stores new ones, until stopped.
+    // rename: persist
     pub async fn keep(&self, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -107,6 +108,7 @@ impl Grants {
     }
 
     /// Verifies and inserts a grant that a peer sent.
+    // rename: receive
     pub fn learn(&self, author: PublicKey, raw: Bytes) -> Result<(), StatementError> {
         let grant = SignedGrant::read(raw)?;
         if grant.by() != author {
@@ -178,28 +180,32 @@ impl Grants {
     }
 
     /// Remembers a superseded own grant until it expires.
+    // rename: record_superseded
     pub fn remember(&self, grant: Arc<SignedGrant>) {
-        let mut former = self.former.lock();
+        let mut superseded = self.superseded.lock();
         let now = now_millis();
-        former.retain(|grant| grant.statement().until > now);
-        if former.len() == MAX_FORMER {
-            former.pop_front();
+        superseded.retain(|grant| grant.statement().until > now);
+        if superseded.len() == MAX_SUPERSEDED {
+            superseded.pop_front();
         }
-        former.push_back(grant);
+        superseded.push_back(grant);
     }
 
     /// Own grants that revoke something from this reader: all forwarding, or its access.
+    // rename: revocations
     pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
-        let former = self.former.lock();
-        let had = |offer: &Offer| {
-            former.iter().any(|grant| grant.statement().offer == *offer && grant.statement().admission.admits(reader))
+        let superseded = self.superseded.lock();
+        let was_admitted = |offer: &Offer| {
+            superseded
+                .iter()
+                .any(|grant| grant.statement().offer == *offer && grant.statement().admission.admits(reader))
         };
         let revokes = |grant: &&Arc<SignedGrant>| {
             let body = grant.statement();
             // Nearly all grants fail the first test, which is the cheapest.
-            (body.until == 0 || had(&body.offer))
+            (body.until == 0 || was_admitted(&body.offer))
                 && body.offer.meets(interest)
-                && if body.admission.admits(reader) { body.until == 0 } else { had(&body.offer) }
+                && if body.admission.admits(reader) { body.until == 0 } else { was_admitted(&body.offer) }
         };
         self.known.borrow().values().filter(|grant| grant.by() == self.me).filter(revokes).cloned().collect()
     }

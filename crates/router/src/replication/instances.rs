@@ -1,7 +1,8 @@
 //! Decides whether several running nodes use one peer's key. No IO.
 //!
-//! Each start of a router has a random instance id. After a restart, a failover or a restore, a new id responds and the old one
-//! never does again, except once when a frozen leader resumes. Ids that keep taking turns belong to nodes that run side by side.
+//! Each start of a router has a random instance id. After a restart, a failover or a restore, a new id responds and the
+//! old one never does again, except once when a frozen leader resumes. Ids that keep alternating belong to nodes that
+//! run concurrently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use tokio::time::Instant;
 
 /// How long an instance must keep responding after another one has, to count as running beside it.
 const MIN_OVERLAP: Duration = Duration::from_secs(3);
-/// How long a response counts. Nodes that displace each other at a relay take turns only after an idle timeout and a dial.
+/// How long a response counts. Nodes that displace each other at a relay alternate only after an idle timeout and a
+/// dial.
 const RESPONSE_TTL: Duration = Duration::from_secs(30);
 /// Instances that are remembered for one peer.
 const MAX_INSTANCES: usize = 256;
@@ -21,7 +23,7 @@ const MAX_INSTANCES: usize = 256;
 pub type InstanceId = [u8; 16];
 
 #[derive(Clone, Copy, Debug)]
-struct Turns {
+struct Responses {
     /// When it first responded again after another instance.
     returned: Option<Instant>,
     last: Instant,
@@ -31,7 +33,7 @@ struct Turns {
 #[derive(Debug, Default)]
 pub struct Responders {
     latest: Option<InstanceId>,
-    turns: BTreeMap<InstanceId, Turns>,
+    seen: BTreeMap<InstanceId, Responses>,
 }
 
 impl Responders {
@@ -39,11 +41,11 @@ impl Responders {
         if self.latest.replace(id) == Some(id) {
             return;
         }
-        self.turns.retain(|_, turns| now.duration_since(turns.last) < RESPONSE_TTL);
-        if let Some(turns) = self.turns.get_mut(&id) {
-            *turns = Turns { returned: turns.returned.or(Some(now)), last: now };
-        } else if self.turns.len() < MAX_INSTANCES {
-            self.turns.insert(id, Turns { returned: None, last: now });
+        self.seen.retain(|_, seen| now.duration_since(seen.last) < RESPONSE_TTL);
+        if let Some(seen) = self.seen.get_mut(&id) {
+            *seen = Responses { returned: seen.returned.or(Some(now)), last: now };
+        } else if self.seen.len() < MAX_INSTANCES {
+            self.seen.insert(id, Responses { returned: None, last: now });
         }
     }
 
@@ -54,11 +56,11 @@ impl Responders {
 
     /// How many instances run side by side, if there are several.
     pub fn concurrent(&self, now: Instant) -> Option<usize> {
-        let is_running = |turns: &&Turns| {
-            now.duration_since(turns.last) < RESPONSE_TTL
-                && turns.returned.is_some_and(|returned| turns.last.duration_since(returned) >= MIN_OVERLAP)
+        let is_running = |seen: &&Responses| {
+            now.duration_since(seen.last) < RESPONSE_TTL
+                && seen.returned.is_some_and(|returned| seen.last.duration_since(returned) >= MIN_OVERLAP)
         };
-        Some(self.turns.values().filter(is_running).count()).filter(|count| *count > 1)
+        Some(self.seen.values().filter(is_running).count()).filter(|count| *count > 1)
     }
 }
 
@@ -104,11 +106,11 @@ mod tests {
     }
 
     #[test]
-    fn instances_that_take_turns_are_reported_until_one_stops() {
-        let turns = [(1, 0), (2, 600), (1, 601), (2, 602), (1, 603), (2, 604), (1, 605), (2, 606), (1, 607)];
-        assert_eq!(concurrent(&turns[..5], 603), None);
-        assert_eq!(concurrent(&turns, 607), Some(2));
-        assert_eq!(concurrent(&turns, 640), None);
+    fn alternating_instances_are_reported_until_one_stops() {
+        let seen = [(1, 0), (2, 600), (1, 601), (2, 602), (1, 603), (2, 604), (1, 605), (2, 606), (1, 607)];
+        assert_eq!(concurrent(&seen[..5], 603), None);
+        assert_eq!(concurrent(&seen, 607), Some(2));
+        assert_eq!(concurrent(&seen, 640), None);
     }
 
     #[test]

@@ -20,6 +20,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 type Stored = BTreeMap<PublicKey, Arc<SignedPeerRecord>>;
 
 /// Loads the stored records and stores new ones, until stopped.
+// rename: persist
 pub async fn keep(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}

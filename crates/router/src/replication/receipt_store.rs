@@ -18,13 +18,15 @@ use board::Board;
 
 pub mod board;
 
-/// Most receipts and bytes in all, and of one signer.
+/// Limits on the count and the bytes of receipts: in total, and per signer.
 const MAX_TOTAL: (usize, usize) = (65_536, 32 << 20);
 const MAX_PER_SIGNER: (usize, usize) = (4096, 4 << 20);
-/// Receipt streams, and audits, that peers may have open in all, and each of them.
+/// Limits on open receipt streams, and separately on audits: in total, and per peer.
 const MAX_STREAMS: (usize, usize) = (4096, 256);
-/// The pause after a round of writes to the state stream: a multiple of its duration, within bounds.
-const WRITE_PAUSE: (u32, Duration, Duration) = (20, Duration::from_millis(500), Duration::from_secs(5));
+/// The pause after a round of writes to the state stream is this multiple of its duration, within the two bounds below.
+const WRITE_PAUSE_FACTOR: u32 = 20;
+const MIN_WRITE_PAUSE: Duration = Duration::from_millis(500);
+const MAX_WRITE_PAUSE: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(300);
 /// How long a receipt is kept once its log is gone or its signer is not admitted.
@@ -68,7 +70,7 @@ impl Inner {
         }
     }
 
-    fn has_room(&self, signer: &PublicKey, len: usize) -> bool {
+    fn has_capacity(&self, signer: &PublicKey, len: usize) -> bool {
         let fits = |(count, bytes): (usize, usize), max: (usize, usize)| count < max.0 && bytes + len <= max.1;
         let total = self.usage.values().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
         fits(total, MAX_TOTAL) && fits(self.usage.get(signer).copied().unwrap_or_default(), MAX_PER_SIGNER)
@@ -150,7 +152,7 @@ impl Receipts {
         inner.remove(&key);
         self.changes.send_replace(());
         if key.0 != self.me {
-            if !inner.has_room(&key.0, len) {
+            if !inner.has_capacity(&key.0, len) {
                 return debug!(signer = %key.0, "dropped a receipt: the limit for stored receipts is reached");
             }
             let (count, bytes) = inner.usage.entry(key.0).or_default();
@@ -161,6 +163,7 @@ impl Receipts {
     }
 
     /// Loads the stored receipts, and then stores every change. A receipt for which `is_admitted` stays false expires.
+    // rename: persist
     pub async fn keep(&self, state: &StateStore, is_admitted: impl Fn(&Receipt) -> bool) {
         let stored = retry("failed to load receipts", MAX_BACKOFF, || state.receipts()).await;
         stored.into_iter().filter_map(|raw| Receipt::decode(raw).ok()).for_each(|receipt| self.insert(receipt.into()));
@@ -174,12 +177,13 @@ impl Receipts {
             }
             let started = Instant::now();
             let is_stored = self.flush(state).await;
-            sleep((started.elapsed() * WRITE_PAUSE.0).clamp(WRITE_PAUSE.1, WRITE_PAUSE.2)).await;
+            sleep((started.elapsed() * WRITE_PAUSE_FACTOR).clamp(MIN_WRITE_PAUSE, MAX_WRITE_PAUSE)).await;
             let _ = timeout(if is_stored { SWEEP_INTERVAL } else { RETRY_INTERVAL }, changes.changed()).await;
         }
     }
 
-    /// `obsolete` has the time since which a key has been of no use.
+    /// Evicts the receipts that have been unused for [`RETENTION`]. `obsolete` holds the time at which each became
+    /// unused.
     fn sweep(&self, obsolete: &mut BTreeMap<Key, Instant>, is_admitted: &impl Fn(&Receipt) -> bool) {
         let is_used = |receipt: &Receipt| match receipt.signer() == self.me {
             true => self.board.has(receipt.claim().log),
@@ -214,7 +218,7 @@ impl Receipts {
             Some(receipt) => Some(state.put_receipt(&name, &receipt.encode()).await),
             None => None,
         };
-        // The stored version may say more than is true, and must not return after a restart.
+        // The stored version may claim more than is true, and must not return after a restart.
         if !matches!(written, Some(Ok(()))) {
             state.drop_subject(&StateSubject::Receipt(name)).await?;
         }

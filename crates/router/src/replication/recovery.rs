@@ -1,5 +1,5 @@
-//! Returns a log to its author, whose JetStream may have lost the end. The author's subscriptions here are stopped
-//! until it has asked all its readers.
+//! Both ends of log recovery, in which subscribers return a log to its author, whose JetStream may have lost the end. A
+//! subscriber pauses its subscriptions to that author until the author has queried all of them.
 
 use std::time::Duration;
 
@@ -18,13 +18,14 @@ use super::context::Context;
 use super::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
-/// Stops the author's subscriptions, so that they store nothing that it is not sent. `None` on timeout; the author then
-/// counts this node as unresponsive.
+/// Pauses the subscriptions to an author, so that they store nothing that the recovery misses. `None` on timeout; the
+/// author then counts this node as unresponsive.
+// rename: pause_subscriptions
 pub async fn hold(cx: &Context, author: PublicKey) -> Option<OwnedRwLockWriteGuard<()>> {
     tokio::time::timeout(RESPONSE_TIMEOUT, cx.recovery.hold(author)).await.ok()
 }
 
-/// Sends the peer's own log from `next` on. The subscriptions must be [stopped](hold).
+/// Sends the peer's own log from `next` on. The subscriptions must be [paused](pause_subscriptions).
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
@@ -53,23 +54,24 @@ async fn serve_replica(
     mut next: OpSeq,
 ) -> Result<OpSeq, SessionError> {
     let mut reader = cx.state.read(subject, 1).await?;
-    let mut begun = false;
+    let mut has_started = false;
     while let Some(stored) = reader.next().await? {
         for operation in stored.operations(&cx.state)? {
             // If the start was pruned, the author still has to learn that there is more.
-            let follows = operation.seq() == next || (!begun && operation.seq() > next);
+            let follows = operation.seq() == next || (!has_started && operation.seq() > next);
             if follows {
                 let frame = Frame::Batch(Batch::bare(operation.raw().clone()));
                 within::<_, SessionError>(RESPONSE_TIMEOUT, incoming.writer.send(&frame)).await?;
                 next = operation.seq().next();
             }
-            begun = true;
+            has_started = true;
         }
     }
     Ok(next)
 }
 
 /// Requests an operation of an own log that a reader claims to have: see [`signer::shown`].
+// rename: request_proof
 pub async fn shown(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
     let mut reader = RecoverySource { connection: connection.clone(), stream: None, timeout: FRAME_TIMEOUT };
     signer::shown(cx.me, log, seq, &mut reader).await

@@ -1,4 +1,5 @@
-//! Serves a log of any kind to a subscriber. A [`ServedLog`] supplies the payloads.
+//! Serves a log of any kind to a subscriber: checks that its replica is a prefix, sends the missing operations from the
+//! state stream and then new ones from memory, and receives acknowledgements. A [`ServedLog`] supplies the payloads.
 
 mod flow_control;
 pub mod readership;
@@ -170,8 +171,8 @@ pub trait ServedLog: Send + Sync {
     fn sending(&self, _group: &[Prepared]) -> impl Future<Output = Result<(), SessionError>> + Send {
         async { Ok(()) }
     }
-    /// An operation has been written to the connection, starting at `begun`.
-    fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count);
+    /// An operation has been written to the connection. Preparing it began at `started`.
+    fn sent(&self, operation: &Operation, peer: &PublicKey, started: Instant, count: Count);
     /// The subscriber has acknowledged everything up to `head`. It may have skipped the messages up to `skipped`.
     fn applied(&self, _head: Head, _skipped: Position) {}
 }
@@ -190,7 +191,7 @@ pub async fn serve(
 ) -> Result<(), SessionError> {
     let Incoming { peer, writer, reader, connection } = incoming;
     let peer = *peer;
-    let session = match begin(cx, source, (request.next, request.held)).await? {
+    let session = match open_session(cx, source, request.next, request.held).await? {
         Ok(session) => session,
         Err(mismatch) => {
             if source.is_author() {
@@ -210,18 +211,19 @@ pub async fn serve(
     source.resumed(from).await?;
     let (session, flow) = (Mutex::new(session), Mutex::default());
     let serving = ServerSession { cx, peer, connection, source, session, flow, from, acked: Notify::new() };
-    let presence = source.readership().enter(peer, source.wanted().cloned());
+    let guard = source.readership().enter(peer, source.wanted().cloned());
     tokio::select! {
         outcome = serving.send_or_linger(writer) => outcome,
-        outcome = serving.receive_acks(reader, &presence) => outcome,
+        outcome = serving.receive_acks(reader, &guard) => outcome,
     }
 }
 
 /// Opens a session, if a replica that ends before `next` with operation `held` is a prefix of the log.
-async fn begin(
+async fn open_session(
     cx: &Context,
     source: &impl ServedLog,
-    (next, held): (OpSeq, Option<OpHash>),
+    next: OpSeq,
+    held: Option<OpHash>,
 ) -> Result<Result<Session, Mismatch>, SessionError> {
     let head = source.head(&mut source.watch()).map_err(SessionError::Refused)?;
     let before = hash_before(cx, source, head, next).await?;
@@ -255,7 +257,7 @@ async fn verify_mismatch(
     }
     let Some(last) = request.next.0.checked_sub(1).map(OpSeq) else { return Ok(()) };
     if let Some(proof) = recovery::shown(cx, connection, request.log, last).await
-        && let Err(mismatch) = begin(cx, source, (proof.seq.next(), Some(proof.hash))).await?
+        && let Err(mismatch) = open_session(cx, source, proof.seq.next(), Some(proof.hash)).await?
     {
         source.recover(mismatch);
     }
@@ -331,7 +333,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             if !self.source.admits(&self.peer) {
                 return Err(SessionError::Refused(CloseCode::Refused));
             }
-            let (next, begun) = (self.session.lock().next(), Instant::now());
+            let (next, started) = (self.session.lock().next(), Instant::now());
             let cached = self.source.cached(next, connected);
             let step = self.session.lock().step(head, cached.is_some().then_some(next));
             match step {
@@ -344,7 +346,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                     }
                     catch_up = None;
                     writer.set_priority(LIVE_PRIORITY);
-                    self.deliver(writer, group, begun).await?;
+                    self.deliver(writer, group, started).await?;
                 }
                 Step::Log(seq) => {
                     writer.set_priority(S::PRIORITY);
@@ -381,8 +383,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
             return Err(SessionError::Refused(CloseCode::Unavailable));
         };
         // A replica's commit may span a gap.
-        let held = stored.operations(state)?;
-        let oldest = held.iter().find(|held| held.seq() >= seq);
+        let operations = stored.operations(state)?;
+        let oldest = operations.iter().find(|operation| operation.seq() >= seq);
         let first = oldest.map_or(seq, Operation::seq);
         if let Some(oldest) = oldest
             && first > seq
@@ -449,7 +451,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
         payloads: &mut S::PayloadReader,
         stored: Vec<(Operation, Option<Bytes>)>,
     ) -> Result<(), SessionError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let operations: Vec<_> = stored.iter().map(|(operation, _)| operation).collect();
         self.source.prefetch(payloads, &operations).await?;
         let (mut group, mut loaded) = (Vec::new(), Ok(()));
@@ -460,14 +462,14 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 break;
             }
         }
-        self.deliver(writer, group, begun).await.and(loaded)
+        self.deliver(writer, group, started).await.and(loaded)
     }
 
     async fn deliver(
         &self,
         writer: &mut FrameWriter,
         group: Vec<Prepared>,
-        begun: Instant,
+        started: Instant,
     ) -> Result<(), SessionError> {
         self.source.sending(&group).await?;
         for (index, (operation, batch)) in group.into_iter().enumerate() {
@@ -480,7 +482,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             // No total timeout: a low-bandwidth link may take long.
             writer.send_batch(self.connection, batch.frame).await?;
             self.source.status().sent(batch.count);
-            self.source.sent(&operation, &self.peer, begun, batch.count);
+            self.source.sent(&operation, &self.peer, started, batch.count);
             self.flow.lock().sent(operation.seq(), writer.written());
             tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout)?;
         }
@@ -498,7 +500,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
     }
 
     /// Receives acknowledgements until the subscriber leaves.
-    async fn receive_acks(&self, reader: &mut FrameReader, presence: &Presence) -> Result<(), SessionError> {
+    async fn receive_acks(&self, reader: &mut FrameReader, guard: &Presence) -> Result<(), SessionError> {
         let notice = reader.optional_extension(skipped::NOTICE, skipped::LEN).await?;
         let skipped = notice.map(skipped::decode).transpose().map_err(StreamError::from)?.unwrap_or_default();
         loop {
@@ -508,7 +510,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
                 None => return Ok(()),
             };
             self.session.lock().applied(head).map_err(|Unsent| SessionError::Refused(CloseCode::Protocol))?;
-            presence.applied(head.seq);
+            guard.applied(head.seq);
             self.acked.notify_one();
             self.source.applied(head, skipped);
         }

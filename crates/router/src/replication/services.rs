@@ -1,4 +1,4 @@
-//! Sends requests to the services of peers.
+//! The client for peers' named services, such as `stream-describe`. It checks the capability and classifies failures.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
@@ -16,7 +16,6 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 /// Why a peer sent no response.
 #[derive(Debug, Error)]
 pub enum PeerRequestError {
-    /// There is no connection.
     #[error("not connected to the peer")]
     NotConnected,
     /// The peer lacks the capability.

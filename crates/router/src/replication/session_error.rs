@@ -1,4 +1,4 @@
-//! Why a session with a subscriber ended.
+//! The error that ends a served session or request, with its close code and its error code.
 
 use rhio_core::log::record::Position;
 use rhio_core::wire::CloseCode;
@@ -10,19 +10,14 @@ use thiserror::Error;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::ErrorCode;
 
-/// Why a session ended.
 #[derive(Debug, Error)]
 pub enum SessionError {
-    /// The QUIC stream failed.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// Reading the state stream failed.
     #[error(transparent)]
     State(#[from] StateError),
-    /// Reading the source stream failed.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The peer does not read.
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
     /// The source stream has another message in place of a signed one.
@@ -31,12 +26,7 @@ pub enum SessionError {
          it is restored or deleted",
         .position.seq
     )]
-    Altered {
-        /// The stream.
-        stream: String,
-        /// Which message.
-        position: Position,
-    },
+    Altered { stream: String, position: Position },
     /// The request is denied with this code.
     #[error("request refused: {}", .0.reason())]
     Refused(CloseCode),

@@ -1,7 +1,8 @@
-//! Records that a subscription has skipped messages while a replica served it, and tells a queue's author.
+//! Records that a subscription has skipped messages while a replica served it, and reports that to a queue's author.
 //!
-//! The author may have sent those payloads in a session that broke off, and would take the subscriber's position for proof that
-//! they are stored. A replica does not say whether the source is a queue, so this is recorded for every stream.
+//! The author may have sent those payloads in an interrupted session, and would treat the subscriber's position as
+//! proof that they are stored. A replica does not report whether the source is a queue, so this is recorded for every
+//! stream.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
@@ -23,10 +24,10 @@ pub async fn store(
     filter: &Filter,
     operation: &Operation,
 ) -> Result<(), StateError> {
-    let (note, stored) = state.record::<Mark>(&records::skipped(log, filter)).await?;
+    let (record, stored) = state.record::<Mark>(&records::skipped(log, filter)).await?;
     let later = |a: Position, b: Position| Position { seq: a.seq.max(b.seq), time: a.time.max(b.time) };
     let through = operation.records().iter().map(|entry| entry.position).fold(stored.unwrap_or_default().into(), later);
-    state.write_record(note, &Mark::from(through)).await
+    state.write_record(record, &Mark::from(through)).await
 }
 
 /// Sends the record, if there is one. This must precede the pull's first acknowledgement.

@@ -1,4 +1,5 @@
-//! Tells a subscriber whether an object that the catalog omits, or its [probe](crate::objects::bucket_probe), is in the bucket.
+//! Serves a subscriber's request to check whether an object that the catalog omits, or its
+//! [probe](crate::objects::bucket_probe), is in the bucket.
 
 use std::sync::Arc;
 
@@ -20,9 +21,6 @@ use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 
 /// Responds to one request. A refusal or an inconclusive check resets the stream.
-///
-/// # Errors
-/// When the request is invalid, or takes too long.
 pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
     let Incoming { peer, mut writer, mut reader, .. } = incoming;
     let responding = async {
@@ -54,8 +52,9 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
     timeout(RESPONSE_TIMEOUT, responding).await.map_err(|_| StreamError::Timeout)?
 }
 
-/// `None` while the bucket looks empty, as an unmounted one does, or is a replaced folder. Like the scanner, this needs two HEADs without the object,
-/// and proof between them that the bucket is there.
+/// Whether the object is published. `None` while the bucket appears empty, as an unmounted one does, or is a replaced
+/// folder. Like the scanner, it reports a delete only after two HEADs without the object, with proof between them that
+/// the bucket is there.
 async fn check(
     publication: &BucketPublication,
     key: &ObjectKey,
@@ -78,7 +77,7 @@ async fn check(
 
 /// Whether this node knows the folder that a subscriber's copy of `epoch` came from.
 fn allows_omission(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
-    // The folder's record is loaded before the catalog is shown.
+    // The folder's record is loaded before the catalog becomes visible.
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
     // Released subscribers send no epoch, but only one before the current can have listed an omitted key.
     let is_allowed = publication.folder.allows_omission(key, epoch.unwrap_or(current.saturating_sub(1)));

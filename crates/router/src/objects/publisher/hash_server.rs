@@ -15,9 +15,6 @@ use crate::objects::context::Context;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
 
 /// Responds to one request. A refusal resets the stream with its reason.
-///
-/// # Errors
-/// When the request is invalid or late.
 pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
     let Incoming { peer, mut writer, mut reader, .. } = incoming;
     let request = timeout(RESPONSE_TIMEOUT, rpc::receive(&mut reader)).await.map_err(|_| StreamError::Timeout)??;
@@ -40,9 +37,10 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
 async fn respond(
     cx: &Context,
     peer: PublicKey,
-    HashRequest { hash, blocks, priority }: HashRequest,
+    request: HashRequest,
     writer: &mut FrameWriter,
 ) -> Result<(), BlobError> {
+    let HashRequest { hash, blocks, priority } = request;
     let _share = cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?;
     let (publication, location) = find(cx, &peer, &hash).await?;
     let publication = publication.as_deref();

@@ -1,4 +1,5 @@
-//! Asks the owners of copies for their verdicts.
+//! The client side of a shard handover. Before this node deletes an object that it no longer owns, it requests each
+//! owner's verdict on that owner's copy.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,10 +19,10 @@ use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::within;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// It covers the owner's queue and its checks.
+/// Covers the owner's queue and its checks.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// A copy in its round.
+/// One local copy in the current handover round.
 pub struct Attempt {
     /// The author's key.
     pub key: ObjectKey,
@@ -29,14 +30,15 @@ pub struct Attempt {
     pub hash: BlobHash,
     pub round: Round,
     /// Why it cannot be deleted in this round.
+    // rename: blocked_by
     pub obstacle: Option<Diagnostic>,
 }
 
 impl Attempt {
-    /// Keeps the first obstacle that needs an operator.
-    pub fn block(&mut self, obstacle: Diagnostic) {
+    /// Records why the copy cannot be deleted. The first diagnostic that needs an operator is kept.
+    pub fn block(&mut self, diagnostic: Diagnostic) {
         if self.obstacle.as_ref().is_none_or(|first| first.cause() == ErrorCode::ShardCopyPending) {
-            self.obstacle = Some(obstacle);
+            self.obstacle = Some(diagnostic);
         }
     }
 }
@@ -47,6 +49,7 @@ pub fn of(attempts: &[&mut Attempt]) -> BTreeSet<PublicKey> {
 }
 
 /// Sends one request to each owner, and records the verdicts.
+// rename: request_verdicts
 pub async fn ask(destination: &Destination, attempts: &mut [&mut Attempt], verify: bool) {
     let Destination { subscription, .. } = destination;
     let is_of = |attempt: &Attempt, owner: PublicKey| attempt.round.owners().any(|one| one == owner);
@@ -64,12 +67,12 @@ pub async fn ask(destination: &Destination, attempts: &mut [&mut Attempt], verif
                 let name = name(destination, &owner);
                 for (attempt, verdict) in owned.zip(verdicts) {
                     attempt.round.record(&owner, verdict);
-                    if let Some(obstacle) = obstacle(&name, verdict, verify) {
-                        attempt.block(obstacle);
+                    if let Some(diagnostic) = diagnose(&name, verdict, verify) {
+                        attempt.block(diagnostic);
                     }
                 }
             }
-            Err(obstacle) => owned.for_each(|attempt| attempt.block(obstacle.clone())),
+            Err(diagnostic) => owned.for_each(|attempt| attempt.block(diagnostic.clone())),
         }
     }
 }
@@ -78,7 +81,7 @@ fn name(destination: &Destination, owner: &PublicKey) -> String {
     destination.cx.replication.links.name(owner).unwrap_or_else(|| owner.short())
 }
 
-fn obstacle(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
+fn diagnose(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
     let (cause, problem) = match verdict {
         Verdict::Confirmed => return None,
         Verdict::Stored if !verify => return None,
@@ -96,18 +99,18 @@ fn obstacle(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
 
 async fn send(destination: &Destination, owner: PublicKey, request: &Request) -> Result<Vec<Verdict>, Diagnostic> {
     let (cx, name) = (&destination.cx, name(destination, &owner));
-    let obstacle = |cause, problem: &str| Diagnostic::new(cause, format!("shard member {name} {problem}"));
+    let blocked = |cause, problem: &str| Diagnostic::new(cause, format!("shard member {name} {problem}"));
     let Some(connection) = cx.replication.links.get(&owner) else {
-        let why = cx.replication.unreachable(&owner, cx.replication.links.is_refused_by(&owner));
-        return Err(obstacle(ErrorCode::ShardUnreachable, &format!("is unreachable: {why}")));
+        let reason = cx.replication.unreachable(&owner, cx.replication.links.is_refused_by(&owner));
+        return Err(blocked(ErrorCode::ShardUnreachable, &format!("is unreachable: {reason}")));
     };
     if !may_read(cx, &owner, request.author, &request.bucket) {
-        return Err(obstacle(ErrorCode::ShardAccess, "is not admitted by a valid forwarding grant of the author"));
+        return Err(blocked(ErrorCode::ShardAccess, "is not admitted by a valid forwarding grant of the author"));
     }
     if !connection.supports(CAPABILITY).await {
         return Err(match connection.capabilities() {
-            Some(_) => obstacle(ErrorCode::ShardTooOld, "runs a release without shards"),
-            None => obstacle(ErrorCode::ShardUnreachable, "has not sent its capabilities"),
+            Some(_) => blocked(ErrorCode::ShardTooOld, "runs a release without shards"),
+            None => blocked(ErrorCode::ShardUnreachable, "has not sent its capabilities"),
         });
     }
     let exchange = async {
@@ -116,8 +119,8 @@ async fn send(destination: &Destination, owner: PublicKey, request: &Request) ->
     };
     within(REQUEST_TIMEOUT, exchange).await.map_err(|error| match error {
         SessionError::Stream(StreamError::Closed(CloseCode::Refused)) => {
-            obstacle(ErrorCode::ShardAccess, "has no valid forwarding grant of the author that admits this node")
+            blocked(ErrorCode::ShardAccess, "has no valid forwarding grant of the author that admits this node")
         }
-        error => obstacle(ErrorCode::ShardUnreachable, &format!("did not respond: {error}")),
+        error => blocked(ErrorCode::ShardUnreachable, &format!("did not respond: {error}")),
     })
 }

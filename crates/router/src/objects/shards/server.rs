@@ -1,4 +1,5 @@
-//! Responds to a member that asks this node to confirm copies.
+//! The owner's side of a shard handover: confirms that this node stores the objects that another member is about to
+//! delete.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Asks the author whether its bucket has an object.
+//! The client of the `object-exists` request, which checks whether the author's bucket still has an object.
 
 use rhio_core::object::ObjectKey;
 use rhio_net::connection::Connection;
@@ -8,7 +8,8 @@ use rhio_net::rpc;
 use super::download::patiently;
 use super::error::WriteError;
 
-/// `None` if the author refuses or its check is inconclusive. It must have [`exists::CAPABILITY`]. `epoch` is the oldest that a copy may stem from.
+/// `None` if the author refuses or its check is inconclusive. It must have [`exists::CAPABILITY`]. `epoch` is the
+/// oldest that a copy may stem from.
 pub async fn exists(
     author: &Connection,
     bucket: &str,

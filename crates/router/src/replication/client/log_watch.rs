@@ -1,4 +1,5 @@
-//! Watches the list of an author's logs, at the author or at a replica.
+//! Watches the list of an author's logs, at the author or at a replica. The same stream carries forwarding grants and
+//! redirects.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,13 +13,15 @@ use rhio_core::peers::grant::{SignedGrant, listed};
 use rhio_core::statement::StatementError;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
 use rhio_net::connection::Connection;
-use rhio_net::gossip::Gossip;
+use rhio_net::discovery::gossip::Gossip;
 use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
 
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 
+/// Completes when a watch on a replica should end.
+// rename: Preemption
 pub type Event = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// An open watch.
@@ -57,7 +60,7 @@ impl LogWatch {
         Self::request(cx, connection, author, Frame::Watch(interest), None).await
     }
 
-    /// Like [`open`](Self::open), for a reader that a replica feeds: the author does not redirect it.
+    /// Like [`open`](Self::open), for a subscriber that a replica serves: the author does not redirect it.
     pub async fn listen<E>(
         cx: &Context,
         connection: &Connection,
@@ -154,7 +157,7 @@ impl LogWatch {
         }
     }
 
-    /// The replicas that the author has named for objects.
+    /// The replicas to which the author has referred this node for objects.
     pub fn referred(&self) -> &[PublicKey] {
         &self.referred
     }

@@ -30,7 +30,7 @@ use crate::status::{EntryStatus, Rejection};
 
 /// How long the author may be unreachable before replicas are tried and the status shows it.
 const AUTHOR_TIMEOUT: Duration = Duration::from_secs(3);
-/// For dialling a replica.
+/// The timeout for dialling a replica.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between a redirected reader's concurrent dials.
 const DIAL_STAGGER: Duration = Duration::from_millis(250);
@@ -40,7 +40,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const SOLE_REPLICA_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The peer that feeds a subscription.
+/// The peer that serves a subscription.
 #[derive(Clone)]
 pub struct Provider {
     pub peer: PublicKey,
@@ -71,6 +71,7 @@ impl Provider {
     }
 
     /// What a replica may report as deleted; `None` for the author, who is trusted.
+    // rename: loss_bounds
     pub fn conceded(&self, log: &LogDescriptor) -> Option<LossBounds> {
         let Replica { grants, agreed, .. } = self.replica.as_ref()?;
         let id = log.id();
@@ -176,9 +177,9 @@ async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
     let mut peers: Vec<_> = peers.iter().collect();
     peers.sort_by_key(|peer| distance(&cx.me, peer));
     let mut dials = FuturesUnordered::new();
-    for (place, peer) in (0..).zip(peers) {
+    for (index, peer) in (0..).zip(peers) {
         dials.push(async move {
-            tokio::time::sleep(DIAL_STAGGER * place).await;
+            tokio::time::sleep(DIAL_STAGGER * index).await;
             cx.links.reach(peer).await;
         });
     }
@@ -188,8 +189,8 @@ async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
 /// Known or introduced peers that are connected or can be dialled.
 pub fn possible_replicas(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     let links = &cx.links;
-    let named = introduced(cx, author);
-    let others = links.known().into_iter().chain(named).filter(|peer| *peer != author && *peer != cx.me);
+    let introduced_peers = introduced(cx, author);
+    let others = links.known().into_iter().chain(introduced_peers).filter(|peer| *peer != author && *peer != cx.me);
     others.filter(|peer| links.get(peer).is_some() || links.can_dial(peer)).collect()
 }
 
@@ -210,10 +211,10 @@ async fn try_replicas(
     replicas: &BTreeSet<PublicKey>,
     providers: &mut Providers,
 ) -> Option<(Provider, LogWatch)> {
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..replicas.len() {
-        let may_ask = providers.is_crowded(now_millis()) || providers.prefers_author(now_millis());
-        if may_ask && begun.elapsed() >= SEARCH_TIMEOUT && cx.links.get(&wanted.author).is_some() {
+        let may_use_author = providers.is_crowded(now_millis()) || providers.prefers_author(now_millis());
+        if may_use_author && started.elapsed() >= SEARCH_TIMEOUT && cx.links.get(&wanted.author).is_some() {
             return None;
         }
         let (mut preferred, mut timeout) = (advertisers(cx, wanted.author), CONNECT_TIMEOUT);
@@ -227,7 +228,7 @@ async fn try_replicas(
             providers.failed(peer, now_millis());
             continue;
         };
-        let preempted = author_is_back(cx, wanted.author, providers.author_backoff(now_millis()));
+        let preempted = author_returns(cx, wanted.author, providers.author_backoff(now_millis()));
         match LogWatch::seek::<Unserved>(cx, &connection, (wanted.author, wanted.interest.clone()), preempted).await {
             Ok(watch) => {
                 info!(
@@ -275,7 +276,7 @@ pub fn reject(status: &EntryStatus, peer: PublicKey, connection: &Connection, er
 }
 
 /// Completes when the author's backoff is over and it is connected.
-fn author_is_back(cx: &Context, author: PublicKey, backoff_ms: u64) -> Event {
+fn author_returns(cx: &Context, author: PublicKey, backoff_ms: u64) -> Event {
     let links = cx.links.clone();
     Box::pin(async move {
         tokio::time::sleep(Duration::from_millis(backoff_ms)).await;

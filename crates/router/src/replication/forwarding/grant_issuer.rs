@@ -1,4 +1,5 @@
-//! Signs a forwarding grant when its terms change, and renews it so that replicas have time left if this node fails.
+//! Signs a publication's forwarding grant when its terms change, and renews it early, so that replicas can keep serving
+//! if this node fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,7 +84,7 @@ impl GrantIssuer {
 
     /// Signs a grant with these terms, if one is due.
     pub fn issue(&mut self, cx: &Context, terms: Terms) -> Option<Arc<SignedGrant>> {
-        let until = until(now_millis(), cx.forwarding.valid_for);
+        let until = expiry(now_millis(), cx.forwarding.valid_for);
         let is_expedited = std::mem::take(&mut self.is_expedited);
         let due = self.last.as_ref().is_none_or(|last| {
             let trimmed = last.terms != terms && (is_expedited || last.at.elapsed() >= self.poll_interval());
@@ -150,13 +151,14 @@ impl GrantIssuer {
 }
 
 /// Revokes the grants of publications that are no longer configured.
+// rename: revoke_unpublished
 pub fn end_unpublished(cx: &Context, offered: &BTreeSet<String>) {
     for grant in cx.grants.of(cx.me) {
         let last = grant.statement();
         if last.until > 0 && !offered.contains(&last.offer.name()) {
             let version = next_epoch(now_millis(), Some(last.version));
-            let ended = Grant { version, until: 0, ..last.clone() };
-            cx.grants.insert(SignedGrant::sign(&cx.key, ended));
+            let revoked = Grant { version, until: 0, ..last.clone() };
+            cx.grants.insert(SignedGrant::sign(&cx.key, revoked));
             info!(
                 code = "forwarding_grant_revoked",
                 offer = %last.offer,
@@ -167,7 +169,7 @@ pub fn end_unpublished(cx: &Context, offered: &BTreeSet<String>) {
 }
 
 /// The expiry of a grant signed `now`. It does not derive from the version, which stays ahead after the clock was.
-fn until(now: u64, valid_for: Duration) -> u64 {
+fn expiry(now: u64, valid_for: Duration) -> u64 {
     let valid_for = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
     if valid_for == 0 { 0 } else { now.saturating_add(valid_for) }
 }
@@ -200,15 +202,15 @@ mod tests {
     #[test]
     fn a_grant_is_renewed_when_the_clock_jumps() {
         let (then, renew) = (1_790_000_000_000, MAX_RENEW_INTERVAL);
-        let has_clock_jumped = |now: u64| has_clock_jumped(until(then, DAY), until(now, DAY), renew);
-        assert!(!has_clock_jumped(then) && !has_clock_jumped(then + 3_600_000), "time goes by");
-        assert!(has_clock_jumped(then + 3_600_001) && has_clock_jumped(then + 10 * 86_400_000), "it was behind");
-        assert!(has_clock_jumped(then - 3_600_001), "it was ahead");
+        let has_clock_jumped = |now: u64| has_clock_jumped(expiry(then, DAY), expiry(now, DAY), renew);
+        assert!(!has_clock_jumped(then) && !has_clock_jumped(then + 3_600_000), "normal progress");
+        assert!(has_clock_jumped(then + 3_600_001) && has_clock_jumped(then + 10 * 86_400_000), "a jump forward");
+        assert!(has_clock_jumped(then - 3_600_001), "a jump back");
     }
 
     #[test]
     fn a_grant_that_forbids_forwarding_ignores_the_clock() {
-        let never = |now| until(now, Duration::ZERO);
+        let never = |now| expiry(now, Duration::ZERO);
         assert_eq!([never(0), never(u64::MAX)], [0, 0]);
         assert!(!has_clock_jumped(never(5), never(1_790_000_000_000), MAX_RENEW_INTERVAL));
     }

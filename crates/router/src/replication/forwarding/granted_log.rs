@@ -17,8 +17,12 @@ use crate::replication::logs::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 
 /// Watches the replica's end and the grants.
-pub type GrantedLogWatch = (watch::Receiver<Tail>, watch::Receiver<KnownGrants>);
+pub struct GrantedLogWatch {
+    end: watch::Receiver<Tail>,
+    grants: watch::Receiver<KnownGrants>,
+}
 
+/// The part of a served log that forwarders of messages and of catalogs share.
 pub struct GrantedLog {
     pub replica: Arc<LogReplica>,
     interest: Interest,
@@ -40,8 +44,8 @@ impl GrantedLog {
     fn until(&self, reader: &PublicKey) -> u64 {
         let author = self.replica.descriptor.author;
         let governing = self.grants.governing(author, &self.interest, reader);
-        let about = governing.iter().find(|grant| grant.statement().terms(author, self.replica.log).is_some());
-        about.map_or(0, |grant| grant.statement().until)
+        let listing = governing.iter().find(|grant| grant.statement().terms(author, self.replica.log).is_some());
+        listing.map_or(0, |grant| grant.statement().until)
     }
 
     pub fn admits(&self, reader: &PublicKey) -> bool {
@@ -49,22 +53,23 @@ impl GrantedLog {
     }
 
     pub fn watch(&self) -> GrantedLogWatch {
-        (self.replica.end(), self.grants.watch())
+        GrantedLogWatch { end: self.replica.end(), grants: self.grants.watch() }
     }
 
-    pub fn head(&self, (end, _): &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
+    pub fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
         if self.stop.is_cancelled() {
             return Err(CloseCode::Unavailable);
         }
-        Ok(end.borrow_and_update().head)
+        Ok(watch.end.borrow_and_update().head)
     }
 
-    pub async fn changed(&self, (end, grants): &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
-        let left = Duration::from_millis(self.until(reader).saturating_sub(now_millis()));
+    /// Waits until the replica or a grant changes, or the reader's access expires.
+    pub async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
+        let remaining = Duration::from_millis(self.until(reader).saturating_sub(now_millis()));
         tokio::select! {
-            changed = end.changed() => changed.map_err(|_| CloseCode::Unavailable),
-            changed = grants.changed() => changed.map_err(|_| CloseCode::Unavailable),
-            () = tokio::time::sleep(left) => Ok(()),
+            changed = watch.end.changed() => changed.map_err(|_| CloseCode::Unavailable),
+            changed = watch.grants.changed() => changed.map_err(|_| CloseCode::Unavailable),
+            () = tokio::time::sleep(remaining) => Ok(()),
             () = self.stop.cancelled() => Err(CloseCode::Unavailable),
         }
     }

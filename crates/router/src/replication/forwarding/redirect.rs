@@ -1,4 +1,5 @@
-//! Supplies the author's [redirect policy](rhio_core::sources::redirect) with facts, and introduces readers to replicas.
+//! Gathers the inputs of the author's [redirect policy](rhio_core::sources::redirect), and sends redirected subscribers
+//! the addresses of replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

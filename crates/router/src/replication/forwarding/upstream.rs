@@ -1,4 +1,5 @@
-//! Reaches a log's author through the replicas in between.
+//! Sends queries to a log's author, directly or through the replicas in between: heartbeats, and requests for a new
+//! grant.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -42,8 +43,8 @@ impl Upstream {
         response.inspect_err(|error| debug!(%peer, %error, "query to a log's author failed")).ok()
     }
 
-    /// Tries to get a grant under which subscribers may skip to `first`. A replica can prune its log before the author's
-    /// next periodic grant says that those messages are gone.
+    /// Tries to get a grant under which subscribers may skip to `first`. A replica can prune its log before the
+    /// author's next periodic grant declares those messages gone.
     pub async fn refresh_grant(self, cx: &Context, first: &Operation) {
         let is_covered = || {
             let trimmed = cx.grants.retained(&self.author, first.log()).unwrap_or_default();
@@ -62,7 +63,13 @@ impl Upstream {
 
     /// Requests heartbeats while the author is not connected. A round counts only if every open log is caught up or
     /// advancing, so a stalled replica cannot pass for an idle author.
-    pub async fn monitor(self, cx: &Context, interest: &Interest, held: &LogReplicas, control: &Control) -> Infallible {
+    pub async fn monitor(
+        self,
+        cx: &Context,
+        interest: &Interest,
+        replicas: &LogReplicas,
+        control: &Control,
+    ) -> Infallible {
         let (mut positions, mut retries) = (HashMap::new(), backoff());
         loop {
             let logs = if cx.links.get(&self.author).is_none() { self.open_logs(cx, interest) } else { Vec::new() };
@@ -72,13 +79,13 @@ impl Upstream {
                     is_current = false;
                     break;
                 };
-                let next = held.next(log);
+                let next = replicas.next(log);
                 let has_advanced = before.get(&log).is_some_and(|before: &OpSeq| next > *before);
                 is_current &= next >= target || has_advanced || control.is_paused();
                 positions.insert(log, next);
             }
             if is_current {
-                held.record_heartbeat();
+                replicas.record_heartbeat();
                 retries = backoff();
             }
             sleep(if is_current { HEARTBEAT_INTERVAL } else { retries.next_delay() }).await;

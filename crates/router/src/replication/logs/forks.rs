@@ -51,7 +51,7 @@ impl Forks {
         self.known.lock().values().map(|(_, fork)| Arc::clone(fork)).collect()
     }
 
-    /// These authors' recent forks. Only time clears one, or whoever has the author's key could hide it.
+    /// These authors' recent forks. Only time clears one; otherwise anyone with the author's key could hide it.
     pub fn recent(&self, authors: &BTreeSet<PublicKey>) -> Vec<Arc<Fork>> {
         let (known, now) = (self.known.lock(), now_millis());
         let is_recent = |(found, fork): &&(u64, Arc<Fork>)| {
@@ -61,6 +61,7 @@ impl Forks {
     }
 
     /// Compares a peer's version of a log with the local replica. Returns whether that proved a new fork.
+    // rename: check
     pub async fn examine(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> bool {
         if self.known.lock().contains_key(&replica.log) || self.known.lock().len() >= MAX_FORKS {
             return false;

@@ -27,7 +27,7 @@ pub fn operations(state: &StateStore, stored: &Stored) -> Result<Vec<Operation>,
     stored.operations_with(state, read)
 }
 
-/// The last of them.
+/// The last operation of a commit in either format.
 pub fn last_operation(state: &StateStore, stored: &Stored) -> Result<Option<Operation>, StateError> {
     Ok(operations(state, stored)?.pop())
 }

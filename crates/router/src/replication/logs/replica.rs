@@ -44,7 +44,7 @@ impl LogReplica {
 pub struct LogReplicas {
     /// The destination stream's creation time, and the replicas.
     logs: watch::Sender<(Option<u64>, Vec<Arc<LogReplica>>)>,
-    forgotten: Notify,
+    state_loss: Notify,
     heartbeat: watch::Sender<Option<Instant>>,
 }
 
@@ -82,6 +82,7 @@ impl LogReplicas {
     }
 
     /// Registers a log's replica, or advances it to `end`.
+    // rename: register
     pub fn hold(&self, descriptor: &LogDescriptor, subject: &LogSubject, end: Tail) -> Arc<LogReplica> {
         if let Some(known) = self.find(descriptor.id()).filter(|known| known.subject == *subject) {
             known.advance(end);
@@ -95,22 +96,25 @@ impl LogReplicas {
         new
     }
 
+    // rename: remove
     pub fn drop(&self, log: LogId) {
         self.logs.send_modify(|(_, logs)| logs.retain(|replica| replica.log != log));
     }
 
     /// Reports that the state stream has lost commits. While the author is idle, only a forwarding session notices.
+    // rename: report_state_loss
     pub fn forget(&self) {
         // A worker that is not waiting reloads the state anyway.
-        self.forgotten.notify_waiters();
+        self.state_loss.notify_waiters();
     }
 
-    /// Waits for [`forget`](Self::forget).
+    /// Waits for [`Self::report_state_loss`].
+    // rename: state_lost
     pub async fn forgotten(&self) {
-        self.forgotten.notified().await;
+        self.state_loss.notified().await;
     }
 
-    /// Records that the author has answered through a replica, and that these logs keep up with it.
+    /// Records that the author has responded through a replica, and that these logs keep up with it.
     pub fn record_heartbeat(&self) {
         self.heartbeat.send_replace(Some(Instant::now()));
     }

@@ -75,7 +75,8 @@ impl Skipped {
     }
 }
 
-/// Tells `subscriber` where to get the skipped items; `None` if there are none. `name` gives a node's local name.
+/// A diagnostic that names the subscriptions with which `subscriber` would get the skipped items; `None` if there are
+/// none. `name` returns a node's local name.
 pub fn diagnose(
     skipped: &[Skipped],
     subscriber: &str,

@@ -31,7 +31,7 @@ pub struct Received {
     pub at: SystemTime,
 }
 
-/// What open streams have received. Nothing outlasts its stream, so nothing dates from before a reconnect.
+/// The latest notices of each open stream. An entry ends with its stream, so none predates a reconnect.
 #[derive(Debug, Default)]
 pub struct Inbox(Mutex<Vec<Weak<Received>>>);
 

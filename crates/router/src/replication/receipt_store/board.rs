@@ -1,7 +1,7 @@
-//! What this node's subscriptions are ready to sign for.
+//! The board on which each subscription posts what it has stored. Receipts are signed from these statements.
 //!
-//! A receipt without an entry here is withdrawn. So entries follow the configuration, and outlive the tasks that post them: a
-//! node that stops, or a reload that restarts a subscription, has lost no data.
+//! A receipt without an entry here is withdrawn. So entries follow the configuration, and outlive the tasks that post
+//! them: a node that stops, or a reload that restarts a subscription, has lost no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Asks a wait's nodes to check their destinations, and decides which of their receipts count.
+//! Audits for a receipt wait. The author requests that each awaited node checks its destination, and counts only the
+//! receipts that are at least as new as that check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,11 +120,11 @@ impl Findings {
     }
 }
 
-/// How one node's audit stands.
+/// The state of one node's audit.
 #[derive(Clone, Debug)]
 pub enum Progress {
     Pending,
-    /// It is retried.
+    /// The last attempt failed with this message, and is retried.
     Failed(String),
     /// The node is not connected, so its stored receipts count.
     Offline,
@@ -195,11 +196,12 @@ async fn audit(
                 connection
             }
         };
-        let held = cx.receipts.select(|of| of.receipt.signer() == node && of.receipt.claim().author == cx.me);
+        let known = cx.receipts.select(|of| of.receipt.signer() == node && of.receipt.claim().author == cx.me);
         // A signer that has restarted with an earlier clock learns its previous versions from its receipt stream.
-        let is_ordered =
-            |findings: &Findings| held.iter().all(|of| of.receipt.claim().version <= findings.min_version(&of.receipt));
-        match timeout(AUDIT_TIMEOUT, ask(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
+        let is_ordered = |findings: &Findings| {
+            known.iter().all(|of| of.receipt.claim().version <= findings.min_version(&of.receipt))
+        };
+        match timeout(AUDIT_TIMEOUT, request_audit(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
             Ok(Response::Audited(findings)) if is_ordered(&findings) => {
                 let audited = Instant::now();
                 let Err(error) = Box::pin(distinct.admit(cx, node, &findings.destinations)).await else {
@@ -219,7 +221,7 @@ async fn audit(
     }
 }
 
-async fn ask(connection: &Connection, request: &Request) -> Result<Response, StreamError> {
+async fn request_audit(connection: &Connection, request: &Request) -> Result<Response, StreamError> {
     if !connection.supports(CAPABILITY).await {
         return Err(StreamError::Unexpected);
     }

@@ -1,4 +1,4 @@
-//! Passes requests for an audit to the task that posts a subscription's statements.
+//! Queues an author's requests to audit a destination, for the task that posts the subscription's receipt statements.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub type Outcome = Result<u64, String>;
 /// The requesters that share one audit.
 pub type Requesters = Vec<oneshot::Sender<Outcome>>;
 
-/// The requests whose audit has not started, by key prefix. A stream's have none.
+/// The requests whose audit has not started, by key prefix. For a stream the prefix is empty.
 #[derive(Debug, Default)]
 pub struct AuditQueue(Mutex<BTreeMap<String, Requesters>>);
 

@@ -1,7 +1,7 @@
-//! Finds out whether two nodes of a wait write to one destination, where they would sign for the same copy.
+//! Detects that two nodes of a receipt wait write to one destination, where they would sign for the same copy.
 //!
-//! Addresses have many spellings, and a restored backup has its original's name and creation time. So if the descriptions of two
-//! destinations match, one node writes a marker, and the other looks for it.
+//! Addresses have many spellings, and a restored backup has its original's name and creation time. So if the
+//! descriptions of two destinations match, one node writes a marker, and the other searches for it.
 
 use std::time::Duration;
 
@@ -84,9 +84,6 @@ pub struct Distinct(Mutex<Vec<Writer>>);
 
 impl Distinct {
     /// Adds a node's destinations.
-    ///
-    /// # Errors
-    /// When an earlier node writes to one of them, or that cannot be ruled out.
     pub async fn admit(&self, cx: &Context, node: PublicKey, destinations: &[Destination]) -> Result<()> {
         let writer = |destination: &Destination| Writer { node, destination: destination.clone() };
         let added: Vec<_> = destinations.iter().take(MAX_DESTINATIONS).map(writer).collect();
@@ -124,7 +121,7 @@ async fn find_shared(cx: &Context, own: &Writer, others: &[&Writer]) -> Result<O
     Ok(None)
 }
 
-/// Has `marking` write a marker. Returns the first of `searching` that finds it.
+/// Requests that `marking` writes a marker. Returns the first of `searching` that finds it.
 async fn probe(cx: &Context, marking: &Writer, searching: &[&Writer]) -> Result<Option<PublicKey>> {
     let probing = async {
         let (writer, mut reader) = send(cx, marking, None).await?;

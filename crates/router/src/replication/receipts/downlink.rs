@@ -1,4 +1,5 @@
-//! Accepts the receipts that a reader or a replica sends.
+//! The accepting end of a receipt stream, at an author or a forwarding replica. It stores the receipts of admitted
+//! signers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,13 +20,10 @@ use crate::replication::context::Context;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often rejected receipts are reconsidered.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Most rejections that are remembered.
+/// The most rejections that are remembered.
 const MAX_REJECTED: usize = 1024;
 
-/// Serves one receipt stream. `admits(reader, author, log)` says whether a node may read a log.
-///
-/// # Errors
-/// When the stream ends, or the peer sends an invalid receipt.
+/// Serves one receipt stream. `admits(reader, author, log)` returns whether a node may read a log.
 pub async fn serve(
     cx: &Context,
     incoming: Incoming,

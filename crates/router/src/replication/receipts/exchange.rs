@@ -1,4 +1,4 @@
-//! What both ends of a receipt stream do: read receipts, and send those that the peer lacks.
+//! The part that both ends of a receipt stream share: reading receipts, and sending those that the peer lacks.
 
 use std::collections::BTreeMap;
 

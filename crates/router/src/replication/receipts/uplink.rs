@@ -40,8 +40,9 @@ pub async fn run(cx: Arc<Context>) {
             routes.extend(hops.into_iter().map(|peer| (author, peer)));
         }
         running.retain(|route, _| routes.contains(route));
-        for route in routes {
-            running.entry(route).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(keep(Arc::clone(&cx), route))));
+        for (author, peer) in routes {
+            let spawn = || AbortOnDropHandle::new(tokio::spawn(keep_open(Arc::clone(&cx), author, peer)));
+            running.entry((author, peer)).or_insert_with(spawn);
         }
         tokio::select! {
             Ok(()) = links.changed() => {}
@@ -52,13 +53,13 @@ pub async fn run(cx: Arc<Context>) {
     }
 }
 
-async fn keep(cx: Arc<Context>, (author, peer): (PublicKey, PublicKey)) {
+async fn keep_open(cx: Arc<Context>, author: PublicKey, peer: PublicKey) {
     let mut backoff = BACKOFF.start();
     loop {
         let connection = cx.links.wait(&peer).await;
         let started = Instant::now();
         if connection.supports(CAPABILITY).await {
-            let Err(error) = session(&cx, (author, peer), &connection).await;
+            let Err(error) = session(&cx, author, peer, &connection).await;
             debug!(%peer, %error, "receipt stream ended");
         }
         if started.elapsed() > BACKOFF.max {
@@ -73,12 +74,13 @@ async fn keep(cx: Arc<Context>, (author, peer): (PublicKey, PublicKey)) {
 
 async fn session(
     cx: &Context,
-    (author, peer): (PublicKey, PublicKey),
+    author: PublicKey,
+    peer: PublicKey,
     connection: &Connection,
 ) -> Result<Infallible, StreamError> {
     let store = &cx.receipts;
     let exchange = Exchange::new(store, author);
-    let take = |receipt: Receipt| {
+    let accept_if_known = |receipt: Receipt| {
         if receipt.signer() == cx.me || store.get(&receipt.key()).is_some() {
             exchange.accept(receipt);
         }
@@ -87,14 +89,14 @@ async fn session(
         let (mut writer, mut reader) = stream::open(connection).await?;
         send(&mut writer, REQUEST, author.as_bytes()).await?;
         while let Some(receipt) = exchange.read(&mut reader).await? {
-            take(receipt);
+            accept_if_known(receipt);
         }
         Ok::<_, StreamError>((writer, reader))
     };
     let (mut writer, mut reader) = timeout(FRAME_TIMEOUT, opening).await.map_err(|_| StreamError::Timeout)??;
     let receiving = async {
         while let Some(receipt) = exchange.read(&mut reader).await? {
-            take(receipt);
+            accept_if_known(receipt);
         }
         Err(StreamError::Unexpected)
     };
@@ -131,7 +133,7 @@ fn is_expedited(cx: &Context) -> bool {
     cx.receipts.audited.lock().is_some_and(|at| at.elapsed() < EXPEDITE_FOR)
 }
 
-/// Signs what differs from the latest known receipts, and withdraws those that no subscription stands behind.
+/// Signs the statements that differ from the latest known receipts, and withdraws the receipts without a statement.
 pub(super) fn sign(cx: &Context, author: PublicKey) {
     let _signing = cx.receipts.signing.lock();
     let (store, board) = (&cx.receipts, cx.receipts.board.of(author));
@@ -142,15 +144,15 @@ pub(super) fn sign(cx: &Context, author: PublicKey) {
         });
         if !is_backed {
             let (log, scope, numbers) = (claim.log, claim.scope.clone(), NumberSet::default());
-            update(cx, (author, claim.subscription), &Statement { log, head: None, scope, numbers });
+            update(cx, author, claim.subscription, &Statement { log, head: None, scope, numbers });
         }
     }
     for (subscription, statements) in &board {
-        statements.as_deref().into_iter().flatten().for_each(|of| update(cx, (author, *subscription), of));
+        statements.as_deref().into_iter().flatten().for_each(|of| update(cx, author, *subscription, of));
     }
 }
 
-fn update(cx: &Context, (author, subscription): (PublicKey, u64), statement: &Statement) {
+fn update(cx: &Context, author: PublicKey, subscription: u64, statement: &Statement) {
     let Statement { log, head, scope, numbers } = statement;
     let previous = cx.receipts.get(&(cx.me, *log, subscription));
     let is_signed = |numbers: &NumberSet| match &previous {

@@ -1,4 +1,4 @@
-//! Who may read a publication, and who reads it now. Sessions are kept in memory only.
+//! A publication's access list, and the subscribers that have a session with it. Sessions are kept in memory only.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,16 +54,19 @@ impl Readership {
         matches!(*self.allowed.read(), Readers::Anyone)
     }
 
+    // rename: allowed
     pub fn rule(&self) -> Readers {
         self.allowed.read().clone()
     }
 
     /// Changes who may read.
+    // rename: set_allowed
     pub fn allow(&self, readers: Readers) {
         *self.allowed.write() = readers;
     }
 
     /// Registers a session until the guard is dropped.
+    // rename: register
     pub fn enter(&self, peer: PublicKey, subjects: Option<Filter>) -> Presence {
         let number = self.sessions.with(|(next, sessions)| {
             *next += 1;
@@ -87,6 +90,7 @@ impl Readership {
     }
 
     /// Whether one of the peer's sessions covers this filter.
+    // rename: covers
     pub fn gets_all(&self, peer: &PublicKey, filter: &Filter) -> bool {
         let is_all = |(reader, subjects): &Session| {
             reader.peer == *peer && subjects.as_ref().is_some_and(|subjects| subjects.covers(filter))
@@ -97,6 +101,7 @@ impl Readership {
 
 /// Keeps a session registered.
 #[derive(Debug)]
+// rename: SessionGuard
 pub struct Presence {
     sessions: Arc<Sessions>,
     number: u64,
