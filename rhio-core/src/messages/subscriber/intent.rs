@@ -60,6 +60,13 @@ pub enum Evidence {
     Foreign,
 }
 
+/// Counts the first unknown sequence as foreign, for a stream with a regular foreign writer. Any consumed message may
+/// have been that writer's, and a duplicate is better than a loss.
+pub fn distrust_unknown(evidence: &mut Vec<Evidence>) {
+    let known = evidence.iter().take_while(|evidence| **evidence != Evidence::Unknown).count();
+    evidence.splice(known..evidence.len().min(known + 1), [Evidence::Foreign]);
+}
+
 /// The outcome of an intent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resolution {

@@ -18,3 +18,5 @@ pub mod start;
 pub mod window;
 #[cfg(feature = "unstable")]
 pub mod write_strategy;
+#[cfg(feature = "unstable")]
+pub mod writer;

@@ -1,0 +1,488 @@
+//! Writes the verified operations of one log to a destination stream, exactly once and in order.
+//!
+//! A [`Writer`] holds all state of a session's writes: the marks that match acks to records, the operations in flight,
+//! and how far the stream has acknowledged the log. It has no IO or clock of its own: a driver passes a [`Destination`]
+//! to each call. It chooses a mode for each write:
+//!
+//! | mode | used for | after a lost reply |
+//! | --- | --- | --- |
+//! | pipelined | a stream that cannot drop one message and store the next | the session ends |
+//! | plain bursts | any other stream | a scan shows the stored prefix; a queue's sequences count it |
+//! | ordered bursts | a stream with fast ingest | the same, and the server guarantees a prefix |
+//! | deduplicated bursts | `deduplicate` | the rest is resent, and the server skips known ids |
+//! | exclusive bursts | `exclusive` | the stream's end and a durable intent show the stored prefix |
+//!
+//! A write does not borrow the applier, so a driver can verify further operations meanwhile, and pass them all to the
+//! next [`Writer::write`]. Its bursts then span operations.
+//!
+//! After an error or a cancelled write, the operations in flight can still be completed, and [`Writer::acknowledged`]
+//! stays valid. Further operations need a new session.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::applier::{Outgoing, Write};
+use super::burst;
+use super::write_strategy::{Contention, StreamCapabilities, Throttle, WriteOptions, WriteStrategy};
+use crate::id::LocalSeq;
+use crate::log::operation::Operation;
+use crate::log::record::Position;
+
+mod bursts;
+mod destination;
+
+pub use destination::{
+    Ack, AckRequest, BurstKind, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict, WriteError,
+};
+
+/// How long the destination may take to acknowledge a message.
+pub const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the destination may be without a leader. An election takes up to 9 s, and the first may fail.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum records in flight before the server's ingest queue is probed.
+const UNPROBED_IN_FLIGHT: u64 = 32;
+/// No operation starts while this many records are in flight. All of them may wait in the server's ingest queue.
+const MAX_IN_FLIGHT: u64 = 8192;
+
+/// What is fixed for a session.
+#[derive(Clone, Copy, Debug)]
+pub struct WriterConfig {
+    /// The subscription's options.
+    pub options: WriteOptions,
+    /// What the stream guarantees.
+    pub capabilities: StreamCapabilities,
+    /// Newer messages on a subject replace older ones, as in a KV bucket.
+    pub replaces_by_subject: bool,
+    /// How many of the node's subscriptions write to the stream: at least 1.
+    pub writers: u64,
+    /// The messages were stored before and have been removed. Their ids or intents would make them duplicates.
+    pub is_rewrite: bool,
+}
+
+impl WriterConfig {
+    /// The options that apply to each record.
+    pub fn effective_options(&self) -> WriteOptions {
+        let rewrite = WriteOptions { exclusive: false, deduplicate: false, ..self.options };
+        if self.is_rewrite { rewrite } else { self.options }
+    }
+}
+
+/// What earlier writes have shown about a destination. It outlives sessions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteHistory {
+    /// Limits the records in flight.
+    pub throttle: Throttle,
+    /// Others write to the stream too, so its sequences do not count this writer's messages.
+    pub has_other_writers: bool,
+}
+
+/// The result of probing the server's ingest queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IngestQueue {
+    /// It dropped nothing.
+    Long,
+    /// It dropped messages with at most this many waiting.
+    Short(usize),
+}
+
+/// An operation that the stream has stored completely.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredOperation {
+    /// The last destination sequence that is known to hold one of its records.
+    pub last: Option<LocalSeq>,
+    /// A checkpoint may end here. If not, it shared its bursts with the next operation, whose sequence covers both.
+    pub may_checkpoint: bool,
+}
+
+/// Marks for records that a driver sends itself, each on a condition of its own.
+#[derive(Clone, Copy, Debug)]
+pub struct Reservation {
+    /// The first record's mark.
+    pub first_mark: u64,
+    /// The stream's last known sequence before the records.
+    pub before: LocalSeq,
+}
+
+/// An operation that the driver has not taken yet.
+#[derive(Debug)]
+struct InFlight {
+    /// Its pipelined records have the marks `first_mark..first_mark + records`.
+    first_mark: u64,
+    records: u64,
+    missing_acks: u64,
+    /// Only the last record is acknowledged, and its sequence must account for all of them.
+    is_ack_last: bool,
+    stored: StoredOperation,
+    /// How far the log is acknowledged once it is stored. `None` if its bursts have recorded that.
+    through: Option<Position>,
+    started_at: u64,
+}
+
+/// The write state of one session. Times are milliseconds of [`Destination::now`].
+#[derive(Debug)]
+pub struct Writer {
+    config: WriterConfig,
+    /// `None` until it is probed.
+    ingest_queue: Option<IngestQueue>,
+    in_flight: VecDeque<InFlight>,
+    next_mark: u64,
+    /// Records in flight. Acks arrive in send order.
+    unacknowledged: u64,
+    /// The last record that the stream has acknowledged, with all before it.
+    acknowledged: Option<Position>,
+    /// The stream's last known sequence. It decreases only if the stream is replaced.
+    last_seq: LocalSeq,
+    /// The sequence of the last record before those in flight, if that is known.
+    previous_seq: Option<LocalSeq>,
+    last_ack_at: u64,
+    /// A burst has stored a record. Until then each is sent alone, because recovery without a checkpoint starts at the
+    /// first one that it finds.
+    has_stored: bool,
+    /// An operation was written in parts, so sequences do not count this writer's messages.
+    has_written_parts: bool,
+    has_rejected_job: bool,
+}
+
+impl Writer {
+    /// Starts after `last_seq`, a sequence that the stream has assigned.
+    pub fn new(config: WriterConfig, last_seq: LocalSeq) -> Self {
+        Self {
+            config,
+            ingest_queue: None,
+            in_flight: VecDeque::new(),
+            next_mark: 0,
+            unacknowledged: 0,
+            acknowledged: None,
+            last_seq,
+            previous_seq: None,
+            last_ack_at: 0,
+            has_stored: false,
+            has_written_parts: false,
+            has_rejected_job: false,
+        }
+    }
+
+    /// Its configuration.
+    pub fn config(&self) -> &WriterConfig {
+        &self.config
+    }
+
+    /// How many records and probes were sent.
+    pub fn sent(&self) -> u64 {
+        self.next_mark
+    }
+
+    /// How many records are in flight. After a failed burst, how many it was allowed.
+    pub fn unacknowledged(&self) -> u64 {
+        self.unacknowledged
+    }
+
+    /// How many operations [`pop_stored`](Self::pop_stored) has yet to return.
+    pub fn operations_in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Whether another operation may start.
+    pub fn has_capacity(&self) -> bool {
+        self.unacknowledged < MAX_IN_FLIGHT
+    }
+
+    /// The last record that the stream has acknowledged, with all before it, and the stream's last known sequence.
+    pub fn acknowledged(&self) -> Option<(Position, LocalSeq)> {
+        self.acknowledged.map(|position| (position, self.last_seq))
+    }
+
+    /// Whether the stream is a queue, and has rejected or dropped a record of the last burst.
+    pub fn has_rejected_job(&self) -> bool {
+        self.has_rejected_job
+    }
+
+    /// Whether an operation is in flight and no ack has arrived for `timeout`. A slow stream still acknowledges older records.
+    pub fn is_overdue(&self, timeout: Duration, now: u64) -> bool {
+        let silent_since = self.in_flight.front().map(|oldest| oldest.started_at.max(self.last_ack_at));
+        silent_since.is_some_and(|since| Duration::from_millis(now.saturating_sub(since)) > timeout)
+    }
+
+    /// Whether to call [`set_ingest_queue`](Self::set_ingest_queue) before this many more records are written.
+    pub fn needs_ingest_probe(&self, records: usize) -> bool {
+        let queued = (self.unacknowledged + records as u64) * self.config.writers;
+        self.ingest_queue.is_none() && queued > UNPROBED_IN_FLIGHT && !self.config.capabilities.may_drop
+    }
+
+    /// Records the probe's result. `None`, for a probe that failed, selects bursts for this session.
+    pub fn set_ingest_queue(&mut self, queue: Option<IngestQueue>) {
+        self.ingest_queue = Some(queue.unwrap_or(IngestQueue::Short(burst::MAX_RECORDS)));
+    }
+
+    /// The strategy for the next write.
+    pub fn strategy(&self, history: &WriteHistory, allows_batches: bool, now: u64) -> WriteStrategy {
+        let contention = Contention {
+            has_other_writers: history.has_other_writers || self.config.writers > 1 || self.has_written_parts,
+            is_throttled: matches!(self.ingest_queue, Some(IngestQueue::Short(_))) || history.throttle.is_active(now),
+        };
+        self.config.capabilities.strategy_with(self.config.options, allows_batches, contention)
+    }
+
+    /// Maximum records per burst. Half of a short ingest queue is left to applications.
+    pub fn max_burst(&self, history: &mut WriteHistory, now: u64) -> usize {
+        let writers = self.config.writers;
+        let throttled = saturating_usize(history.throttle.capacity(0, now));
+        let queue = if let Some(IngestQueue::Short(len)) = self.ingest_queue { len / 2 } else { usize::MAX };
+        let fair_share = saturating_usize(MAX_IN_FLIGHT / writers).max(burst::MAX_RECORDS);
+        throttled.min(queue / saturating_usize(writers)).clamp(1, fair_share)
+    }
+
+    /// Writes the records of consecutive operations. Bursts are stored when this returns; pipelined records wait for
+    /// [`on_ack`](Self::on_ack).
+    ///
+    /// # Errors
+    /// When the stream rejects or drops a record, is replaced, or does not reply in time.
+    pub async fn write<D: IntentStore>(
+        &mut self,
+        destination: &mut D,
+        history: &mut WriteHistory,
+        writes: &[Write],
+    ) -> Result<(), D::Error> {
+        let strategy = self.strategy(history, destination.allows_batches(), destination.now());
+        if strategy != WriteStrategy::Bursts {
+            for write in writes {
+                self.pipeline(destination, history, write, strategy).await?;
+            }
+            return Ok(());
+        }
+        self.drain(destination, history).await?;
+        for write in writes {
+            self.skip_to(&write.operation, &write.records);
+            if !write.records.is_empty() {
+                break;
+            }
+        }
+        let records = records_of(writes);
+        let last = bursts::write(self, destination, history, &records).await?;
+        self.previous_seq = Some(self.last_seq);
+        for remaining in (0..writes.len()).rev() {
+            let may_checkpoint = remaining == 0;
+            let stored = StoredOperation { last: last.filter(|_| may_checkpoint), may_checkpoint };
+            self.push_stored(stored, None, destination.now());
+        }
+        Ok(())
+    }
+
+    /// Writes some records of an operation in bursts, and returns the last sequence that is known to hold one of them.
+    ///
+    /// [`drain`](Self::drain) precedes the first part, and [`finish_parts`](Self::finish_parts) follows the last.
+    ///
+    /// # Errors
+    /// See [`write`](Self::write).
+    pub async fn write_part<D: IntentStore>(
+        &mut self,
+        destination: &mut D,
+        history: &mut WriteHistory,
+        operation: &Operation,
+        records: &[Outgoing],
+    ) -> Result<Option<LocalSeq>, D::Error> {
+        self.skip_to(operation, records);
+        bursts::write(self, destination, history, records).await
+    }
+
+    /// Completes an operation that was written in parts. `last` is the highest sequence of its records.
+    pub fn finish_parts(&mut self, operation: &Operation, last: Option<LocalSeq>, now: u64) {
+        self.has_written_parts = true;
+        self.previous_seq = None;
+        self.push_stored(StoredOperation { last, may_checkpoint: true }, Some(operation.through()), now);
+    }
+
+    /// Reserves marks for a part that the driver sends itself. Nothing else may be in flight until it is
+    /// [released](Self::release).
+    pub fn reserve(&mut self, records: usize) -> Reservation {
+        self.unacknowledged = records as u64;
+        Reservation { first_mark: self.take_marks(records), before: self.last_seq }
+    }
+
+    /// Records the reply to a reserved record: its sequence, or `None` for a rejection.
+    ///
+    /// # Errors
+    /// When the sequence shows that the stream was recreated.
+    pub fn on_reserved_ack(&mut self, reservation: Reservation, seq: Option<LocalSeq>) -> Result<(), WriteError> {
+        self.unacknowledged = self.unacknowledged.saturating_sub(1);
+        if seq.is_some_and(|seq| seq <= reservation.before) {
+            return Err(WriteError::Recreated);
+        }
+        self.last_seq = self.last_seq.max(seq.unwrap_or_default());
+        Ok(())
+    }
+
+    /// Stops waiting for the replies to reserved records.
+    pub fn release(&mut self) {
+        self.unacknowledged = 0;
+    }
+
+    /// Handles a reply that arrives between writes.
+    ///
+    /// # Errors
+    /// When the stream rejected or dropped a record, has another writer, or was recreated.
+    pub fn on_ack<E: From<WriteError>>(&mut self, history: &mut WriteHistory, ack: Ack<E>, now: u64) -> Result<(), E> {
+        self.last_ack_at = now;
+        let index = self.in_flight.partition_point(|operation| operation.first_mark + operation.records <= ack.mark);
+        let operation = self.in_flight.get_mut(index);
+        // A late reply to a burst, whose outcome is known by now, matches none.
+        let Some(operation) = operation.filter(|found| found.first_mark <= ack.mark && found.missing_acks > 0) else {
+            return Ok(());
+        };
+        let seq = ack.result?;
+        if seq <= self.last_seq {
+            return Err(WriteError::Recreated.into());
+        }
+        self.last_seq = seq;
+        self.unacknowledged = self.next_mark.saturating_sub(ack.mark + 1);
+        let expected = self.previous_seq.map(|previous| LocalSeq(previous.0 + operation.records));
+        if operation.is_ack_last && expected != Some(seq) {
+            if expected > Some(seq) {
+                return Err(WriteError::Dropped.into());
+            }
+            history.has_other_writers = true;
+            return Err(WriteError::Shared.into());
+        }
+        operation.missing_acks -= 1;
+        operation.stored.last = operation.stored.last.max(Some(seq));
+        self.previous_seq = Some(seq);
+        Ok(())
+    }
+
+    /// Waits for the acks of all pipelined records. A burst would discard them.
+    ///
+    /// # Errors
+    /// See [`on_ack`](Self::on_ack); or on a timeout.
+    pub async fn drain<D: Destination>(
+        &mut self,
+        destination: &mut D,
+        history: &mut WriteHistory,
+    ) -> Result<(), D::Error> {
+        while self.in_flight.iter().any(|operation| operation.missing_acks > 0) {
+            self.receive_ack(destination, history).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes the oldest operation, if the stream has stored it completely.
+    pub fn pop_stored(&mut self) -> Option<StoredOperation> {
+        let operation = self.in_flight.pop_front_if(|operation| operation.missing_acks == 0)?;
+        self.acknowledged = operation.through.or(self.acknowledged);
+        Some(operation.stored)
+    }
+
+    /// Sends an operation's records, and waits for acks only while the window is full.
+    async fn pipeline<D: Destination>(
+        &mut self,
+        destination: &mut D,
+        history: &mut WriteHistory,
+        write: &Write,
+        strategy: WriteStrategy,
+    ) -> Result<(), D::Error> {
+        let records = write.records.len() as u64;
+        let is_ack_last = strategy == WriteStrategy::AckLast && records > 1 && self.next_mark > 0;
+        self.in_flight.push_back(InFlight {
+            first_mark: self.next_mark,
+            records,
+            missing_acks: if is_ack_last { 1 } else { records },
+            is_ack_last,
+            stored: StoredOperation { last: None, may_checkpoint: true },
+            through: Some(write.operation.through()),
+            started_at: destination.now(),
+        });
+        let mut rest = write.records.as_slice();
+        while !rest.is_empty() {
+            let window = match destination.is_route_verified() {
+                true => history.throttle.capacity(self.unacknowledged, destination.now()).min(self.fair_window()),
+                false => u64::from(self.unacknowledged == 0),
+            };
+            if window == 0 {
+                self.receive_ack(destination, history).await?;
+                continue;
+            }
+            let next;
+            (next, rest) = rest.split_at(saturating_usize(window).min(rest.len()));
+            let acks = match is_ack_last {
+                false => AckRequest::Each,
+                true if rest.is_empty() => AckRequest::Last,
+                true => AckRequest::None,
+            };
+            self.unacknowledged += next.len() as u64;
+            destination.publish(next, self.take_marks(next.len()), acks).await?;
+        }
+        Ok(())
+    }
+
+    async fn receive_ack<D: Destination>(
+        &mut self,
+        destination: &mut D,
+        history: &mut WriteHistory,
+    ) -> Result<(), D::Error> {
+        let ack = destination.next_ack(ACK_TIMEOUT).await?.ok_or(WriteError::Unacknowledged)?;
+        self.on_ack(history, ack, destination.now())
+    }
+
+    /// How many more records may be sent to a stream that subscriptions share. If each filled the server's ingest queue
+    /// with an operation, the last ack would time out.
+    fn fair_window(&self) -> u64 {
+        let share = MAX_IN_FLIGHT.div_ceil(self.config.writers);
+        match self.config.writers {
+            1 => u64::MAX,
+            // Refills in large steps, not after each ack.
+            _ if self.unacknowledged > share / 2 => 0,
+            _ => share - self.unacknowledged,
+        }
+    }
+
+    /// Returns the first of `count` new marks.
+    fn take_marks(&mut self, count: usize) -> u64 {
+        let first = self.next_mark;
+        self.next_mark += count as u64;
+        first
+    }
+
+    /// Counts an operation's entries before `records` as acknowledged: they are stored, or were filtered out.
+    fn skip_to(&mut self, operation: &Operation, records: &[Outgoing]) {
+        let first = records.first().map_or(usize::MAX, |record| record.index);
+        let previous = operation.records().iter().take(first).next_back();
+        self.acknowledged = previous.map(|entry| entry.position).or(self.acknowledged);
+    }
+
+    fn push_stored(&mut self, stored: StoredOperation, through: Option<Position>, now: u64) {
+        self.in_flight.push_back(InFlight {
+            first_mark: self.next_mark,
+            records: 0,
+            missing_acks: 0,
+            is_ack_last: false,
+            stored,
+            through,
+            started_at: now,
+        });
+    }
+}
+
+/// Takes an exclusive stream's turn for writes that need no intent, because they are compared with the stream before each
+/// attempt.
+///
+/// # Errors
+/// When the turn or the state stream times out.
+pub async fn untracked_turn<D: IntentStore>(destination: &mut D) -> Result<D::Turn, D::Error> {
+    let (mut turn, _) = destination.take_turn().await?;
+    destination.store_outcome(&mut turn).await?;
+    Ok(turn)
+}
+
+fn records_of(writes: &[Write]) -> Cow<'_, [Outgoing]> {
+    match writes {
+        [write] => Cow::Borrowed(&write.records),
+        _ => writes.iter().flat_map(|write| &write.records).cloned().collect(),
+    }
+}
+
+fn saturating_usize(value: u64) -> usize {
+    usize::try_from(value).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! Writes to an exclusive stream: each record is stored at the sequence that an intent has assigned to it, or not at all.
+
+use std::borrow::Cow;
+
+use super::Bursts;
+use super::ordered::{ORDERED, SINGLE};
+use crate::id::LocalSeq;
+use crate::messages::subscriber::applier::Outgoing;
+use crate::messages::subscriber::intent::Evidence;
+use crate::messages::subscriber::writer::destination::{BurstKind, IntentStore, Verdict, WriteError};
+
+/// An intent whose records were not all acknowledged.
+struct Interrupted {
+    /// The stream's last sequence once nothing was in flight.
+    end: LocalSeq,
+    /// What the replies show about each record.
+    evidence: Vec<Evidence>,
+}
+
+impl<D: IntentStore> Bursts<'_, D> {
+    /// Returns the last sequence that holds one of the records.
+    pub(super) async fn write_exclusive(&mut self, records: &[Outgoing]) -> Result<Option<LocalSeq>, D::Error> {
+        let (mut turn, mut base) = self.destination.take_turn().await?;
+        let mut rest = Cow::Borrowed(records);
+        let mut last = None;
+        self.progress_at = self.destination.now();
+        while !rest.is_empty() {
+            if base < self.writer.last_seq {
+                return Err(WriteError::Changed.into());
+            }
+            self.writer.last_seq = base;
+            let positions: Vec<_> = rest.iter().map(|record| record.position).collect();
+            let is_strict = self.writer.config.options.strict_order || self.destination.is_shared(&turn);
+            self.destination.begin_intent(&mut turn, base, &positions).await?;
+            let Some(Interrupted { end, evidence }) = self.send_intended(&rest, is_strict).await? else {
+                self.destination.complete_intent(&mut turn, self.writer.last_seq);
+                return Ok(Some(self.writer.last_seq));
+            };
+            let resolution = Box::pin(self.destination.resolve_intent(&mut turn, end, evidence)).await?;
+            if let Err(rejection) = self.destination.check_retryable() {
+                self.destination.store_outcome(&mut turn).await?;
+                return Err(rejection);
+            }
+            rest.to_mut().retain(|record| !resolution.stored.contains(record.position.seq.0));
+            base = end;
+            last = resolution.last.or(last);
+            self.back_off().await?;
+        }
+        Ok(last)
+    }
+
+    /// Sends an intent's records, until a burst is not acknowledged completely.
+    async fn send_intended(&mut self, records: &[Outgoing], is_strict: bool) -> Result<Option<Interrupted>, D::Error> {
+        let mut acked = 0;
+        while let Some(rest @ [_, ..]) = records.get(acked..) {
+            // After a foreign write, the server rejects the first record. Outside a batch, it would store the second.
+            let limit = if (acked == 0 || is_strict) && !self.destination.allows_batches() { SINGLE } else { ORDERED };
+            let burst = self.next_burst(rest, limit).await?;
+            if let Some(end) = self.attempt(burst, BurstKind::Exclusive { base: self.writer.last_seq }).await? {
+                let mut evidence = vec![Evidence::Intended; acked];
+                evidence.extend(self.destination.verdicts().map(|verdict| match verdict {
+                    Verdict::Acked => Evidence::Intended,
+                    Verdict::Rejected => Evidence::Foreign,
+                    Verdict::Unknown => Evidence::Unknown,
+                }));
+                evidence.resize(records.len(), Evidence::Foreign);
+                return Ok(Some(Interrupted { end, evidence }));
+            }
+            acked += burst.len();
+        }
+        Ok(None)
+    }
+}

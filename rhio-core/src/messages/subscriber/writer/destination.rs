@@ -1,0 +1,251 @@
+//! The IO that a [`Writer`](super::Writer) needs from its driver. Implementations send requests and decide nothing.
+
+use std::time::Duration;
+
+use thiserror::Error;
+
+use crate::id::LocalSeq;
+use crate::log::record::Position;
+use crate::messages::headers::Condition;
+use crate::messages::subscriber::applier::Outgoing;
+use crate::messages::subscriber::burst::{BurstLimit, OutOfOrder, StreamEnd};
+use crate::messages::subscriber::intent::{Evidence, Resolution};
+
+/// A failure that the writer detects. It ends the session, and the next one recovers from the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum WriteError {
+    /// No ack arrived within [`ACK_TIMEOUT`](super::ACK_TIMEOUT).
+    #[error("timeout waiting for an ack")]
+    Unacknowledged,
+    /// Nothing was stored within [`ELECTION_TIMEOUT`](super::ELECTION_TIMEOUT).
+    #[error("the stream has no leader")]
+    Leaderless,
+    /// The stream assigned fewer sequences than records were sent.
+    #[error("the stream dropped a message")]
+    Dropped,
+    /// The stream assigned more sequences than records were sent, so a single ack does not prove that all are stored.
+    #[error("the stream has another writer")]
+    Shared,
+    /// The stream was reconfigured, or its last sequence decreased.
+    #[error("the stream was reconfigured or replaced")]
+    Changed,
+    /// An ack repeated an earlier sequence.
+    #[error("the stream was recreated")]
+    Recreated,
+}
+
+/// A driver's error type.
+pub trait DestinationError: From<WriteError> + From<OutOfOrder> {
+    /// Whether one write failed on a working connection, so that others of its burst may be stored.
+    fn is_rejection(&self) -> bool;
+
+    /// Whether no stream received the write, as during an election.
+    fn is_no_responders(&self) -> bool;
+}
+
+/// The reply to one record.
+#[derive(Debug)]
+pub struct Ack<E> {
+    /// The mark that the record was sent with. Marks are consecutive, and unique within a session.
+    pub mark: u64,
+    /// The record's destination sequence, or why the server rejected it.
+    pub result: Result<LocalSeq, E>,
+}
+
+/// Which of some pipelined records request an ack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AckRequest {
+    /// Every record.
+    Each,
+    /// The last record.
+    Last,
+    /// No record.
+    None,
+}
+
+/// How the server checks the records of a burst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BurstKind {
+    /// Not at all. The replies are read with [`Destination::next_ack`].
+    Plain,
+    /// Several records are a fast ingest batch, of which the server stores a prefix.
+    Ordered,
+    /// Each record has a `Nats-Msg-Id`.
+    Deduplicated,
+    /// Each record expects its predecessor to be the stream's last message.
+    Exclusive {
+        /// The stream's last sequence before the burst.
+        base: LocalSeq,
+    },
+}
+
+impl BurstKind {
+    /// The condition header of the burst's record at `index`.
+    pub fn condition(self, index: u64, record: &Outgoing) -> Option<Condition<'_>> {
+        match self {
+            Self::Plain | Self::Ordered => None,
+            Self::Deduplicated => Some(Condition::Unique(&record.parts.subject)),
+            Self::Exclusive { base } => Some(Condition::LastOfStream(LocalSeq(base.0 + index))),
+        }
+    }
+}
+
+/// What the replies show about one record of a burst. An ack overrides a rejection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It may be stored or not.
+    Unknown,
+    /// It is stored.
+    Acked,
+    /// It is not stored.
+    Rejected,
+}
+
+/// A summary of the replies to the last burst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replies {
+    /// The length of the acknowledged prefix.
+    pub acked: usize,
+    /// The highest sequence in an ack. The flow acks of a batch have none.
+    pub last: Option<LocalSeq>,
+    /// The ack of the first record named an earlier copy of it.
+    pub has_duplicates: bool,
+    /// The first record was rejected because of an earlier attempt with its id, which is not stored.
+    pub has_id_conflict: bool,
+}
+
+/// The result of waiting for a sole stream leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leadership {
+    /// There has been one since the last wait.
+    Unchanged,
+    /// There is one again, after a time with none or two.
+    Elected,
+    /// There is still none, or two.
+    Unsettled,
+}
+
+/// A destination stream, on one connection that never reconnects. Every request must have a timeout.
+pub trait Destination {
+    /// A failure that aborts the write.
+    type Error: DestinationError;
+
+    /// Milliseconds of a monotonic clock that outlives the session.
+    fn now(&self) -> u64;
+
+    /// Waits.
+    fn sleep(&mut self, duration: Duration) -> impl Future<Output = ()>;
+
+    /// Whether a record of this connection is known to have arrived unchanged. Until then only one may be in flight.
+    fn is_route_verified(&self) -> bool;
+
+    /// Whether a burst of several records is sent as a fast ingest batch. Once false, it stays false.
+    fn allows_batches(&self) -> bool;
+
+    /// Whether the server has just declined a batch, so that only single records keep their order.
+    fn is_batch_declined(&self) -> bool;
+
+    /// How many of the first records are certain to be sent. A send that fails would leave a batch uncommitted.
+    fn sendable_prefix(&self, records: &[Outgoing]) -> usize;
+
+    /// Lowers `limit` near the limits of a stream that rejects messages when it is full.
+    fn capacity(&mut self, limit: BurstLimit) -> impl Future<Output = Result<BurstLimit, Self::Error>>;
+
+    /// Fails if the stream would reject the record as full, and then remember its id.
+    fn check_capacity(&mut self, record: &Outgoing) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Fails if the stream is gone, or does not capture the subject.
+    fn check_subject(&mut self, subject: &[u8]) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Waits until the connection reaches a sole leader, or for a timeout.
+    fn await_leader(&mut self) -> impl Future<Output = Result<Leadership, Self::Error>>;
+
+    /// Sends pipelined records with consecutive marks.
+    fn publish(
+        &mut self,
+        records: &[Outgoing],
+        first_mark: u64,
+        acks: AckRequest,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Sends a burst with consecutive marks, and resets the [verdicts](Self::verdicts).
+    fn send_burst(
+        &mut self,
+        records: &[Outgoing],
+        first_mark: u64,
+        kind: BurstKind,
+    ) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// The next reply to a pipelined record or a plain burst, including late ones. `None` on timeout.
+    fn next_ack(&mut self, timeout: Duration) -> impl Future<Output = Result<Option<Ack<Self::Error>>, Self::Error>>;
+
+    /// Receives replies until each record of the burst has a verdict, or none arrives for `silence`.
+    fn receive_replies(&mut self, silence: Duration) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// One verdict per record of the last burst, from all replies so far, however they were received.
+    fn verdicts(&self) -> impl ExactSizeIterator<Item = Verdict>;
+
+    /// A summary of the same replies.
+    fn replies(&self) -> Replies;
+
+    /// Checks that the rest of the last burst can be sent again.
+    ///
+    /// # Errors
+    /// When the stream has rejected a record for a lasting reason, such as a limit.
+    fn check_retryable(&self) -> Result<(), Self::Error>;
+
+    /// The error for an [id conflict](Replies::has_id_conflict) that outlasts everything in flight.
+    fn id_conflict(&self) -> Self::Error;
+
+    /// Queries the stream's end with a probe that follows the records on `subject`. `None` if there is no leader.
+    fn probe_end(&mut self, subject: &[u8], mark: u64) -> impl Future<Output = Result<Option<StreamEnd>, Self::Error>>;
+
+    /// Polls a stream without acks until it reaches `wanted`, or for a timeout. Returns its last sequence.
+    fn poll_end(&mut self, wanted: LocalSeq) -> impl Future<Output = Result<LocalSeq, Self::Error>>;
+
+    /// Whether the stream's configuration or creation time is seen to have changed, within the timeout.
+    fn has_changed(&mut self, timeout: Duration) -> impl Future<Output = bool>;
+
+    /// Scans the stream after sequence `after`, and returns [`FoundRecords::among`] these records.
+    ///
+    /// [`FoundRecords::among`]: crate::messages::subscriber::applier::FoundRecords::among
+    fn find(
+        &mut self,
+        records: &[Outgoing],
+        after: LocalSeq,
+    ) -> impl Future<Output = Result<Vec<(Position, LocalSeq)>, Self::Error>>;
+}
+
+/// The durable [intents](crate::messages::subscriber::intent) of a stream. Used only by exclusive subscriptions.
+pub trait IntentStore: Destination {
+    /// Excludes the node's other writers of the stream until it is dropped.
+    type Turn;
+
+    /// Waits for the turn, resolves an intent that is still open, and returns the stream's last sequence.
+    fn take_turn(&mut self) -> impl Future<Output = Result<(Self::Turn, LocalSeq), Self::Error>>;
+
+    /// Whether another client writes to the stream regularly.
+    fn is_shared(&self, turn: &Self::Turn) -> bool;
+
+    /// Durably assigns the sequences after `base` to these messages.
+    fn begin_intent(
+        &mut self,
+        turn: &mut Self::Turn,
+        base: LocalSeq,
+        positions: &[Position],
+    ) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Closes, in memory, an intent whose messages are all acknowledged. The next intent stores that.
+    fn complete_intent(&mut self, turn: &mut Self::Turn, end: LocalSeq);
+
+    /// Closes the open intent from the replies in `evidence` and the stream's contents. Nothing is in flight.
+    fn resolve_intent(
+        &mut self,
+        turn: &mut Self::Turn,
+        end: LocalSeq,
+        evidence: Vec<Evidence>,
+    ) -> impl Future<Output = Result<Resolution, Self::Error>>;
+
+    /// Stores the last intent's outcome, so that recovery cannot take later messages for its own.
+    fn store_outcome(&mut self, turn: &mut Self::Turn) -> impl Future<Output = Result<(), Self::Error>>;
+}

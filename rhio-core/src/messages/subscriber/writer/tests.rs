@@ -1,0 +1,227 @@
+use std::ops::RangeInclusive;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use p2panda_core::SigningKey;
+
+use super::*;
+use crate::id::{Digest, LogId, SourceSeq};
+use crate::log::body::Body;
+use crate::log::manifest::{Manifest, ManifestEntry};
+use crate::log::record::RecordParts;
+use crate::log::total::Total;
+use stream::{Failure, Fault, Stream};
+
+mod stream;
+
+const LOSSLESS: StreamCapabilities = StreamCapabilities {
+    acks: true,
+    deletes: true,
+    is_queue: false,
+    is_short_lived: false,
+    may_drop: false,
+    may_reject: false,
+};
+const CLUSTERED: StreamCapabilities = StreamCapabilities { may_drop: true, ..LOSSLESS };
+const QUEUE: StreamCapabilities = StreamCapabilities { is_queue: true, ..CLUSTERED };
+
+const PLAIN: WriteOptions = WriteOptions { exclusive: false, deduplicate: false, strict_order: false };
+const DEDUPLICATE: WriteOptions = WriteOptions { deduplicate: true, ..PLAIN };
+const EXCLUSIVE: WriteOptions = WriteOptions { exclusive: true, ..PLAIN };
+
+fn at(seq: u64) -> Position {
+    Position { seq: SourceSeq(seq), time: seq }
+}
+
+/// An operation with these source sequences.
+fn operation(seqs: RangeInclusive<u64>) -> Write {
+    let entries = seqs.clone().map(|seq| ManifestEntry { position: at(seq), digest: Digest::from_bytes([0; 32]) });
+    let content = Manifest::new(10_000, entries.collect()).unwrap().into();
+    let body = Body { before: Total::default(), content };
+    let operation = Operation::sign(&SigningKey::from_bytes(&[1; 32]), LogId::from_bytes([5; 32]), None, 0, body);
+    let parts = RecordParts { subject: "s".into(), headers: "".into(), payload: "x".into() };
+    let records = seqs.enumerate().map(|(index, seq)| Outgoing { index, position: at(seq), parts: parts.clone() });
+    Write { delete: Vec::new(), operation, records: records.collect(), late: 0 }
+}
+
+fn run<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("the fake stream never returns Pending"),
+    }
+}
+
+struct Driver {
+    writer: Writer,
+    history: WriteHistory,
+    stream: Stream,
+}
+
+impl Driver {
+    fn new(capabilities: StreamCapabilities, options: WriteOptions, faults: &[(u64, Fault)]) -> Self {
+        let config = WriterConfig { options, capabilities, replaces_by_subject: false, writers: 1, is_rewrite: false };
+        let mut stream = Stream::with_faults(faults);
+        stream.is_queue = capabilities.is_queue;
+        Self { writer: Writer::new(config, LocalSeq(0)), history: WriteHistory::default(), stream }
+    }
+
+    fn write(&mut self, writes: &[Write]) -> Result<(), Failure> {
+        run(self.writer.write(&mut self.stream, &mut self.history, writes))
+    }
+
+    fn drain(&mut self) -> Result<(), Failure> {
+        run(self.writer.drain(&mut self.stream, &mut self.history))
+    }
+
+    /// The last sequence of each stored operation; 0 for none.
+    fn pop_stored(&mut self) -> Vec<u64> {
+        std::iter::from_fn(|| self.writer.pop_stored()).map(|stored| stored.last.unwrap_or_default().0).collect()
+    }
+
+    fn acknowledged(&self) -> Option<u64> {
+        self.writer.acknowledged().map(|(position, _)| position.seq.0)
+    }
+}
+
+#[test]
+fn pipelined_operations_are_stored_only_after_their_acks() {
+    let mut driver = Driver::new(LOSSLESS, PLAIN, &[]);
+    driver.write(&[operation(1..=3), operation(4..=9)]).unwrap();
+    assert_eq!(driver.stream.acks.len(), 3, "the first ack was awaited, and the second operation requests one");
+    assert!(driver.pop_stored().is_empty());
+    assert_eq!(driver.acknowledged(), None);
+    driver.drain().unwrap();
+    assert_eq!(driver.pop_stored(), [3, 9]);
+    assert_eq!(driver.acknowledged(), Some(9));
+    assert_eq!(driver.writer.unacknowledged(), 0);
+}
+
+#[test]
+fn a_single_ack_detects_a_dropped_record_and_another_writer() {
+    for (fault, error) in [(Fault::Dropped, WriteError::Dropped), (Fault::ForeignWrite, WriteError::Shared)] {
+        let mut driver = Driver::new(LOSSLESS, PLAIN, &[(5, fault)]);
+        driver.write(&[operation(1..=3), operation(4..=9)]).unwrap();
+        assert_eq!(driver.drain(), Err(error.into()));
+        assert_eq!(driver.pop_stored(), [3]);
+        assert_eq!(driver.history.has_other_writers, fault == Fault::ForeignWrite);
+    }
+}
+
+#[test]
+fn a_repeated_sequence_means_that_the_stream_was_recreated() {
+    for (capabilities, options) in [(LOSSLESS, PLAIN), (CLUSTERED, PLAIN), (CLUSTERED, DEDUPLICATE)] {
+        let mut driver = Driver::new(capabilities, options, &[]);
+        driver.writer = Writer::new(driver.writer.config, LocalSeq(7));
+        assert_eq!(driver.write(&[operation(1..=3)]), Err(WriteError::Recreated.into()));
+    }
+}
+
+#[test]
+fn a_slow_stream_is_not_overdue_while_it_acknowledges_older_records() {
+    let is_overdue = |started_at, last_ack_at| {
+        let mut driver = Driver::new(LOSSLESS, PLAIN, &[]);
+        driver.stream.now = started_at;
+        driver.write(&[operation(1..=1)]).unwrap();
+        driver.writer.last_ack_at = last_ack_at;
+        driver.writer.is_overdue(Duration::from_secs(10), 20_000)
+    };
+    assert!(!is_overdue(0, 15_000), "it acknowledges older records");
+    assert!(is_overdue(0, 5_000));
+    assert!(!is_overdue(15_000, 0), "nothing was in flight before");
+}
+
+#[test]
+fn every_mode_stores_each_record_once_and_in_order_after_a_leader_change() {
+    for options in [PLAIN, DEDUPLICATE, EXCLUSIVE] {
+        for capabilities in [CLUSTERED, QUEUE] {
+            for allows_batches in [false, true] {
+                for fault in [Fault::LeaderFails, Fault::AcksLost] {
+                    for seq in 1..=10 {
+                        let case = format!("{options:?}, {capabilities}, batches {allows_batches}, {fault:?} at {seq}");
+                        let mut driver = Driver::new(capabilities, options, &[(seq, fault)]);
+                        driver.stream.allows_batches = allows_batches;
+                        assert_eq!(driver.write(&[operation(1..=5)]), Ok(()), "{case}");
+                        assert_eq!(driver.write(&[operation(6..=10)]), Ok(()), "{case}");
+                        assert_eq!(driver.stream.stored(), Vec::from_iter(1..=10), "{case}");
+                        assert_eq!(driver.pop_stored(), [5, 10], "{case}");
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_dropped_record_is_overtaken_only_in_a_plain_burst() {
+    let faults = [(4, Fault::Dropped)];
+    for capabilities in [CLUSTERED, QUEUE] {
+        let mut plain = Driver::new(capabilities, PLAIN, &faults);
+        assert_eq!(plain.write(&[operation(1..=6)]), Err(Failure::OutOfOrder));
+        assert_eq!(plain.acknowledged(), Some(3));
+
+        let mut batched = Driver::new(capabilities, PLAIN, &faults);
+        batched.stream.allows_batches = true;
+        for mut driver in [batched, Driver::new(capabilities, EXCLUSIVE, &faults)] {
+            driver.write(&[operation(1..=6)]).unwrap();
+            assert_eq!(driver.stream.stored(), [1, 2, 3, 4, 5, 6]);
+        }
+    }
+}
+
+#[test]
+fn an_exclusive_write_continues_after_a_foreign_write() {
+    let mut driver = Driver::new(QUEUE, EXCLUSIVE, &[(1, Fault::ForeignWrite)]);
+    driver.write(&[operation(1..=4)]).unwrap();
+    assert_eq!(driver.stream.stored(), [1, 2, 3, 4]);
+    assert_eq!(driver.pop_stored(), [5]);
+    assert!(driver.stream.intents.open().is_none());
+}
+
+#[test]
+fn a_queue_keeps_the_acks_that_a_rejection_overtakes() {
+    let mut driver = Driver::new(QUEUE, PLAIN, &[(4, Fault::Full)]);
+    assert_eq!(driver.write(&[operation(1..=6)]), Err(Failure::Full));
+    assert!(driver.writer.has_rejected_job());
+    assert_eq!(driver.acknowledged(), Some(3));
+}
+
+#[test]
+fn a_batch_spans_operations_and_allows_a_checkpoint_only_at_its_end() {
+    let mut driver = Driver::new(CLUSTERED, PLAIN, &[]);
+    driver.stream.allows_batches = true;
+    driver.write(&[operation(1..=3), operation(4..=9)]).unwrap();
+    assert_eq!(driver.stream.bursts, [1, 8], "a session's first record is sent alone");
+    assert_eq!(driver.writer.pop_stored(), Some(StoredOperation { last: None, may_checkpoint: false }));
+    assert_eq!(driver.writer.pop_stored(), Some(StoredOperation { last: Some(LocalSeq(9)), may_checkpoint: true }));
+}
+
+#[test]
+fn a_short_ingest_queue_and_strict_order_limit_bursts() {
+    let mut driver = Driver::new(LOSSLESS, PLAIN, &[]);
+    assert!(!driver.writer.needs_ingest_probe(32) && driver.writer.needs_ingest_probe(33));
+    driver.writer.set_ingest_queue(Some(IngestQueue::Short(8)));
+    driver.write(&[operation(1..=10)]).unwrap();
+    assert_eq!(driver.stream.bursts, [1, 4, 4, 1]);
+
+    let mut driver = Driver::new(LOSSLESS, WriteOptions { strict_order: true, ..PLAIN }, &[]);
+    driver.write(&[operation(1..=3)]).unwrap();
+    assert_eq!(driver.stream.bursts, [1, 1, 1]);
+}
+
+#[test]
+fn a_rewrite_takes_the_turn_without_an_intent() {
+    let mut driver = Driver::new(LOSSLESS, EXCLUSIVE, &[]);
+    driver.writer.config.is_rewrite = true;
+    driver.write(&[operation(1..=3)]).unwrap();
+    assert_eq!(driver.stream.turns, 1);
+    assert_eq!(driver.stream.intents, Default::default());
+}
+
+#[test]
+fn a_write_fails_after_the_election_timeout() {
+    let mut driver = Driver::new(CLUSTERED, PLAIN, &[]);
+    driver.stream.is_leaderless = true;
+    assert_eq!(driver.write(&[operation(1..=3)]), Err(WriteError::Leaderless.into()));
+    assert!(Duration::from_millis(driver.stream.now) > ELECTION_TIMEOUT);
+    assert!(driver.stream.bursts.is_empty());
+}
