@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::error::{ApplyError, Recheck};
-use super::retry::RetryState;
+use super::recovery::retry::RetryState;
 use super::session::{self, Assignment};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;

@@ -1,27 +1,23 @@
 //! Writes an author's messages into a destination stream.
 //!
-//! The [`worker`] runs one [`session`] for each of the author's logs. A session recovers its [`checkpoint`], verifies batches,
-//! passes them to the [`writer`] and commits what the stream has acknowledged.
+//! The [`worker`] runs one [`session`] for each of the author's logs. A session starts with [`recovery`], verifies batches,
+//! passes them to the [`writer`] and commits what the stream has acknowledged. [`stores`] has the rules for KV buckets and
+//! object stores.
 
-pub mod access;
-pub mod checkpoint;
+mod access;
 mod create;
-pub mod dedup;
 mod discards;
-pub mod error;
-mod exclusive;
-pub mod identity;
-pub mod manifests;
-pub mod original;
-pub mod peaks;
-mod rejections;
-pub mod replica_lag;
+mod error;
+mod manifests;
+pub mod recovery;
+mod replica_lag;
 pub mod resync;
-pub mod retry;
-pub mod session;
-pub mod skipped;
-pub mod start;
+mod session;
+mod skipped;
+mod stores;
 pub mod superseded;
 pub mod unmatched;
 pub mod worker;
-pub mod writer;
+mod writer;
+
+pub use recovery::start; // alias

@@ -25,13 +25,13 @@ use tracing::warn;
 
 use super::access;
 use super::error::ApplyError;
-use super::exclusive::Exclusive;
-use super::identity::Destination;
 use super::manifests::{Manifests, next_batch};
-use super::original::{self, Delivered};
-use super::retry::RetryState;
+use super::recovery::identity::Destination;
+use super::recovery::original::{self, Delivered};
+use super::recovery::retry::RetryState;
 use super::session;
 use super::superseded::is_lost;
+use super::writer::exclusive::Exclusive;
 use super::writer::{KeyPolicy, StreamWriter};
 use crate::messages::context::Context;
 use crate::messages::subscription::{ResyncReport, Subscription};

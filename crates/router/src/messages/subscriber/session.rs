@@ -22,10 +22,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::dedup::Guard;
 use super::error::{ACK_TIMEOUT, ApplyError};
+use super::recovery::dedup::Guard;
+use super::recovery::{checkpoint, original, peaks};
+use super::skipped;
 use super::writer::StreamWriter;
-use super::{checkpoint, original, peaks, skipped};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;

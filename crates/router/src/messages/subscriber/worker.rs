@@ -21,10 +21,11 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use super::error::ApplyError;
-use super::identity::{self, Destination};
-use super::retry::RetryState;
+use super::recovery::identity::{self, Destination};
+use super::recovery::retry::RetryState;
+use super::recovery::start;
 use super::session::{self, Assignment};
-use super::{access, create, discards, replica_lag, resync, start};
+use super::{access, create, discards, replica_lag, resync};
 use crate::messages::context::Context;
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client::{self, Compared, Fault, LogConsumer, Subscriber};

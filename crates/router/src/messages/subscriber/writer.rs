@@ -19,24 +19,20 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::error::{ACK_TIMEOUT, ApplyError};
-use super::exclusive::Exclusive;
-use super::retry::RetryState;
+use super::recovery::retry::RetryState;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use bursts::Bursts;
+use exclusive::Exclusive;
 use removal::Removal;
 
 pub use keys::KeyPolicy;
 
 mod bursts;
+pub mod exclusive;
 mod keys;
-mod markers;
-mod metadata;
-mod objects;
 mod oversize;
-mod purger;
 mod removal;
-mod uploads;
 
 /// Whether a stream says nothing of what it was sent: one that stores slowly still answers, if only to what came long before.
 fn is_silent(sent: Instant, answered: Instant, longest: Duration) -> bool {

@@ -11,8 +11,8 @@ use tracing::info;
 
 use super::{ADVERTISEMENT_TTL, Session, is_short};
 use crate::messages::context::Context;
-use crate::messages::subscriber::dedup::Guard;
 use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, STALL_TIMEOUT};
+use crate::messages::subscriber::recovery::dedup::Guard;
 use crate::replication::source_selection::Provider;
 use crate::runtime::poll_timer::PollTimer;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::StreamWriter;
-use super::metadata::is_metadata;
 use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, ELECTION_TIMEOUT};
+use crate::messages::subscriber::stores::metadata::is_metadata;
 use crate::runtime::clock::now_nanos;
 
 /// How long a stream that may have lost its leader may take for the next answer, before the keys are looked at again.

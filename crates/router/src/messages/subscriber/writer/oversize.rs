@@ -7,8 +7,8 @@ use rhio_core::messages::headers::Stamp;
 use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::write_strategy::Oversized;
 
-use super::metadata::is_metadata;
 use super::{KeyPolicy, StreamWriter};
+use crate::messages::subscriber::stores::metadata::is_metadata;
 
 /// How long the limits that the server reported at connect count as current.
 const FRESH_CONNECTION: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Applies an author's removals: subject rollups, compacted KV deletes, and what [`objects`](super::objects) purges.
+//! Applies an author's removals: subject rollups, compacted KV deletes, and what [`objects`](crate::messages::subscriber::stores::objects) purges.
 //!
 //! Only a destination with `allow_rollup_hdrs` takes part, and only within the subjects that are both published and subscribed.
 //! `Nats-Rollup: all` is never passed on, because it would empty the whole stream.
@@ -18,14 +18,14 @@ use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Sink, SinkError, can_be_asked_for};
 use tokio::time::Instant;
 
-use super::markers::{MAX_KEYS, Markers};
-use super::metadata::is_metadata;
-use super::objects::{Objects, Store};
-use super::purger::Purger;
-use super::uploads::Prober;
 use super::{KeyPolicy, StreamWriter};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscriber::stores::markers::{MAX_KEYS, Markers};
+use crate::messages::subscriber::stores::metadata::is_metadata;
+use crate::messages::subscriber::stores::objects::{Objects, Store};
+use crate::messages::subscriber::stores::purger::Purger;
+use crate::messages::subscriber::stores::uploads::Prober;
 use crate::messages::subscription::Subscription;
 use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;

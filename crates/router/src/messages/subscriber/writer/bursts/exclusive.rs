@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Bursts;
 use super::ordered::{ORDERED, SINGLE};
 use crate::messages::subscriber::error::ApplyError;
-use crate::messages::subscriber::exclusive::Exclusive;
+use crate::messages::subscriber::writer::exclusive::Exclusive;
 
 impl Bursts<'_> {
     /// Writes records, and returns the last sequence that holds one of them.

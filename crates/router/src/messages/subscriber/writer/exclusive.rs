@@ -13,9 +13,9 @@ use rhio_nats::sink::{Sink, SinkError};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::error::{ApplyError, SETTLE_DELAY};
 use crate::messages::context::Context;
 use crate::messages::intent_log::{IntentLog, Turn};
+use crate::messages::subscriber::error::{ApplyError, SETTLE_DELAY};
 use crate::messages::subscription::Subscription;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};

@@ -17,17 +17,17 @@ fn bucket<'a>(subject: &'a [u8], kind: &str) -> Option<&'a str> {
     (tokens.next()? == kind && tokens.next().is_some()).then_some(bucket)
 }
 
-pub(super) fn is_metadata(subject: &[u8]) -> bool {
+pub fn is_metadata(subject: &[u8]) -> bool {
     bucket(subject, "M").is_some()
 }
 
-pub(super) fn is_chunk(subject: &[u8]) -> bool {
+pub fn is_chunk(subject: &[u8]) -> bool {
     bucket(subject, "C").is_some()
 }
 
 /// What a metadata message says about chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Metadata {
+pub struct Metadata {
     /// The subject of its chunks; `None` when it is unreadable or names no valid nuid.
     pub chunks: Option<String>,
     pub is_deleted: bool,
@@ -37,7 +37,7 @@ pub(super) struct Metadata {
 
 impl Metadata {
     /// The bucket is taken from the subject: the payload is the author's word, and could name any.
-    pub(super) fn read(subject: &[u8], payload: &[u8]) -> Self {
+    pub fn read(subject: &[u8], payload: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Fields {
             nuid: String,
@@ -60,14 +60,14 @@ impl Metadata {
     }
 
     /// The chunks that must stay while this is the newest metadata of its name.
-    pub(super) fn keeps(&self) -> Option<&String> {
+    pub fn keeps(&self) -> Option<&String> {
         self.chunks.as_ref().filter(|_| !self.is_deleted)
     }
 }
 
 /// A metadata message in the destination stream.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub struct Stored {
     pub subject: String,
     pub seq: u64,
     /// It came from the subscription's author.
@@ -77,14 +77,14 @@ pub(super) struct Stored {
 
 /// What to purge, chunks first: obsolete metadata is the only record that its chunks are obsolete too.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Obsolete<'a> {
+pub struct Obsolete<'a> {
     pub chunks: BTreeSet<&'a str>,
     /// Subjects, each with the last sequence number to purge.
     pub metadata: HashMap<&'a str, u64>,
 }
 
 /// What the author's metadata has made obsolete. `stored` is in stream order.
-pub(super) fn obsolete(stored: &[Stored]) -> Obsolete<'_> {
+pub fn obsolete(stored: &[Stored]) -> Obsolete<'_> {
     let newest: HashMap<&str, &Stored> = stored.iter().map(|one| (one.subject.as_str(), one)).collect();
     // A rename publishes the same nuid under another name.
     let owners: HashMap<&String, &Stored> =

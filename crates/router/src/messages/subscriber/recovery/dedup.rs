@@ -19,10 +19,10 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::checkpoint::Recovery;
-use super::error::{ApplyError, Recheck};
-use super::manifests::Manifests;
 use crate::messages::context::Context;
 use crate::messages::records;
+use crate::messages::subscriber::error::{ApplyError, Recheck};
+use crate::messages::subscriber::manifests::Manifests;
 use crate::messages::subscription::Subscription;
 use twins::Twins;
 

@@ -11,8 +11,8 @@ use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 
-use super::error::ApplyError;
 use crate::messages::context::Context;
+use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 

@@ -10,9 +10,9 @@ use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;
 use tracing::info;
 
-use super::error::ApplyError;
 use crate::messages::context::Context;
 use crate::messages::records::{self, Alias};
+use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 use crate::runtime::clock::now_nanos;

@@ -11,7 +11,7 @@ use rhio_nats::sink::{Remover, SinkError, can_be_asked_for};
 
 /// Purges single subjects of one stream, within a scope.
 #[derive(Clone)]
-pub(super) struct Purger {
+pub struct Purger {
     client: Client,
     remover: Remover,
     stream: String,
@@ -24,12 +24,12 @@ fn literal(scope: &Filter, subject: &str) -> Option<Filter> {
 }
 
 impl Purger {
-    pub(super) fn new(client: Client, remover: Remover, stream: String, scope: Filter) -> Self {
+    pub fn new(client: Client, remover: Remover, stream: String, scope: Filter) -> Self {
         Self { client, remover, stream, scope }
     }
 
     /// Whether it may purge this subject.
-    pub(super) fn covers(&self, subject: &str) -> bool {
+    pub fn covers(&self, subject: &str) -> bool {
         literal(&self.scope, subject).is_some()
     }
 
@@ -39,25 +39,25 @@ impl Purger {
 
     /// Removes the messages of one subject: all, or those up to and including `through`. Does nothing for a subject that it does
     /// not [cover](Self::covers).
-    pub(super) async fn purge(&self, subject: &str, through: Option<LocalSeq>) -> Result<(), SinkError> {
+    pub async fn purge(&self, subject: &str, through: Option<LocalSeq>) -> Result<(), SinkError> {
         let Some(subject) = literal(&self.scope, subject) else { return Ok(()) };
         self.remover.purge(&subject, through).await
     }
 
     /// The subjects under `filter` that it covers and that have messages; about `limit` at most.
-    pub(super) async fn subjects(&self, filter: &str, limit: usize) -> Result<Vec<String>, SinkError> {
+    pub async fn subjects(&self, filter: &str, limit: usize) -> Result<Vec<String>, SinkError> {
         let Some(filter) = self.within(filter) else { return Ok(Vec::new()) };
         let mut subjects = self.client.stored_subjects(&self.stream, &filter, limit).await?;
         subjects.retain(|subject| self.covers(subject));
         Ok(subjects)
     }
 
-    pub(super) async fn last(&self, subject: &str) -> Result<Option<Scanned>, SinkError> {
+    pub async fn last(&self, subject: &str) -> Result<Option<Scanned>, SinkError> {
         self.client.last_stored(&self.stream, subject).await
     }
 
     /// Visits the messages in scope and under `filter` from sequence number `from` on, with one request for each.
-    pub(super) async fn walk(
+    pub async fn walk(
         &self,
         filter: &str,
         mut from: u64,
@@ -74,11 +74,7 @@ impl Purger {
     }
 
     /// Visits all messages in scope and under `filter`, through a consumer if the stream allows one more.
-    pub(super) async fn scan(
-        &self,
-        filter: &str,
-        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
-    ) -> Result<(), SinkError> {
+    pub async fn scan(&self, filter: &str, mut visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
         let Some(within) = self.within(filter) else { return Ok(()) };
         let mut scan = match Scan::named(&self.client, &self.stream, within.as_str(), 1, false).await {
             Err(error) if error.lacks_consumers() => return self.walk(filter, 1, visit).await,

@@ -8,8 +8,8 @@ use rhio_core::wire::Floor;
 use rhio_nats::state::{StateError, StateStore};
 
 use super::checkpoint::Recovery;
-use super::error::ApplyError;
 use crate::messages::records::{self, Mark};
+use crate::messages::subscriber::error::ApplyError;
 
 /// Stores an operation's peaks. This must precede its commit.
 ///

@@ -24,11 +24,11 @@ const IDLE: Duration = Duration::from_secs(30);
 /// The backoff between probes of one upload.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
 /// Most uploads that are tracked. The sweep of the next session finds the others.
-pub(super) const MAX_UPLOADS: usize = 10_000;
+pub const MAX_UPLOADS: usize = 10_000;
 
 /// The last chunk of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LastChunk {
+pub struct LastChunk {
     pub position: Position,
     /// `None` for a chunk from an earlier session.
     pub operation: Option<OpSeq>,
@@ -45,10 +45,10 @@ struct Upload {
 
 /// Uploads by chunk subject.
 #[derive(Debug, Default)]
-pub(super) struct Uploads(HashMap<String, Upload>);
+pub struct Uploads(HashMap<String, Upload>);
 
 impl Uploads {
-    pub(super) fn add(&mut self, subject: &str, last: LastChunk, now: Instant) {
+    pub fn add(&mut self, subject: &str, last: LastChunk, now: Instant) {
         if self.0.len() < MAX_UPLOADS || self.0.contains_key(subject) {
             let is_suspect = last.operation.is_none();
             let due = now + if is_suspect { BACKOFF.min } else { IDLE };
@@ -57,29 +57,29 @@ impl Uploads {
     }
 
     /// Returns whether it was tracked.
-    pub(super) fn remove(&mut self, subject: &str) -> bool {
+    pub fn remove(&mut self, subject: &str) -> bool {
         self.0.remove(subject).is_some()
     }
 
     /// Whether the upload has had neither another chunk nor its metadata since.
-    pub(super) fn ends_with(&self, subject: &str, last: LastChunk) -> bool {
+    pub fn ends_with(&self, subject: &str, last: LastChunk) -> bool {
         self.0.get(subject).is_some_and(|upload| upload.last == last)
     }
 
     /// The source message with this number is missing.
-    pub(super) fn note_gap(&mut self, missing: SourceSeq, now: Instant) {
+    pub fn note_gap(&mut self, missing: SourceSeq, now: Instant) {
         for upload in self.0.values_mut().filter(|upload| !upload.is_suspect && upload.last.position.seq < missing) {
             (upload.is_suspect, upload.due) = (true, now + BACKOFF.min);
         }
     }
 
     /// An upload whose next probe is due.
-    pub(super) fn next_due(&mut self, now: Instant) -> Option<(String, LastChunk)> {
+    pub fn next_due(&mut self, now: Instant) -> Option<(String, LastChunk)> {
         self.next(now, |upload| upload.due <= now)
     }
 
     /// A suspect from before this operation that was never probed.
-    pub(super) fn next_suspect(&mut self, before: OpSeq, now: Instant) -> Option<(String, LastChunk)> {
+    pub fn next_suspect(&mut self, before: OpSeq, now: Instant) -> Option<(String, LastChunk)> {
         self.next(now, |upload| upload.is_suspect && upload.probes == 0 && upload.last.operation < Some(before))
     }
 
@@ -92,7 +92,7 @@ impl Uploads {
 }
 
 /// Asks the author whether its stream still has a chunk. A replica's answer would prove nothing.
-pub(super) struct Prober {
+pub struct Prober {
     pub links: Links,
     pub state: Arc<StateStore>,
     pub author: PublicKey,
@@ -104,7 +104,7 @@ pub(super) struct Prober {
 
 impl Prober {
     /// Whether the author says, within the timeout, that the chunk is gone.
-    pub(super) async fn is_gone(&self, subject: &str, chunk: LastChunk, timeout: Duration) -> bool {
+    pub async fn is_gone(&self, subject: &str, chunk: LastChunk, timeout: Duration) -> bool {
         tokio::time::timeout(timeout, self.probe(subject, chunk)).await == Ok(Some(true))
     }
 

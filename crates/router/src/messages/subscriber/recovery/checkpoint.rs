@@ -16,11 +16,11 @@ use rhio_nats::sink::{Look, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, Stored};
 use tracing::{info, warn};
 
-use super::error::{ApplyError, SETTLE_DELAY};
 use super::identity::Destination;
 use super::retry::RetryState;
 use crate::messages::context::Context;
 use crate::messages::records::{self, Mark};
+use crate::messages::subscriber::error::{ApplyError, SETTLE_DELAY};
 use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 use crate::runtime::clock::now_millis;

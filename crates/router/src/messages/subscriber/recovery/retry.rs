@@ -12,9 +12,9 @@ use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::error::ApplyError;
 use super::original::Delivered;
 use super::rejections::Rejections;
+use crate::messages::subscriber::error::ApplyError;
 
 /// Backoff after the account has mapped a subject: each attempt leaves a stray message.
 const MAPPED_BACKOFF: Duration = Duration::from_secs(300);

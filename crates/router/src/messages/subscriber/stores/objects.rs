@@ -36,7 +36,7 @@ const PROBE_BUDGET: Duration = Duration::from_secs(2);
 const MAX_METADATA: usize = 1 << 20;
 
 /// What the writer and the background task share.
-pub(super) struct Store {
+pub struct Store {
     purger: Purger,
     prober: Arc<Prober>,
     status: EntryStatus,
@@ -48,14 +48,14 @@ pub(super) struct Store {
 }
 
 /// The object stores in one destination stream.
-pub(super) struct Objects {
+pub struct Objects {
     store: Arc<Mutex<Store>>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Objects {
     /// Starts the first sweep.
-    pub(super) fn start(purger: Purger, prober: Prober, status: EntryStatus, life: String) -> Self {
+    pub fn start(purger: Purger, prober: Prober, status: EntryStatus, life: String) -> Self {
         let store =
             Store { purger, prober: Arc::new(prober), status, life, is_swept: false, uploads: Uploads::default() };
         let store = Arc::new(Mutex::new(store));
@@ -66,7 +66,7 @@ impl Objects {
     }
 
     /// Held while an operation is written.
-    pub(super) fn lock(&self) -> impl Future<Output = OwnedMutexGuard<Store>> + use<> {
+    pub fn lock(&self) -> impl Future<Output = OwnedMutexGuard<Store>> + use<> {
         Arc::clone(&self.store).lock_owned()
     }
 }
@@ -103,12 +103,12 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
 }
 
 impl Store {
-    pub(super) fn is_swept(&self) -> bool {
+    pub fn is_swept(&self) -> bool {
         self.is_swept
     }
 
     /// Reports a failure, and leaves the rest to the next sweep.
-    pub(super) fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
+    pub fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
         let failed = |error: &SinkError| {
             let words =
                 format!("failed to purge the chunks of replaced and deleted objects (replication continues): {error}");
@@ -179,7 +179,7 @@ impl Store {
 
     /// Follows the uploads of an operation that is about to be written; `gap` is the last source message that it lacks.
     /// Returns the indexes of metadata whose chunks were not just uploaded: it may rename or delete an object.
-    pub(super) fn track(&mut self, operation: OpSeq, records: &[Outgoing], gap: Option<SourceSeq>) -> BTreeSet<usize> {
+    pub fn track(&mut self, operation: OpSeq, records: &[Outgoing], gap: Option<SourceSeq>) -> BTreeSet<usize> {
         let (mut reusing, now) = (BTreeSet::new(), Instant::now());
         for record in records {
             let Ok(subject) = std::str::from_utf8(&record.parts.subject) else { continue };
@@ -200,7 +200,7 @@ impl Store {
     }
 
     /// Probes suspect uploads now, because they may hold the room that this operation needs.
-    pub(super) async fn make_room(&mut self, operation: OpSeq) {
+    pub async fn make_room(&mut self, operation: OpSeq) {
         let deadline = Instant::now() + PROBE_BUDGET;
         while let Some(left) = deadline.checked_duration_since(Instant::now())
             && let Some((subject, last)) = self.uploads.next_suspect(operation, Instant::now())
@@ -213,7 +213,7 @@ impl Store {
 
     /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing`: see
     /// [`Store::track`]. `later`: the rest of its operation.
-    pub(super) async fn settle(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
+    pub async fn settle(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
         if self.is_swept
             && let Ok(subject) = std::str::from_utf8(&record.parts.subject)
         {

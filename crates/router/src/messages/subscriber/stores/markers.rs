@@ -11,7 +11,7 @@ use rhio_core::log::record::{CanonicalRecord, RecordParts, SubjectProof};
 use rhio_core::messages::subject_map::SubjectMap;
 
 /// Most keys that are indexed, at about 250 bytes each.
-pub(super) const MAX_KEYS: usize = 100_000;
+pub const MAX_KEYS: usize = 100_000;
 
 /// The header blocks that clients write for `delete` and `purge`.
 const BLOCKS: [&str; 6] = [
@@ -24,7 +24,7 @@ const BLOCKS: [&str; 6] = [
 ];
 
 /// The possible markers of a set of keys, by digest.
-pub(super) struct Markers {
+pub struct Markers {
     proofs: Vec<(&'static str, SubjectProof)>,
     /// In local subjects. Digests cover the author's.
     keys: Vec<Bytes>,
@@ -38,7 +38,7 @@ fn prefix(digest: &Digest) -> u64 {
 }
 
 impl Markers {
-    pub(super) fn new(subjects: SubjectMap) -> Self {
+    pub fn new(subjects: SubjectMap) -> Self {
         // A proof does not depend on the subject.
         let proof =
             |block: &'static str| Some((block, CanonicalRecord::encode("k", block.as_bytes(), b"").ok()?.proof()));
@@ -50,7 +50,7 @@ impl Markers {
         }
     }
 
-    pub(super) fn add(&mut self, key: &[u8]) {
+    pub fn add(&mut self, key: &[u8]) {
         let Some(source) = self.subjects.to_source(key) else { return };
         let mut digests = self.proofs.iter().map(|(_, proof)| prefix(&proof.digest(&source))).peekable();
         if self.keys.len() < MAX_KEYS && digests.peek().is_some_and(|first| !self.index.contains_key(first)) {
@@ -60,7 +60,7 @@ impl Markers {
     }
 
     /// The marker with this digest.
-    pub(super) fn find(&self, digest: &Digest) -> Option<RecordParts> {
+    pub fn find(&self, digest: &Digest) -> Option<RecordParts> {
         let key = self.keys.get(*self.index.get(&prefix(digest))?)?;
         let source = self.subjects.to_source(key)?;
         let (block, _) = self.proofs.iter().find(|(_, proof)| proof.digest(&source) == *digest)?;

@@ -16,8 +16,8 @@ use rhio_core::wire::Floor;
 use rhio_nats::reader::Scanned;
 use rhio_nats::sink::{Presence, SinkError};
 
-use crate::messages::subscriber::checkpoint::Recovery;
 use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscriber::recovery::checkpoint::Recovery;
 use crate::messages::subscription::Subscription;
 use crate::replication::format1;
 

@@ -18,10 +18,10 @@ use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
 use tracing::{info, warn};
 
-use super::error::ApplyError;
-use super::manifests::Manifests;
 use crate::messages::context::Context;
 use crate::messages::records;
+use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscriber::manifests::Manifests;
 use crate::messages::subscription::Subscription;
 
 /// Copies in one window, at 16 bytes each.

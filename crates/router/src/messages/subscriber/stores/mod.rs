@@ -1,0 +1,7 @@
+//! The rules for destinations that are KV buckets or NATS object stores, where messages replace and remove others.
+
+pub mod markers;
+pub mod metadata;
+pub mod objects;
+pub mod purger;
+pub mod uploads;
