@@ -33,7 +33,7 @@ impl IntentLogs {
             id,
             process: fastrand::u64(..),
             intents: Mutex::default(),
-            turn: tokio::sync::Mutex::default(),
+            turn: Arc::default(),
         });
         logs.insert(stream.to_owned(), Arc::clone(&log));
         log
@@ -56,10 +56,10 @@ pub struct IntentLog {
     process: u64,
     pub intents: Mutex<Intents>,
     /// Held for the whole of each write.
-    pub turn: tokio::sync::Mutex<Turn>,
+    pub turn: Arc<tokio::sync::Mutex<Turn>>,
 }
 
-/// What one writer hands to the next.
+/// The state that the stream's writers share, under the lock that serialises them.
 #[derive(Default)]
 pub struct Turn {
     /// The stream's last sequence and when it was seen. `None` during a write, and after one that failed.
@@ -80,7 +80,7 @@ impl Turn {
         self.shared_at.is_some_and(|at| at.elapsed() < SHARED_FOR)
     }
 
-    pub fn note_foreign_write(&mut self) {
+    pub fn record_foreign_write(&mut self) {
         if self.last_foreign_write.replace(Instant::now()).is_some_and(|at| at.elapsed() < SHARED_FOR) {
             self.shared_at = self.last_foreign_write;
         }

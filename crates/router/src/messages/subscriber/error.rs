@@ -6,6 +6,7 @@ use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
 use rhio_core::messages::subscriber::applier::Violation;
 use rhio_core::messages::subscriber::burst::OutOfOrder;
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
+use rhio_core::messages::subscriber::writer::{ACK_TIMEOUT, DestinationError, ELECTION_TIMEOUT, WriteError};
 use rhio_core::sources::providers::Gap;
 use rhio_core::subject::Filter;
 use rhio_nats::fault::ServerFault;
@@ -21,10 +22,6 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How far a replica may lag behind an author that is able to serve.
 pub(super) const MAX_REPLICA_LAG: Duration = Duration::from_secs(15);
-/// How long the destination may take to acknowledge a message.
-pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the destination may be without a leader. An election takes up to 9 s, and the first may fail.
-pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the servers of a cluster may take to forward messages that they have received.
 pub(super) const SETTLE_DELAY: Duration = Duration::from_millis(150);
 
@@ -163,12 +160,6 @@ impl ApplyError {
         matches!(ServerFault::of(source), Full(_) | Forbidden | Overrun | ReadOnly)
     }
 
-    /// Whether one write has failed on a working connection, so that others of its burst may be stored.
-    pub(super) fn is_rejected_write(&self) -> bool {
-        use SinkError::{Denied, Refused, TooLarge, TooLong};
-        matches!(self, Self::Sink(Refused { .. } | Denied(_) | TooLarge { .. } | TooLong(_)) | Self::OutOfPlace(_))
-    }
-
     /// What it means for the messages that the destination has acknowledged.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
         use SinkError::{Denied, Overlap, Refused, TooLarge, TooLong};
@@ -179,6 +170,30 @@ impl ApplyError {
             Self::State(_) => SessionEnd::Interrupted { has_uncommitted },
             _ if self.is_local() => SessionEnd::DestinationLost,
             _ => SessionEnd::Interrupted { has_uncommitted },
+        }
+    }
+}
+
+impl DestinationError for ApplyError {
+    fn is_rejection(&self) -> bool {
+        use SinkError::{Denied, Refused, TooLarge, TooLong};
+        matches!(self, Self::Sink(Refused { .. } | Denied(_) | TooLarge { .. } | TooLong(_)) | Self::OutOfPlace(_))
+    }
+
+    fn is_no_responders(&self) -> bool {
+        matches!(self, Self::Sink(SinkError::Refused { fault: ServerFault::Missing, .. }))
+    }
+}
+
+impl From<WriteError> for ApplyError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Unacknowledged => Self::Unacknowledged,
+            WriteError::Leaderless => Self::Leaderless,
+            WriteError::Dropped => Self::Dropped,
+            WriteError::Shared => Self::Shared,
+            WriteError::Changed => Self::Changed,
+            WriteError::Recreated => Self::Recreated,
         }
     }
 }

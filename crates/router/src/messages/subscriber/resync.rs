@@ -30,9 +30,10 @@ use super::recovery::identity::Destination;
 use super::recovery::original::{self, Delivered};
 use super::recovery::retry::RetryState;
 use super::session;
+use super::stores::keys::KeyPolicy;
 use super::superseded::is_lost;
 use super::writer::exclusive::Exclusive;
-use super::writer::{KeyPolicy, StreamWriter};
+use super::writer::{Purpose, StreamWriter};
 use crate::messages::context::Context;
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client;
@@ -101,7 +102,7 @@ pub async fn run(
     let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
     let floor = |through| Floor { filter: subscription.filter.clone(), through };
     let floors = target.start.into_iter().chain(expired).map(floor).collect();
-    let writer = StreamWriter::new(cx, subscription, log, sink, exclusive, retry, LocalSeq(0)).rewriting();
+    let writer = StreamWriter::new(cx, subscription, log, sink, exclusive, retry, Purpose::Resync);
     let original = original::Target {
         cx,
         subscription,
@@ -130,8 +131,7 @@ pub async fn run(
     let outcome = resync.complete().await;
     subscription.journal.request_audit();
     if let Err(error) = outcome {
-        let in_flight = resync.writer.waiting();
-        resync.writer.retry.failed(&error, &resync.writer.sink, in_flight);
+        resync.writer.record_failure(&error);
         return Err(error);
     }
     if resync.over_budget > 0 {
@@ -220,7 +220,7 @@ impl Resync<'_> {
     async fn is_stored(&mut self, position: Position) -> Result<bool, SinkError> {
         loop {
             let mut walk = match self.index.lookup(position) {
-                Lookup::Load(first, last) => self.writer.sink.walk(&self.subscription.local_filter, first, last),
+                Lookup::Load(first, last) => self.writer.sink().walk(&self.subscription.local_filter, first, last),
                 lookup => return Ok(lookup != Lookup::Absent),
             };
             while let Some(message) = walk.next().await? {
@@ -253,7 +253,7 @@ impl Resync<'_> {
             let missing = if head.seq <= self.end { self.missing(&write.operation).await? } else { Vec::new() };
             subscription.map_records(&mut write.records);
             let (delivered, original) = &mut self.delivered;
-            delivered.remove_from(&mut write, original, &self.writer.sink).await?;
+            delivered.remove_from(&mut write, original, self.writer.sink()).await?;
             write.records.retain(|record| missing.binary_search(&record.index).is_ok());
             self.write(write).await?;
             applier.written(None);
@@ -274,13 +274,13 @@ impl Resync<'_> {
     async fn skip_superseded(&mut self, write: &mut Write, keys: KeyPolicy) -> Result<(), ApplyError> {
         let mut newest_first = Vec::new();
         for record in write.records.iter().rev() {
-            if keys.decide(record) && !is_marker(&record.parts.headers) {
+            if keys.is_conditional(record) && !is_marker(&record.parts.headers) {
                 newest_first.push((record.index, record.parts.subject.to_vec(), record.position));
             }
         }
         self.writer.skip_superseded(&mut write.records, keys).await?;
         let kept: HashSet<usize> = write.records.iter().map(|record| record.index).collect();
-        let (stream, author) = (self.writer.sink.info(), self.subscription.author.to_string());
+        let (stream, author) = (self.writer.sink().info(), self.subscription.author.to_string());
         // What explains a message also explains the older ones of its subject.
         let mut explained: HashSet<Vec<u8>> = HashSet::new();
         for (index, subject, position) in newest_first {
@@ -297,9 +297,8 @@ impl Resync<'_> {
     }
 
     async fn write(&mut self, mut write: Write) -> Result<(), ApplyError> {
-        let keys = self.writer.backfill_keys();
+        let keys = self.writer.backfill_policy();
         Box::pin(self.skip_superseded(&mut write, keys)).await?;
-        self.writer.sink.check_route(&write.records).await?;
         self.writer.prepare(&write, &self.cx.state).await?;
         let wanted = write.records.len();
         self.writer.skip_oversized(&mut write, keys, |_| true);
@@ -317,7 +316,7 @@ impl Resync<'_> {
         if count.messages > 0 {
             self.writer.write(&write, keys).await?;
             self.writer.drain().await?;
-            self.writer.stored();
+            self.writer.pop_stored();
             self.report.restored += count.messages;
             self.subscription.status.progress(count);
             failpoint::hit("resync-written");

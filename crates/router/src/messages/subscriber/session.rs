@@ -13,6 +13,7 @@ use rhio_core::log::total::Total;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor, Violation};
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
+use rhio_core::messages::subscriber::writer::ACK_TIMEOUT;
 use rhio_core::sources::providers::Gap;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Slot};
 use rhio_nats::sink::{Renamed, SinkError};
@@ -22,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::error::{ACK_TIMEOUT, ApplyError};
+use super::error::ApplyError;
 use super::recovery::dedup::Guard;
 use super::recovery::{checkpoint, original, peaks};
 use super::skipped;
@@ -223,8 +224,9 @@ impl Session<'_> {
         let mut memory = self.cx.budgets.staged.join();
         loop {
             memory.hold(self.applier.staged_bytes());
-            let has_room =
-                self.applier.has_capacity() && self.local.has_room() && self.applier.staged_bytes() < memory.limit();
+            let has_room = self.applier.has_capacity()
+                && self.local.state().has_capacity()
+                && self.applier.staged_bytes() < memory.limit();
             // Finish the earlier operations first.
             if let Some(gap) = self.lacking.filter(|_| self.applier.is_idle()) {
                 self.gather(reader, halt).await?;
@@ -359,26 +361,26 @@ impl Session<'_> {
     /// Records for the next session why this one ended.
     fn failed(&mut self, error: &ApplyError) {
         self.settle_written();
-        let (in_flight, acknowledged) = (self.local.waiting(), self.local.written());
-        let StreamWriter { retry, sink, has_rejected_job, passed, .. } = &mut self.local;
-        retry.failed(error, sink, in_flight);
+        self.local.record_failure(error);
         if let ApplyError::Overwritten(local) = error {
-            retry.overwritten = Some((self.log, *local));
+            self.local.retry.overwritten = Some((self.log, *local));
         }
-        if *has_rejected_job {
-            let before = acknowledged.map_or(self.applier.durable().through, |(through, _)| through);
-            retry.rejections.add(&self.held.descriptor, self.id, before, self.accepted);
+        let acknowledged = self.local.state().acknowledged().map(|(through, _)| through);
+        let has_rejected_job = self.local.state().has_rejected_job();
+        if has_rejected_job {
+            let before = acknowledged.unwrap_or(self.applier.durable().through);
+            self.local.retry.rejections.add(&self.held.descriptor, self.id, before, self.accepted);
         }
         let end = match error.session_end(!self.applier.is_idle()) {
             SessionEnd::Interrupted { .. } if self.is_commit_refused => SessionEnd::Rejected,
-            _ if *has_rejected_job => SessionEnd::Rejected,
+            _ if has_rejected_job => SessionEnd::Rejected,
             end => end,
         };
         // Intents are exact, whereas a watermark could pass a message that a foreign write has displaced.
-        let is_trusted = !self.subscription.writes.exclusive && sink.capabilities().trusts_acks_after(end);
-        if let Some(last) = acknowledged.filter(|_| is_trusted) {
-            let stored = self.tracker.acknowledged(last.0.seq, passed);
-            retry.keep_acknowledged(self.log, sink, &self.applier, last, stored);
+        let is_trusted = !self.subscription.writes.exclusive && self.local.sink().capabilities().trusts_acks_after(end);
+        if let Some(through) = acknowledged.filter(|_| is_trusted) {
+            let stored = self.tracker.acknowledged(through.seq, &self.local.superseded);
+            self.local.keep_acknowledged(self.log, &self.applier, stored);
         }
         self.writer.reset(CloseCode::Unavailable);
     }
@@ -386,13 +388,13 @@ impl Session<'_> {
     /// Checks the destination, and prunes the log replica when that is due.
     fn upkeep(&mut self, prune: bool) -> Upkeep {
         let (state, subject, mut last) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
-        if prune && self.local.sink.capabilities().is_queue {
+        if prune && self.local.sink().capabilities().is_queue {
             // Keeps commits for one more interval: receipts need their summaries until the coverage is stored.
             std::mem::swap(&mut last, &mut self.last_prune_seq);
         }
-        let (looking, Cursor { total, local, .. }) = (self.local.sink.look(), self.applier.durable());
+        let (looking, Cursor { total, local, .. }) = (self.local.sink().look(), self.applier.durable());
         let journal = Arc::clone(&self.subscription.journal);
-        let paused = self.pause.take().map(|(_, local)| (local, self.local.sink.is_overwritten(local)));
+        let paused = self.pause.take().map(|(_, local)| (local, self.local.sink().is_overwritten(local)));
         Box::pin(async move {
             if let Some((local, is_overwritten)) = paused
                 && is_overwritten.await
@@ -439,10 +441,9 @@ impl Session<'_> {
         let renamed = write.records.extract_if(.., |record| self.renamed.has(record.position));
         let mut stored: Vec<_> = renamed.map(|record| record.position.seq).collect();
         self.subscription.map_records(&mut write.records);
-        let keys = self.local.keys(self.is_contested());
-        self.local.sink.check_route(&write.records).await?;
+        let keys = self.local.key_policy(self.is_contested());
         self.local.prepare(&write, &self.cx.state).await?;
-        self.local.retry.delivered.remove_from(&mut write, &self.original, &self.local.sink).await?;
+        self.local.skip_delivered(&mut write, &self.original).await?;
         let wanted = write.records.len();
         self.local.skip_oversized(&mut write, keys, |position| self.applier.is_passed(position));
         let skips_missing = self.skips_missing && (lacks_records || write.operation.seq() > expected);
@@ -456,7 +457,7 @@ impl Session<'_> {
             .await?;
         }
         stored.extend(write.records.iter().map(|record| record.position.seq));
-        self.applier.place_among(&mut write, |record| keys.decide(record) || self.local.is_stored(record));
+        self.applier.place_among(&mut write, |record| keys.is_conditional(record) || self.local.is_stored(record));
         write.records.retain(|record| !self.local.is_stored(record));
         self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;
         self.subscription.status.verified(present);
@@ -465,7 +466,7 @@ impl Session<'_> {
         self.timed.push_back(PendingBatch { seq, arrived, oldest, traced });
         self.tracker.begin(stored);
         self.local.write(&write, keys).await?;
-        self.tracker.stage(&write, std::mem::take(&mut self.local.passed));
+        self.tracker.stage(&write, std::mem::take(&mut self.local.superseded));
         self.settle_written();
         Ok(())
     }
@@ -482,8 +483,8 @@ impl Session<'_> {
 
     /// Marks the operations that the destination has stored completely.
     fn settle_written(&mut self) {
-        while let Some(last) = self.local.stored() {
-            self.applier.written(last);
+        while let Some(stored) = self.local.pop_stored() {
+            self.applier.written(stored.last);
             self.note_stored();
             failpoint::hit("records-acknowledged");
         }
@@ -491,7 +492,7 @@ impl Session<'_> {
 
     /// Records the trace time of the oldest operation in flight, which is now stored.
     fn note_stored(&mut self) {
-        let stored = self.timed.len().checked_sub(self.local.in_flight() + 1);
+        let stored = self.timed.len().checked_sub(self.local.state().operations_in_flight() + 1);
         if let Some(traced) = stored.and_then(|index| self.timed.get_mut(index)?.traced.as_mut()) {
             traced.stored();
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Applier, PartialOperations, PendingLosses};
-use rhio_core::messages::subscriber::write_strategy::{OversizePolicy, Throttle};
+use rhio_core::messages::subscriber::write_strategy::OversizePolicy;
+use rhio_core::messages::subscriber::writer::WriteHistory;
 use rhio_core::ranges::Ranges;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
@@ -49,20 +50,30 @@ pub struct Acknowledged {
     pub stored: Ranges,
 }
 
+/// The monotonic clock of the core's policies.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock(Instant);
+
+impl Clock {
+    /// Milliseconds since it was created.
+    pub fn now(self) -> u64 {
+        u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
 /// The state that outlives the sessions of one of the author's publications. The running session owns it.
 #[derive(Debug)]
 pub struct RetryState {
-    created: Instant,
+    pub clock: Clock,
     blocked: Option<(Blocked, Instant)>,
     acknowledged: Option<Acknowledged>,
     /// The last message that was reported as skipped.
     skipped: Position,
     replica_timeout: Option<Duration>,
     pub rejections: Rejections,
-    pub throttle: Throttle,
+    pub writes: WriteHistory,
     pub large_payloads: OversizePolicy,
     pub long_subjects: OversizePolicy,
-    pub has_other_writers: bool,
     /// A committed message that a restore has replaced, until recovery has rewound to before it.
     pub overwritten: Option<(LogId, LocalSeq)>,
     /// Parts of operations that no replica has whole.
@@ -74,16 +85,15 @@ pub struct RetryState {
 impl Default for RetryState {
     fn default() -> Self {
         Self {
-            created: Instant::now(),
+            clock: Clock(Instant::now()),
             blocked: None,
             acknowledged: None,
             skipped: Position::default(),
             replica_timeout: None,
             rejections: Rejections::default(),
-            throttle: Throttle::default(),
+            writes: WriteHistory::default(),
             large_payloads: OversizePolicy::default(),
             long_subjects: OversizePolicy::default(),
-            has_other_writers: false,
             overwritten: None,
             pieces: None,
             delivered: Delivered::default(),
@@ -96,14 +106,9 @@ fn keeper(sink: &Sink) -> String {
 }
 
 impl RetryState {
-    /// The clock of the policies, in milliseconds.
-    pub fn now(&self) -> u64 {
-        u64::try_from(self.created.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-
     /// Whether NATS has recently denied a publish.
     pub fn is_denied(&self) -> bool {
-        self.throttle.is_denied(self.now())
+        self.writes.throttle.is_denied(self.clock.now())
     }
 
     /// Repeats the last error while its cause lasts. Otherwise returns the overlapping stream that has to be checked again.
@@ -128,19 +133,19 @@ impl RetryState {
 
     fn overrun(&mut self, in_flight: u64) {
         debug!(code = "write_window_reduced", in_flight, "reducing the number of messages in flight");
-        self.throttle.overrun(in_flight, self.now());
+        self.writes.throttle.overrun(in_flight, self.clock.now());
     }
 
     /// Records why a write failed, with `in_flight` messages unacknowledged.
     pub fn failed(&mut self, error: &ApplyError, sink: &Sink, in_flight: u64) {
-        let now = self.now();
+        let now = self.clock.now();
         let is_overrun = |fault| {
             matches!(fault, ServerFault::Overrun | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes))
         };
         match error {
             ApplyError::Dropped => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),
-            ApplyError::Sink(SinkError::Denied(_)) => self.throttle.denied(now),
+            ApplyError::Sink(SinkError::Denied(_)) => self.writes.throttle.denied(now),
             ApplyError::Recreated | ApplyError::Overwritten(_) => self.acknowledged = None,
             _ => {}
         }
@@ -165,7 +170,8 @@ impl RetryState {
         log: LogId,
         sink: &Sink,
         applier: &Applier,
-        (through, local): (Position, LocalSeq),
+        through: Position,
+        local: LocalSeq,
         stored: Ranges,
     ) {
         let is_further = self.acknowledged(log, sink).is_none_or(|kept| kept.through.seq < through.seq);

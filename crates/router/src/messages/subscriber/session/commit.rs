@@ -46,7 +46,7 @@ impl Session<'_> {
                 next_ack?;
                 self.settle_written();
                 // Where each message is acknowledged, many acks arrive together.
-                while self.local.waiting() > 0 && self.local.next_ack().now_or_never().transpose()?.is_some() {
+                while self.local.state().unacknowledged() > 0 && self.local.next_ack().now_or_never().transpose()?.is_some() {
                     self.settle_written();
                 }
                 Ok(None)
@@ -64,7 +64,7 @@ impl Session<'_> {
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
         let (state, subject, expected) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
         let held = Arc::clone(&self.held);
-        let summary = self.local.sink.capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
+        let summary = self.local.sink().capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
         Box::pin(
             async move { state.append_copy(&held.descriptor, &subject, &commit, summary.as_ref(), expected).await },
         )
@@ -79,7 +79,7 @@ impl Session<'_> {
             self.subscription.journal.committed(&self.subject, delta);
         }
         self.local.retry.committed(self.log, after.through);
-        if let Some(exclusive) = &self.local.exclusive {
+        if let Some(exclusive) = self.local.exclusive() {
             exclusive.committed(after.through.seq);
         }
         self.held.advance(end_of(&after));

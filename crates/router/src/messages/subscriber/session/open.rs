@@ -32,7 +32,7 @@ use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::recovery::{dedup, original, peaks};
 use crate::messages::subscriber::skipped;
 use crate::messages::subscriber::writer::exclusive::Exclusive;
-use crate::messages::subscriber::writer::{StreamWriter, writers};
+use crate::messages::subscriber::writer::{Purpose, StreamWriter, count_writers};
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
 use crate::replication::source_selection::Provider;
@@ -115,7 +115,7 @@ async fn fence(
 async fn recover(recovery: &Recovery<'_>, filter: &Filter, fenced: bool) -> Result<(ResumePoint, Renamed), ApplyError> {
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
     let mut standing = checkpoint::load(recovery, fenced).await?;
-    let renamed = match writers(cx, subscription) {
+    let renamed = match count_writers(cx, subscription) {
         1 => Box::pin(sink.renamed(&descriptor.incarnation(), standing.cursor.local, standing.found.len())).await?,
         // Each would read what all the others have written.
         _ => Renamed::default(),
@@ -236,8 +236,7 @@ pub async fn run(
     let mut session = Session {
         subscription,
         cx,
-        local: StreamWriter::new(cx, subscription, &state, sink, exclusive, retry, cursor.local)
-            .applying_removals(cx, &state),
+        local: StreamWriter::new(cx, subscription, &state, sink, exclusive, retry, Purpose::Replicate(cursor.local)),
         subject,
         log,
         applier: applier.with_pieces(pieces),

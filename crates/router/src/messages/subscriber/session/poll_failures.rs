@@ -3,13 +3,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use rhio_core::messages::subscriber::writer::ELECTION_TIMEOUT;
 use rhio_nats::client::Client;
 use rhio_nats::sink::{Sink, SinkError};
 use tokio::time::Instant;
 
 use super::watchdog::STREAM_POLL_INTERVAL;
 use crate::messages::journal::Journal;
-use crate::messages::subscriber::error::{ApplyError, ELECTION_TIMEOUT};
+use crate::messages::subscriber::error::ApplyError;
 use crate::runtime::poll_timer::PollTimer;
 
 /// How long the destination may be missing. A restore or a move hides it briefly.

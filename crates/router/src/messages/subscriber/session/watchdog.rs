@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::{ADVERTISEMENT_TTL, Session, is_short};
 use crate::messages::context::Context;
-use crate::messages::subscriber::error::{ACK_TIMEOUT, ApplyError, STALL_TIMEOUT};
+use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::messages::subscriber::recovery::dedup::Guard;
 use crate::replication::source_selection::Provider;
 use crate::runtime::poll_timer::PollTimer;
@@ -154,12 +154,12 @@ impl Session<'_> {
         state: Option<&LogState>,
     ) -> Result<(), ApplyError> {
         self.note_lag(state);
-        if self.local.is_overdue(ACK_TIMEOUT) {
+        if self.local.is_overdue() {
             return Err(ApplyError::Unacknowledged);
         }
         let durable = self.applier.durable();
         let behind = state.and_then(|state| state.head).is_some_and(|head| head.seq >= durable.next());
-        let moved = (durable.next().0, reader.received(), self.local.sent());
+        let moved = (durable.next().0, reader.received(), self.local.state().sent());
         if state.is_some() && !behind {
             self.subscription.status.active();
         }

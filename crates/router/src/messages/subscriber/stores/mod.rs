@@ -1,7 +1,9 @@
 //! The rules for destinations that are KV buckets or NATS object stores, where messages replace and remove others.
 
-pub mod markers;
+pub mod keys;
+mod markers;
 pub mod metadata;
 pub mod objects;
 pub mod purger;
-pub mod uploads;
+pub mod removal;
+mod uploads;

@@ -200,7 +200,7 @@ impl Store {
     }
 
     /// Probes suspect uploads now, because they may hold the room that this operation needs.
-    pub async fn make_room(&mut self, operation: OpSeq) {
+    pub async fn free_space(&mut self, operation: OpSeq) {
         let deadline = Instant::now() + PROBE_BUDGET;
         while let Some(left) = deadline.checked_duration_since(Instant::now())
             && let Some((subject, last)) = self.uploads.next_suspect(operation, Instant::now())
@@ -213,17 +213,17 @@ impl Store {
 
     /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing`: see
     /// [`Store::track`]. `later`: the rest of its operation.
-    pub async fn settle(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
+    pub async fn purge_obsolete(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
         if self.is_swept
             && let Ok(subject) = std::str::from_utf8(&record.parts.subject)
         {
             let metadata = Metadata::read(subject.as_bytes(), &record.parts.payload);
-            let outcome = self.try_settle(subject, &metadata, is_reusing, later).await;
+            let outcome = self.try_purge_obsolete(subject, &metadata, is_reusing, later).await;
             self.check(outcome);
         }
     }
 
-    async fn try_settle(
+    async fn try_purge_obsolete(
         &self,
         subject: &str,
         metadata: &Metadata,

@@ -97,8 +97,8 @@ pub struct Prober {
     pub state: Arc<StateStore>,
     pub author: PublicKey,
     pub log: LogId,
-    /// This node's copy of the log.
-    pub copy: LogSubject,
+    /// The subject of this node's commits of the log.
+    pub commits: LogSubject,
     pub subjects: SubjectMap,
 }
 
@@ -134,7 +134,7 @@ impl Prober {
     /// The committed operation that covers a position.
     async fn operation_of(&self, position: Position) -> Option<OpSeq> {
         let reaches = |operation: &Operation| operation.through().seq >= position.seq;
-        let commit = self.state.find_by(&self.copy, reaches).await.ok()??;
+        let commit = self.state.find_by(&self.commits, reaches).await.ok()??;
         let operation = commit.operations(&self.state).ok()?.into_iter().find(reaches)?;
         operation.records().iter().any(|entry| entry.position == position).then(|| operation.seq())
     }

@@ -7,10 +7,10 @@ use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::intent::{Evidence, Intent, Origin, Resolution, Stored};
+use rhio_core::messages::subscriber::intent::{self, Evidence, Intent, Origin, Resolution, Stored};
 use rhio_core::subject::Filter;
 use rhio_nats::sink::{Sink, SinkError};
-use tokio::sync::MutexGuard;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::messages::context::Context;
@@ -69,7 +69,7 @@ impl Exclusive {
     }
 
     /// Waits for the turn to write, and returns it with the stream's last sequence.
-    pub async fn turn(&self, sink: &mut Sink) -> Result<(MutexGuard<'_, Turn>, LocalSeq), ApplyError> {
+    pub async fn turn(&self, sink: &mut Sink) -> Result<(OwnedMutexGuard<Turn>, LocalSeq), ApplyError> {
         let mut turn = lock(&self.log).await?;
         let end = match turn.end {
             Some((end, seen)) if seen.elapsed() < MAX_END_AGE || sink.last().await? == end => end,
@@ -77,13 +77,6 @@ impl Exclusive {
         };
         turn.end = None;
         Ok((turn, end))
-    }
-
-    /// The turn for writes that need no intent, because they are compared with the stream before each attempt.
-    pub async fn untracked_turn(&self, sink: &mut Sink) -> Result<MutexGuard<'_, Turn>, ApplyError> {
-        let (mut turn, _) = self.turn(sink).await?;
-        self.log.store_outcome(&mut turn).await?;
-        Ok(turn)
     }
 
     /// Durably assigns the sequences after `base` to these messages.
@@ -123,18 +116,16 @@ impl Exclusive {
         if has_grown || intents.clone().resolve(end, &evidence).has_foreign_writes {
             let message = "another client has written to the exclusive destination stream";
             self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
-            turn.note_foreign_write();
+            turn.record_foreign_write();
         }
         if turn.is_shared() {
-            // Any consumed message may have been foreign. A duplicate is better than a loss.
-            let known = evidence.iter().take_while(|evidence| **evidence != Evidence::Unknown).count();
-            evidence.splice(known..evidence.len().min(known + 1), [Evidence::Foreign]);
+            intent::distrust_unknown(&mut evidence);
         }
         Ok(intents.resolve(end, &evidence))
     }
 
-    /// Stores the outcome of a write that will not be retried at once.
-    pub async fn abandon(&self, turn: &mut Turn) -> Result<(), ApplyError> {
+    /// Stores the last intent's outcome, unless that is stored already.
+    pub async fn store_outcome(&self, turn: &mut Turn) -> Result<(), ApplyError> {
         Ok(self.log.store_outcome(turn).await?)
     }
 
@@ -147,7 +138,7 @@ impl Exclusive {
         self.log.intents.lock().open().cloned()
     }
 
-    /// Finds where the stream ends, and what became of an interrupted write.
+    /// Resolves an interrupted write, and returns the stream's last sequence.
     async fn recover(&self, turn: &mut Turn, sink: &mut Sink) -> Result<LocalSeq, ApplyError> {
         self.log.load(turn).await?;
         let mut end = sink.last().await?;
@@ -167,8 +158,8 @@ impl Exclusive {
     }
 }
 
-async fn lock(log: &IntentLog) -> Result<MutexGuard<'_, Turn>, ApplyError> {
-    timeout(TURN_TIMEOUT, log.turn.lock()).await.map_err(|_| ApplyError::Unacknowledged)
+async fn lock(log: &IntentLog) -> Result<OwnedMutexGuard<Turn>, ApplyError> {
+    timeout(TURN_TIMEOUT, Arc::clone(&log.turn).lock_owned()).await.map_err(|_| ApplyError::Unacknowledged)
 }
 
 /// Adds the evidence of the messages that the stream still holds.

@@ -1,4 +1,4 @@
-//! Skips the messages that exceed a limit of the destination. [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) says when.
+//! Skips the messages that exceed a limit of the destination. [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use rhio_core::messages::headers::Stamp;
 use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::write_strategy::Oversized;
 
-use super::{KeyPolicy, StreamWriter};
+use super::StreamWriter;
+use crate::messages::subscriber::stores::keys::KeyPolicy;
 use crate::messages::subscriber::stores::metadata::is_metadata;
 
 /// How long the limits that the server reported at connect count as current.
@@ -16,9 +17,9 @@ const FRESH_CONNECTION: Duration = Duration::from_secs(10);
 const GRACE_SECONDS: u64 = 15;
 
 impl StreamWriter<'_> {
-    /// Removes such records from `write`, and reports each once. `is_passed` says whether later messages are already stored.
+    /// Removes such records from `write`, and reports each once. `is_passed` returns whether later messages are already stored.
     pub fn skip_oversized(&mut self, write: &mut Write, keys: KeyPolicy, is_passed: impl Fn(Position) -> bool) {
-        let stamp = self.sink.stamp(&self.life, write.operation.hash());
+        let stamp = self.destination.stamp_of(&write.operation);
         let mut is_blocked = false;
         write.records.retain(|record| {
             let Some(reason) = self.reason_to_skip(&stamp, record, keys, &is_passed, &mut is_blocked) else {
@@ -43,22 +44,24 @@ impl StreamWriter<'_> {
         is_passed: impl Fn(Position) -> bool,
         is_blocked: &mut bool,
     ) -> Option<String> {
-        let is_conditional = self.options.is_idempotent() || keys.decide(record) || is_metadata(&record.parts.subject);
-        if !self.sink.has_room_for_headers(stamp, record, is_conditional) {
+        let is_conditional = self.state.config().effective_options().is_idempotent()
+            || keys.is_conditional(record)
+            || is_metadata(&record.parts.subject);
+        if !self.sink().has_room_for_headers(stamp, record, is_conditional) {
             let reason =
                 "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";
             // A queue would delete it.
-            return (!self.is_consumed).then(|| reason.to_owned());
+            return (!self.is_from_queue).then(|| reason.to_owned());
         }
-        let (limit, reason) = if let Some(len) = self.sink.long_line(stamp, record) {
+        let (limit, reason) = if let Some(len) = self.sink().long_line(stamp, record) {
             let reason = format!(
                 "needs a control line of {len} bytes for its subject; raise max_control_line on the destination NATS \
                  servers, then republish it"
             );
             (None, reason)
         } else {
-            let limit = self.sink.largest();
-            let len = self.sink.excess(stamp, record, is_conditional, limit)?;
+            let limit = self.sink().largest();
+            let len = self.sink().excess(stamp, record, is_conditional, limit)?;
             let reason = format!(
                 "is {len} bytes including headers, over the limit of {limit}; raise max_payload on the destination NATS \
                  servers and max_msg_size on the stream, then republish it"
@@ -68,12 +71,12 @@ impl StreamWriter<'_> {
         let message = Oversized {
             position: record.position,
             limit: limit.unwrap_or(0),
-            is_from_queue: self.is_consumed,
+            is_from_queue: self.is_from_queue,
             is_passed: is_passed(record.position),
-            is_limit_current: self.begun.elapsed() < FRESH_CONNECTION,
+            is_limit_current: self.opened_at.elapsed() < FRESH_CONNECTION,
         };
-        let (now, grace) =
-            (self.retry.now(), failpoint::setting("RHIO_TEST_TOO_LARGE_SECONDS").unwrap_or(GRACE_SECONDS));
+        let now = self.retry.clock.now();
+        let grace = failpoint::setting("RHIO_TEST_TOO_LARGE_SECONDS").unwrap_or(GRACE_SECONDS);
         let policy = if limit.is_some() { &mut self.retry.large_payloads } else { &mut self.retry.long_subjects };
         *is_blocked = *is_blocked || !policy.skips(message, grace * 1_000, now);
         (!*is_blocked).then_some(reason)

@@ -1,0 +1,248 @@
+//! The IO of the core's [stream writer](rhio_core::messages::subscriber::writer), on a NATS connection. It decides nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::id::{LocalSeq, OpHash};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::log::record::Position;
+use rhio_core::messages::headers::Stamp;
+use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
+use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
+use rhio_core::messages::subscriber::writer::{
+    ACK_TIMEOUT, Ack, AckRequest, BurstKind, Destination, IntentStore, Leadership, Replies, Verdict,
+};
+use rhio_core::subject::Filter;
+use rhio_nats::sink::{self, LeaderWait, Sink};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout;
+
+use super::exclusive::Exclusive;
+use crate::messages::intent_log::Turn;
+use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscriber::recovery::retry::Clock;
+use crate::messages::subscription::Subscription;
+
+/// The destination stream of one log.
+pub struct NatsDestination<'a> {
+    pub sink: Sink,
+    /// `Some` exactly if the subscription is exclusive.
+    pub exclusive: Option<Arc<Exclusive>>,
+    /// The headers for the records of the [current operation](Self::begin_operation).
+    pub stamp: Stamp,
+    subscription: &'a Subscription,
+    /// The source stream's incarnation.
+    incarnation: String,
+    /// The local subjects of the log's messages.
+    local_filter: Filter,
+    clock: Clock,
+}
+
+impl<'a> NatsDestination<'a> {
+    pub fn new(
+        subscription: &'a Subscription,
+        log: &LogDescriptor,
+        sink: Sink,
+        exclusive: Option<Arc<Exclusive>>,
+        clock: Clock,
+    ) -> Self {
+        let incarnation = log.incarnation();
+        let stamp = sink.stamp(&incarnation, OpHash::from_bytes([0; 32]));
+        let local_filter = subscription.local_filter_of(log);
+        Self { sink, exclusive, stamp, subscription, incarnation, local_filter, clock }
+    }
+
+    /// The headers for an operation's records, without rollups.
+    pub fn stamp_of(&self, operation: &Operation) -> Stamp {
+        self.sink.stamp(&self.incarnation, operation.hash())
+    }
+
+    /// Must precede an operation's writes. `rollups` are the indexes of the records that keep `Nats-Rollup: sub`.
+    pub fn begin_operation(&mut self, operation: &Operation, rollups: &[usize]) {
+        self.stamp = self.stamp_of(operation).applying_rollups(rollups);
+    }
+
+    /// The next reply to a record. Cancel-safe.
+    pub async fn receive_ack(&mut self) -> Result<Ack<ApplyError>, ApplyError> {
+        let (mark, result) = self.sink.told().await?;
+        Ok(Ack { mark, result: result.map_err(ApplyError::from) })
+    }
+}
+
+impl Destination for NatsDestination<'_> {
+    type Error = ApplyError;
+
+    fn now(&self) -> u64 {
+        self.clock.now()
+    }
+
+    async fn sleep(&mut self, duration: Duration) {
+        tokio::time::sleep(duration).await;
+    }
+
+    fn is_route_verified(&self) -> bool {
+        self.sink.is_proven()
+    }
+
+    fn allows_batches(&self) -> bool {
+        self.sink.allows_batches()
+    }
+
+    fn is_batch_declined(&self) -> bool {
+        self.sink.is_batch_declined()
+    }
+
+    fn sendable_prefix(&self, records: &[Outgoing]) -> usize {
+        let max_len = self.sink.largest();
+        records.iter().take_while(|record| self.sink.fits_burst(&self.stamp, record, max_len)).count()
+    }
+
+    async fn capacity(&mut self, limit: BurstLimit) -> Result<BurstLimit, ApplyError> {
+        Ok(self.sink.room(limit).await?)
+    }
+
+    async fn check_capacity(&mut self, record: &Outgoing) -> Result<(), ApplyError> {
+        Ok(self.sink.check_capacity(&self.stamp, record).await?)
+    }
+
+    async fn check_subject(&mut self, subject: &[u8]) -> Result<(), ApplyError> {
+        Ok(self.sink.check(subject).await?)
+    }
+
+    async fn await_leader(&mut self) -> Result<Leadership, ApplyError> {
+        Ok(match self.sink.await_leader().await? {
+            LeaderWait::Unchanged => Leadership::Unchanged,
+            LeaderWait::Elected => Leadership::Elected,
+            LeaderWait::TimedOut => Leadership::Unsettled,
+        })
+    }
+
+    async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), ApplyError> {
+        let sending = async {
+            for (index, record) in records.iter().enumerate() {
+                let wants_ack = acks == AckRequest::Each || acks == AckRequest::Last && index + 1 == records.len();
+                self.sink.publish(&self.stamp, record, wants_ack.then_some(first_mark + index as u64)).await?;
+                failpoint::hit("record-published");
+            }
+            Ok(())
+        };
+        // A server that stops reading would block the session, and with it the watchdog.
+        timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)?
+    }
+
+    async fn send_burst(&mut self, records: &[Outgoing], first_mark: u64, kind: BurstKind) -> Result<(), ApplyError> {
+        if kind == BurstKind::Plain {
+            self.sink.begin_burst(first_mark, records.len());
+            for (record, mark) in records.iter().zip(first_mark..) {
+                self.sink.publish(&self.stamp, record, Some(mark)).await?;
+                failpoint::hit("record-published");
+            }
+            return Ok(());
+        }
+        let sending =
+            self.sink.send_burst(&self.stamp, records, first_mark, |index, record| kind.condition(index, record));
+        Ok(timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??)
+    }
+
+    async fn next_ack(&mut self, limit: Duration) -> Result<Option<Ack<ApplyError>>, ApplyError> {
+        timeout(limit, self.receive_ack()).await.ok().transpose()
+    }
+
+    async fn receive_replies(&mut self, silence: Duration) -> Result<(), ApplyError> {
+        Ok(self.sink.receive_burst(silence).await?)
+    }
+
+    fn verdicts(&self) -> impl ExactSizeIterator<Item = Verdict> {
+        self.sink.tally().verdicts().iter().map(|verdict| match verdict {
+            sink::Verdict::Unknown => Verdict::Unknown,
+            sink::Verdict::Acked => Verdict::Acked,
+            sink::Verdict::Rejected => Verdict::Rejected,
+        })
+    }
+
+    fn replies(&self) -> Replies {
+        let tally = self.sink.tally();
+        Replies {
+            acked: tally.acked(),
+            last: tally.last(),
+            has_duplicates: tally.has_duplicates(),
+            has_id_conflict: tally.has_id_conflict(),
+        }
+    }
+
+    fn check_retryable(&self) -> Result<(), ApplyError> {
+        Ok(self.sink.check_retryable()?)
+    }
+
+    fn id_conflict(&self) -> ApplyError {
+        self.sink.id_conflict().into()
+    }
+
+    async fn probe_end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, ApplyError> {
+        Ok(self.sink.end(subject, mark).await?)
+    }
+
+    async fn poll_end(&mut self, wanted: LocalSeq) -> Result<LocalSeq, ApplyError> {
+        Ok(self.sink.grown(wanted).await?)
+    }
+
+    async fn has_changed(&mut self, limit: Duration) -> bool {
+        matches!(timeout(limit, Box::pin(self.sink.look())).await, Ok(Ok(stream)) if !stream.alike)
+    }
+
+    async fn find(&mut self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
+        let filters = (&self.subscription.local_filter, &self.local_filter);
+        let (found, _) =
+            self.sink.find(filters, &self.incarnation, after, &self.subscription.local_floors(&[])).await?;
+        Ok(found.among(records))
+    }
+}
+
+/// The turn to write to an exclusive stream.
+pub struct ExclusiveTurn {
+    exclusive: Arc<Exclusive>,
+    state: OwnedMutexGuard<Turn>,
+}
+
+impl IntentStore for NatsDestination<'_> {
+    type Turn = ExclusiveTurn;
+
+    async fn take_turn(&mut self) -> Result<(ExclusiveTurn, LocalSeq), ApplyError> {
+        // Only exclusive subscriptions take turns. Any other would restart.
+        let exclusive = self.exclusive.clone().ok_or(ApplyError::Changed)?;
+        let (state, end) = exclusive.turn(&mut self.sink).await?;
+        Ok((ExclusiveTurn { exclusive, state }, end))
+    }
+
+    fn is_shared(&self, turn: &ExclusiveTurn) -> bool {
+        turn.state.is_shared()
+    }
+
+    async fn begin_intent(
+        &mut self,
+        turn: &mut ExclusiveTurn,
+        base: LocalSeq,
+        positions: &[Position],
+    ) -> Result<(), ApplyError> {
+        turn.exclusive.begin(&mut turn.state, base, positions).await
+    }
+
+    fn complete_intent(&mut self, turn: &mut ExclusiveTurn, end: LocalSeq) {
+        turn.exclusive.complete(&mut turn.state, end);
+    }
+
+    async fn resolve_intent(
+        &mut self,
+        turn: &mut ExclusiveTurn,
+        end: LocalSeq,
+        evidence: Vec<Evidence>,
+    ) -> Result<Resolution, ApplyError> {
+        turn.exclusive.resolve(&mut turn.state, &self.sink, end, evidence).await
+    }
+
+    async fn store_outcome(&mut self, turn: &mut ExclusiveTurn) -> Result<(), ApplyError> {
+        turn.exclusive.store_outcome(&mut turn.state).await
+    }
+}
