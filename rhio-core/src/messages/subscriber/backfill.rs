@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_limits_removed_stays_removed() {
+    fn messages_removed_by_limits_are_not_restored() {
         assert_eq!(Backfill::new(holding(99), 1_000).not_before, 500);
         assert_eq!(Backfill::new(holding(50), 1_000).not_before, 0);
         assert_eq!(Backfill::new(Retained { max_age: Some(700), ..holding(50) }, 1_000).not_before, 300);

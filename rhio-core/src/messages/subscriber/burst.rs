@@ -145,7 +145,7 @@ async fn outcome<T: Target>(
         (stored, last) = (stored + 1, *seq);
     }
     if missing > 0 {
-        (stored, last) = outcome_from_stream(target, burst, (stored, last)).await?;
+        (stored, last) = outcome_from_stream(target, burst, stored, last).await?;
     }
     // A queue only reveals how many records it has stored. The replies show whether those are the first ones.
     let (prefix, rest) = replies.split_at(stored);
@@ -162,7 +162,8 @@ async fn outcome<T: Target>(
 async fn outcome_from_stream<T: Target>(
     target: &mut T,
     burst: &[Outgoing],
-    (stored, last): (usize, LocalSeq),
+    stored: usize,
+    last: LocalSeq,
 ) -> Result<(usize, LocalSeq), T::Error> {
     let rest = &burst[stored..];
     loop {

@@ -221,7 +221,8 @@ mod tests {
     }
 
     /// Whether a missing record counts as removed, when the stream has only message 5 with this subject and header.
-    fn is_removed((subject, header): (&str, &str), (missing, seq): (&'static str, u64)) -> bool {
+    fn is_removed(stored: (&str, &str), missing: &'static str, seq: u64) -> bool {
+        let (subject, header) = stored;
         let mut found = FoundRecords::default();
         found.push_stored(subject.as_bytes(), format!("NATS/1.0\r\n{header}\r\n\r\n").as_bytes(), at(5), LocalSeq(9));
         let parts = RecordParts { subject: missing.into(), headers: "".into(), payload: "".into() };
@@ -231,16 +232,16 @@ mod tests {
     #[test]
     fn record_removed_by_a_rollup_is_not_a_gap() {
         let rollup = ("s.x", "Nats-Rollup: sub");
-        assert!(is_removed(rollup, ("s.x", 4)));
-        assert!(!is_removed(rollup, ("s.y", 4)) && !is_removed(rollup, ("s.x", 6)));
-        assert!(!is_removed(("s.x", "X-Rhio-Nats-Rollup: sub"), ("s.x", 4)), "it was not applied");
+        assert!(is_removed(rollup, "s.x", 4));
+        assert!(!is_removed(rollup, "s.y", 4) && !is_removed(rollup, "s.x", 6));
+        assert!(!is_removed(("s.x", "X-Rhio-Nats-Rollup: sub"), "s.x", 4), "it was not applied");
     }
 
     #[test]
     fn purged_parts_of_a_replaced_object_are_not_a_gap() {
         let replacing = ("$O.b.M.x", "Nats-Expected-Last-Subject-Sequence: 3");
-        assert!(is_removed(replacing, ("$O.b.C.n", 2)) && is_removed(replacing, ("$O.b.M.x", 3)));
-        assert!(!is_removed(replacing, ("$O.b.C.n", 6)) && !is_removed(replacing, ("$O.b.M.y", 3)));
-        assert!(!is_removed(("$O.b.M.x", "A: 1"), ("$O.b.C.n", 2)), "a chunk may have been dropped in the same burst");
+        assert!(is_removed(replacing, "$O.b.C.n", 2) && is_removed(replacing, "$O.b.M.x", 3));
+        assert!(!is_removed(replacing, "$O.b.C.n", 6) && !is_removed(replacing, "$O.b.M.y", 3));
+        assert!(!is_removed(("$O.b.M.x", "A: 1"), "$O.b.C.n", 2), "a chunk may have been dropped in the same burst");
     }
 }

@@ -30,7 +30,7 @@ pub enum Conflict {
     Identical,
     /// It is not known in advance which starts earlier, and so which has to be the primary.
     Start,
-    /// Different mappings lead to the same local subjects, so recovery could not tell their messages apart.
+    /// Different mappings lead to the same local subjects, so recovery could not distinguish their messages.
     LocalSubject,
 }
 

@@ -330,7 +330,7 @@ where
     // An earlier subscription may have committed far past this checkpoint. Exclude those records from the scan.
     held.extend(inherited_watermarks);
     let held = if ahead.is_empty() { &[][..] } else { &held };
-    let (mut found, first) = find(local, descriptor, (after, held), interrupted).await?;
+    let (mut found, first) = find(local, descriptor, after, held, interrupted).await?;
     // A message that an application republished is no evidence of expiry.
     let is_new = |position: &Position| *position != cursor.through && !is_before(*position, cursor.through);
     let first = first.and_then(|first| match is_new(&first) {
@@ -505,7 +505,8 @@ fn written_under<'a, C>(
 async fn find<L: LocalStream>(
     local: &L,
     log: &LogDescriptor,
-    (after, watermarks): (LocalSeq, &[Floor]),
+    after: LocalSeq,
+    watermarks: &[Floor],
     interrupted: bool,
 ) -> Result<(FoundRecords, Option<Position>), L::Error> {
     let mut found = local.find(log, after, watermarks).await?;

@@ -64,7 +64,7 @@ fn a_destination_clock_that_is_behind_is_detected() {
 }
 
 #[test]
-fn what_the_destination_has_dropped_is_not_delivered_again() {
+fn messages_dropped_by_the_destination_are_not_delivered_again() {
     let streams = Streams { dropped: 100, oldest: 50 * SECOND, ..STREAMS };
     let (written, counts) = run(streams, 64, &[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)], &[(3, 50), (5, 51)]);
     assert_eq!((written, counts.expired), (vec![(4, 4)], 2));
