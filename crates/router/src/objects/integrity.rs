@@ -8,9 +8,9 @@ use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 
+use super::bucket::verified::VerifiedVersion;
 use super::context::Context;
 use super::subscription::BucketSubscription;
-use super::verified::VerifiedVersion;
 use super::writer::adoption;
 use super::writer::inspect::has_content;
 

@@ -5,8 +5,7 @@
 //! reference. [`fencing`] keeps a former leader from writing. [`verify`] compares a destination with its catalog.
 
 pub mod blob_requests;
-pub mod bucket_probe;
-pub mod capabilities;
+pub mod bucket;
 pub mod catalog_reader;
 pub mod context;
 pub mod events;
@@ -15,7 +14,6 @@ pub mod fencing;
 pub mod forwarder;
 pub mod import;
 pub mod integrity;
-pub mod markers;
 pub mod partial_readers;
 pub mod publication;
 pub mod publisher;
@@ -24,13 +22,13 @@ pub mod receipts;
 pub mod registry;
 pub mod shard_copies;
 pub mod shards;
-pub mod side_files;
 pub mod state_monitor;
 pub mod store;
 pub mod subscriber;
 pub mod subscription;
-pub mod transfers;
 pub mod validation;
-pub mod verified;
 pub mod verify;
 pub mod writer;
+
+pub use bucket::probe as bucket_probe; // alias
+pub use store::transfers; // alias

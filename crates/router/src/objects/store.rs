@@ -17,7 +17,6 @@ use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use super::fencing::bucket::fenced;
-use super::transfers::Transfers;
 use crate::runtime::quotas::{Pool, Share, Taken};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
@@ -25,11 +24,13 @@ use buckets::Buckets;
 use checksums::Checksums;
 use content_cache::ContentCache;
 use serve_limits::ServeLimits;
+use transfers::Transfers;
 
 pub mod buckets;
 pub mod checksums;
 pub mod content_cache;
 mod serve_limits;
+pub mod transfers;
 
 /// Objects from this size on are asked for in several ranges at once, and worth a line in the log.
 pub const LARGE: u64 = 64 * 1024 * 1024;

@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 use tracing::field::Empty;
 
-use super::bucket_probe::Overlap;
+use super::bucket::probe::Overlap;
+use super::bucket::{capabilities, markers};
 use super::failures::ObjectFailures;
 use super::validation::{Candidate, HeldBack};
-use super::{capabilities, markers};
 use crate::replication::control::Control;
 use crate::replication::readership::Readership;
 use crate::replication::replica::LogReplicas;
@@ -86,7 +86,7 @@ pub struct BucketSubscription {
     pub notices: ObjectFailures,
     /// The probes for the author's bucket that have run, and whether each found it. Locked during a probe.
     pub overlaps: tokio::sync::Mutex<Vec<(Overlap, bool)>>,
-    /// Locked while its [marker](super::bucket_probe::marker_name) is in the bucket.
+    /// Locked while its [marker](super::bucket::probe::marker_name) is in the bucket.
     pub marker: tokio::sync::Mutex<()>,
     pub control: Control,
     pub status: EntryStatus,

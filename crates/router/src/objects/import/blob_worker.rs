@@ -19,7 +19,7 @@ use super::place::{self, Place};
 use crate::objects::blob_requests::BlobRequest;
 use crate::objects::context::Context;
 use crate::objects::events;
-use crate::objects::transfers::Direction;
+use crate::objects::store::transfers::Direction;
 use crate::objects::writer::inspect::has_content;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{Job, MAX_BACKOFF, retry};

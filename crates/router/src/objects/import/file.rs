@@ -19,7 +19,7 @@ use tracing::info;
 use super::place::{self, attributes};
 use super::source::Source;
 use crate::objects::context::Context;
-use crate::objects::transfers::{Direction, TransferMeter};
+use crate::objects::store::transfers::{Direction, TransferMeter};
 
 /// Bytes that are read at once.
 const PIECE: u64 = 1024 * 1024;

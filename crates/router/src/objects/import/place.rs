@@ -14,7 +14,7 @@ use super::upload;
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
-use crate::objects::transfers::TransferMeter;
+use crate::objects::store::transfers::TransferMeter;
 
 /// Where an imported file or a named blob goes.
 pub(crate) struct Place {

@@ -19,7 +19,7 @@ use super::place::{self, attributes};
 use super::source::Source;
 use super::upload::write_error;
 use crate::objects::context::Context;
-use crate::objects::transfers::Direction;
+use crate::objects::store::transfers::Direction;
 
 /// Listings hide the names of probe objects, so an upload with one would leave the catalog again.
 const RESERVED_PREFIX: &str = ".rhio-probe";

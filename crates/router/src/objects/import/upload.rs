@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use super::source::{Source, SourceReader};
-use crate::objects::capabilities;
+use crate::objects::bucket::capabilities;
 use crate::objects::context::Context;
-use crate::objects::transfers::TransferMeter;
+use crate::objects::store::transfers::TransferMeter;
 use crate::objects::writer::inspect::has_content;
 use crate::objects::writer::multipart_checkpoint::CheckpointedUpload;
 

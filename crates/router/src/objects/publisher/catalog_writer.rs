@@ -22,13 +22,16 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use tracing::{debug, info};
 
-use super::epochs::{self, Recovered};
-use super::scope_marks::ScopeMarks;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
 use crate::runtime::clock::now_micros;
 use crate::status::Count;
 use crate::status::diagnostic::ErrorCode;
+use epochs::Recovered;
+use scope_marks::ScopeMarks;
+
+mod epochs;
+mod scope_marks;
 
 /// Why writing the catalog stopped.
 #[derive(Debug, Error)]

@@ -21,7 +21,7 @@ use super::redirect;
 use crate::objects::context::Context;
 use crate::objects::forwarder::content;
 use crate::objects::publication::{BucketPublication, Location};
-use crate::objects::transfers::Direction;
+use crate::objects::store::transfers::Direction;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};

@@ -4,7 +4,7 @@ use rhio_blobs::bucket::{Listed, Page};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
 use rhio_core::objects::keys::KeyFilter;
 
-use crate::objects::bucket_probe::is_probe;
+use crate::objects::bucket::probe::is_probe;
 
 /// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
 /// and whose names the prefix gives away anyway.

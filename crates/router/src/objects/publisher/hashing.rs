@@ -19,10 +19,10 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::ownership::{Owner, Ownership};
+use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::publication::Location;
+use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::store::{LARGE, ObjectStore};
-use crate::objects::transfers::{Direction, TransferMeter};
-use crate::objects::verified::VerifiedVersion;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Pieces of content that wait to be hashed; of a large object few, because they are large.

@@ -14,7 +14,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
 use rhio_nats::state::StateStore;
 
-use crate::objects::verified::VerifiedVersion;
+use crate::objects::bucket::verified::VerifiedVersion;
 
 /// Whose an object is, by its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Like [`Ownership::of`], but a mark that does not name the ETag counts only for a [verified](crate::objects::verified)
+    /// Like [`Ownership::of`], but a mark that does not name the ETag counts only for a [verified](crate::objects::bucket::verified)
     /// version.
     pub(super) async fn classify(&self, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
         let ownership = Ownership::of(object, self.key);

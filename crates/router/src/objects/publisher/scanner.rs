@@ -14,21 +14,25 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info};
 
+use super::filter;
 use super::hashing::ImportError;
-use super::lanes::Lanes;
-use super::listings::{Event, Listings};
-use super::metadata_rescan::MetadataRescan;
 use super::ownership::Owner;
-use super::{filter, probe};
-use crate::objects::bucket_probe::is_probe;
+use crate::objects::bucket::markers::commit_markers;
+use crate::objects::bucket::probe::is_probe;
+use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
-use crate::objects::markers::commit_markers;
 use crate::objects::publication::BucketPublication;
-use crate::objects::side_files::SideFiles;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use lanes::Lanes;
+use listings::{Event, Listings};
+use metadata_rescan::MetadataRescan;
 use table_listing::TableListing;
 
+mod lanes;
+mod listings;
+mod metadata_rescan;
+mod requests;
 mod table_listing;
 
 /// The longest sleep. The census counts wall-clock time, which may jump.
@@ -141,7 +145,7 @@ impl<'a> Scanner<'a> {
         while let Some((request, slot)) = self.lanes.next() {
             let (bucket, store) = (Arc::clone(&self.publication.bucket), Arc::clone(&self.cx.store));
             let owner = Owner { key: self.cx.me, state: Arc::clone(&self.cx.state) };
-            let is_tagged = probe::is_tagged(&self.publication.inventory(), request.key());
+            let is_tagged = requests::is_tagged(&self.publication.inventory(), request.key());
             let side_files = Arc::clone(&self.side_files);
             // A commit marker is withdrawn after a `Glance`.
             let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
@@ -155,7 +159,8 @@ impl<'a> Scanner<'a> {
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
-                let mut result = probe::run(&store, &owner, &*bucket, &side_files, &authors, &request, is_tagged).await;
+                let mut result =
+                    requests::run(&store, &owner, &*bucket, &side_files, &authors, &request, is_tagged).await;
                 if may_delete && matches!(result, Ok(ScanResult::Gone)) && !folder.allows_delete(request.key()).await {
                     result = Ok(ScanResult::Failed(REASON_REPLACED.to_owned()));
                 }
@@ -212,7 +217,7 @@ impl<'a> Scanner<'a> {
             if publication.is_held(&listed.key) || self.is_backup(&listed.key) {
                 continue;
             }
-            self.census.see_in_table(&mut publication.inventory_mut(), probe::listed(listed), now_millis());
+            self.census.see_in_table(&mut publication.inventory_mut(), requests::listed(listed), now_millis());
         }
         if page.next.is_none() {
             self.table = None;
@@ -251,7 +256,7 @@ impl<'a> Scanner<'a> {
         };
         if let Some(listed) = filter::witness(&publication.filter, &page) {
             // Counted as held, so that it is never read or announced.
-            self.census.see(&mut publication.inventory_mut(), probe::listed(listed), true, now);
+            self.census.see(&mut publication.inventory_mut(), requests::listed(listed), true, now);
         }
         self.skipped.has_side_files |= filter::has_side_files(&page);
         if publication.filter.prefix.is_empty() && (self.skipped.has_side_files || page.next.is_none()) {
@@ -259,7 +264,7 @@ impl<'a> Scanner<'a> {
         }
         let page = filter::page(&publication.filter, page);
         for skipped in &page.skipped {
-            let (diagnostic, is_missing) = probe::skip_reason(skipped);
+            let (diagnostic, is_missing) = requests::skip_reason(skipped);
             self.skipped.missing += u64::from(is_missing);
             if self.skipped.reasons.len() < MAX_SKIPPED {
                 self.skipped.reasons.insert(skipped.name.clone(), diagnostic);
@@ -270,7 +275,7 @@ impl<'a> Scanner<'a> {
             // What was published before `backup_prefix` was set stays so, or subscribers would delete it.
             let is_backup = self.is_backup(&listed.key) && !inventory.holds(&listed.key);
             let is_held = is_backup || publication.is_held(&listed.key);
-            self.census.see(&mut inventory, probe::listed(listed), is_held, now);
+            self.census.see(&mut inventory, requests::listed(listed), is_held, now);
         }
         page.hidden.iter().for_each(|name| self.census.hide(&mut inventory, name));
         drop(inventory);

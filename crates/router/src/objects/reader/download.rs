@@ -27,8 +27,8 @@ use super::source::{Delivered, Source, Wanted};
 use crate::objects::context::Context;
 use crate::objects::forwarder::content;
 use crate::objects::publication::Location;
+use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::transfers::{Direction, TransferMeter};
 use crate::replication::source_selection::possible_replicas;
 
 /// How long a source may be silent before the next one is tried too: the local bucket, a connected peer, a dial.

@@ -16,7 +16,7 @@ use rhio_core::receipts::objects::{ObjectBarrier, Signed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::objects::bucket_probe::is_probe;
+use crate::objects::bucket::probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
 use crate::objects::writer::inspect::has_content;

@@ -26,16 +26,21 @@ use tracing::debug;
 
 use super::checkpoint::FollowedBucket;
 use super::error::SubscribeError;
-use super::live::LiveQueue;
 use super::missing::{self, Notices};
-use super::repair::{Checked, Repairs};
-use super::transfer::{Completed, Transfer};
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::multipart_checkpoint::{self, MultipartCheckpoint};
 use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use live::LiveQueue;
+use repair::{Checked, Repairs};
+use transfer::{Completed, Transfer};
+
+mod arrival_events;
+mod live;
+mod repair;
+mod transfer;
 
 /// Live objects that may be in flight beyond the concurrency limit.
 const MAX_EXPEDITED: usize = 4;

@@ -20,13 +20,10 @@ use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::author_listing::AuthorListing;
 use super::checkpoint::{FollowedBucket, StoredCatalogs, show};
 use super::error::{STALL_TIMEOUT, SubscribeError};
 use super::missing::{self, AuthorBacklog};
-use super::resync::Comparison;
 use super::scheduler::Scheduler;
-use super::screening::Screening;
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::Fence;
 use crate::objects::subscription::BucketSubscription;
@@ -38,6 +35,13 @@ use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, Lag, Rejection};
+use author_listing::AuthorListing;
+use resync::Comparison;
+use screening::Screening;
+
+mod author_listing;
+mod resync;
+mod screening;
 
 /// How often timeouts are checked and retries start.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,6 +50,10 @@ const NO_CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How long writes to the state stream may take when a session ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a session with a replica is idle before the status shows it.
+const IDLE_STATUS_DELAY: Duration = Duration::from_secs(3);
+/// The minimum duration of a session before it switches to a replica that is further ahead.
+const MIN_SESSION: Duration = Duration::from_secs(20);
 
 /// The stream of catalog operations.
 enum Feed {
@@ -80,17 +88,17 @@ enum Durable {
 pub struct Session<'a> {
     cx: &'a Context,
     fence: Option<&'a Fence>,
-    pub subscription: &'a BucketSubscription,
-    pub provider: &'a Provider,
-    pub catalog: FollowedBucket,
+    subscription: &'a BucketSubscription,
+    provider: &'a Provider,
+    catalog: FollowedBucket,
     feed: Feed,
     scheduler: Scheduler<'a>,
     screening: Screening<'a>,
     resync: Comparison<'a>,
     /// At most one of each kind.
     writes: FuturesUnordered<BoxFuture<'static, Result<Durable, StateError>>>,
-    pub started: Instant,
-    pub last_progress: Instant,
+    started: Instant,
+    last_progress: Instant,
     stall: IdleTimeout,
     lag_logged: Instant,
     author_backlog: AuthorBacklog,
@@ -346,7 +354,7 @@ impl<'a> Session<'a> {
             subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
         } else if self.catalog.listed().is_some() {
             match provider.is_replica() && self.scheduler.is_idle() && !self.catalog.lacks_operations() {
-                true => self.rest()?,
+                true => self.check_idle_replica()?,
                 false => subscription.status.active(),
             }
         } else if self.started.elapsed() > NO_CATALOG_TIMEOUT {
@@ -372,6 +380,25 @@ impl<'a> Session<'a> {
             self.last_progress = self.last_progress.max(Instant::now() - STALL_TIMEOUT / 2);
         } else if self.stall.is_over(&provider.connection) {
             return Err(SubscribeError::Stalled);
+        }
+        Ok(())
+    }
+
+    /// Ends an idle session with a replica if another replica is further ahead. Otherwise reports that it has nothing new.
+    fn check_idle_replica(&self) -> Result<(), SubscribeError> {
+        let is_behind = self.catalog.copy().is_some_and(|copy| {
+            let furthest = self.subscription.sources.furthest(copy.log());
+            furthest.is_some_and(|seq| seq >= copy.chain.next())
+        });
+        if is_behind && self.started.elapsed() > MIN_SESSION {
+            return Err(StreamError::Closed(CloseCode::Done).into());
+        }
+        let is_complete = || self.catalog.lag().is_some_and(|lag| lag.items <= self.catalog.plan.screened().denied);
+        if self.subscription.held.reaches_author() && is_complete() {
+            self.subscription.status.active();
+        } else if self.last_progress.elapsed() > IDLE_STATUS_DELAY {
+            let message = format!("replica {} has no newer objects from the author", self.provider.peer);
+            self.subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
         Ok(())
     }

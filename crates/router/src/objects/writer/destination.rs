@@ -12,10 +12,10 @@ use tokio::sync::Semaphore;
 
 use super::error::WriteError;
 use super::freshness::Freshness;
+use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
 use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
-use crate::objects::side_files::SideFiles;
 use crate::objects::store::RESERVED_LANDINGS;
 use crate::objects::subscription::BucketSubscription;
 

@@ -20,7 +20,7 @@ use super::delta::{Basis, DeltaReader};
 use super::destination::Destination;
 use super::download::{Delivery, Remote};
 use super::error::WriteError;
-use crate::objects::transfers::{Counter, TransferMeter};
+use crate::objects::store::transfers::{Counter, TransferMeter};
 
 /// What a streamed body counts against the memory budget. It is one segment of a delta transfer. Other bodies use
 /// less, but more concurrency gains nothing.

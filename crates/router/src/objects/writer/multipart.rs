@@ -14,7 +14,7 @@ use super::error::WriteError;
 use super::fetcher::Fetcher;
 use super::multipart_checkpoint::CheckpointedUpload;
 use super::{adoption, verify};
-use crate::objects::transfers::TransferMeter;
+use crate::objects::store::transfers::TransferMeter;
 
 /// Parts of one object that are in flight, so that downloads and uploads overlap.
 const CONCURRENT_PARTS: usize = 4;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
 use super::error::WriteError;
-use crate::objects::capabilities;
+use crate::objects::bucket::capabilities;
 use crate::objects::context::Context;
 use crate::runtime::clock::now_micros;
 use crate::runtime::supervisor::retry;

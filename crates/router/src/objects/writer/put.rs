@@ -21,8 +21,8 @@ use super::error::WriteError;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
 use super::{adoption, backup, copy, multipart, multipart_checkpoint, same_bucket, verify};
-use crate::objects::transfers::Direction;
-use crate::objects::verified::VerifiedVersion;
+use crate::objects::bucket::verified::VerifiedVersion;
+use crate::objects::store::transfers::Direction;
 use crate::status::diagnostic::Diagnostic;
 
 /// The start of a download of at least this size is logged.

@@ -14,7 +14,7 @@ use tracing::debug;
 
 use super::error::WriteError;
 use super::source_query;
-use crate::objects::bucket_probe::Overlap;
+use crate::objects::bucket::probe::Overlap;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::keys::KeyMap;

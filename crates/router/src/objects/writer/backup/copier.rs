@@ -6,7 +6,7 @@ use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, 
 use rhio_core::object::ObjectKey;
 use tracing::debug;
 
-use crate::objects::capabilities;
+use crate::objects::bucket::capabilities;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::multipart_checkpoint::CheckpointedUpload;

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::basis::Basis;
 use super::hashes::Window;
-use crate::objects::transfers::Counter;
+use crate::objects::store::transfers::Counter;
 use crate::objects::writer::download::{Delivery, Remote};
 use crate::objects::writer::error::WriteError;
 

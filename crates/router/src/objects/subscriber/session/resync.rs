@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use rhio_blobs::bucket::{BucketError, Page};
 use tracing::info;
 
-use super::checkpoint::FollowedBucket;
+use crate::objects::subscriber::checkpoint::FollowedBucket;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::Diagnostic;

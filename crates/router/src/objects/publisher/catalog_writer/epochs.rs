@@ -16,10 +16,10 @@ use rhio_core::objects::keys::KeyFilter;
 use rhio_core::objects::publisher::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
 use rhio_nats::state::StateError;
 
-use super::filter;
 use super::scope_marks::{ScopeMarks, Tombstones};
 use crate::objects::catalog_reader::CommitReader;
 use crate::objects::context::Context;
+use crate::objects::publisher::filter;
 
 /// The catalog to write.
 pub(super) struct Recovered {

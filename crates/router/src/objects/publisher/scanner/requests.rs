@@ -5,9 +5,9 @@ use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 
-use super::hashing::{self, ImportError, Imported};
-use super::ownership::{Owner, Ownership, is_inherited};
-use crate::objects::side_files::SideFiles;
+use crate::objects::bucket::side_files::SideFiles;
+use crate::objects::publisher::hashing::{self, ImportError, Imported};
+use crate::objects::publisher::ownership::{Owner, Ownership, is_inherited};
 use crate::objects::store::ObjectStore;
 use crate::replication::notices::foreign::ForeignAuthors;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};

@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::checkpoint::FollowedBucket;
-use super::error::SubscribeError;
-use super::missing;
 use super::transfer::Transfer;
+use crate::objects::subscriber::checkpoint::FollowedBucket;
+use crate::objects::subscriber::error::SubscribeError;
+use crate::objects::subscriber::missing;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::inspect::Inspection;

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::arrival_events;
-use crate::objects::transfers::Direction;
+use crate::objects::store::transfers::Direction;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::error::WriteError;
 use crate::objects::writer::fetcher::Fetcher;

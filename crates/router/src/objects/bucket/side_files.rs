@@ -11,7 +11,7 @@ use rhio_core::objects::writer::bucket::SideFile;
 use tokio::sync::OnceCell;
 use tracing::debug;
 
-use super::store::ObjectStore;
+use crate::objects::store::ObjectStore;
 
 /// The side files of one bucket's objects. The default has none.
 #[derive(Default)]
