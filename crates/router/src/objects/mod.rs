@@ -26,6 +26,7 @@ pub mod state_monitor;
 pub mod store;
 pub mod subscriber;
 pub mod subscription;
+pub mod transfer;
 pub mod validation;
 pub mod verify;
 pub mod writer;

@@ -1,10 +1,13 @@
-//! The content of a blob of which only the hash is known, on its way here: from one node, and from the next one where that
-//! fails. Each byte is verified before it is handed on.
+//! Downloads a blob of which only the hash is known, from whichever connected peer has it.
+//!
+//! Peers that have not misbehaved go first, and among equals the message's author. The first response supplies the size.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_api::CommandError;
-use rhio_blobs::fetch::{Fetch, FetchError, fetch, fetch_whole};
+use rhio_blobs::fetch::{Fetch, FetchError, fetch_whole};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
@@ -12,133 +15,172 @@ use tokio::sync::mpsc;
 
 use super::source::Source;
 use crate::objects::context::Context;
-use crate::objects::writer::error::WriteError;
-use crate::objects::writer::{content_stream, download};
+use crate::objects::transfer::content_stream::{self, fetch_range, patiently};
+use crate::objects::transfer::download::{Download, Event, Sources};
+use crate::objects::transfer::error::WriteError;
 
-/// Pieces that wait to be stored.
-const AHEAD: usize = 16;
+/// Pieces that wait for the upload.
+const QUEUE_LEN: usize = 16;
 
-/// What has not been handed on yet.
-pub(super) struct Arrival<'a> {
+/// The connected peers, as the sources of one blob.
+pub(super) struct BlobSources<'a> {
     cx: &'a Context,
     hash: BlobHash,
-    /// Bytes of all of it, by the word of whoever was accepted first: what has another size does not have the hash.
-    pub(super) size: u64,
-    /// Whose word that is.
-    measured: PublicKey,
-    /// Who sends now.
-    pub(super) peer: PublicKey,
+    /// The peers that have not been tried, best last.
+    untried: Vec<PublicKey>,
+    /// How many peers were connected at the start.
+    connected: usize,
+    /// `None` until a peer has responded.
+    current: Option<Response>,
+    /// The error to report if no peer is left.
+    failure: Option<WriteError>,
+}
+
+struct Response {
+    peer: PublicKey,
     connection: Connection,
     body: Fetch,
-    offset: u64,
-    /// Who can be asked if that one fails.
-    others: Vec<PublicKey>,
+    /// The blob's size according to `sized_by`, the first peer that responded. Only the last byte verifies it.
+    size: u64,
+    sized_by: PublicKey,
 }
 
-impl<'a> Arrival<'a> {
-    /// Asks one node after the other, first who should know.
-    ///
-    /// # Errors
-    /// When none of them gives it, in words.
-    pub(super) async fn begin(cx: &'a Context, hash: BlobHash, first: PublicKey) -> Result<Self, String> {
-        let connected =
-            cx.replication.links.report().into_iter().filter(|peer| peer.live.is_some()).map(|peer| peer.peer);
-        let mut others: Vec<PublicKey> = connected.collect();
-        // The last one is asked first.
-        others.sort_by_cached_key(|peer| (cx.blob_requests.trust(peer), *peer == first));
-        let (asked, mut reason) = (others.len(), None);
-        while let Some(peer) = others.pop() {
-            match open(cx, peer, hash).await {
-                Ok((connection, size, body)) => {
-                    return Ok(Self { cx, hash, size, measured: peer, peer, connection, body, offset: 0, others });
-                }
-                Err(error) if error.is_unavailable() && !matches!(error, WriteError::Unread) => {}
-                Err(error) => {
-                    if is_doubtful(&error) {
-                        cx.blob_requests.doubt(peer);
-                    }
-                    reason = Some(error.to_string());
-                }
-            }
-        }
-        Err(match reason {
-            _ if asked == 0 => "no peer is connected".to_owned(),
-            None => format!("none of the {asked} connected peers has the blob in a bucket that this node may read"),
-            Some(reason) => format!("failed to fetch the blob from any of the {asked} connected peers: {reason}"),
-        })
+impl BlobSources<'_> {
+    /// The peer that is sending the blob.
+    pub(super) fn peer(&self) -> Option<PublicKey> {
+        self.current.as_ref().map(|response| response.peer)
     }
 
-    /// Hands on what comes, until all of it was taken, or nobody wants it any more.
-    ///
-    /// # Errors
-    /// When nobody goes on with it, in words.
-    pub(super) async fn feed(mut self, to: mpsc::Sender<Result<Bytes, String>>) -> Result<(), String> {
-        loop {
-            let error = match download::patiently(&self.connection, self.body.next()).await {
-                Ok(Some(Ok(bytes))) => {
-                    self.offset += bytes.len() as u64;
-                    if to.send(Ok(bytes)).await.is_err() || self.offset == self.size {
-                        return Ok(());
-                    }
-                    continue;
-                }
-                // Of an empty blob the hash is verified all the same.
-                Ok(None) if self.offset == self.size => return Ok(()),
-                Ok(None) => WriteError::Fetch(FetchError::Ended { offset: self.offset }),
-                Ok(Some(Err(error))) => error.into(),
-                Err(error) => error,
+    /// In bytes; 0 until a peer has responded.
+    pub(super) fn size(&self) -> u64 {
+        self.current.as_ref().map_or(0, |response| response.size)
+    }
+}
+
+impl Sources for BlobSources<'_> {
+    type Source = PublicKey;
+    type Error = String;
+
+    fn select(&mut self, _: &Range<u64>) -> Option<PublicKey> {
+        self.untried.pop()
+    }
+
+    async fn request(&mut self, peer: PublicKey, remaining: &Range<u64>) -> bool {
+        let Some(connection) = self.cx.replication.links.get(&peer) else { return false };
+        if let Some(current) = &mut self.current {
+            let rest = remaining.start..current.size;
+            let Ok(body) = fetch_range(&connection, Priority::Live, self.hash, current.size, rest).await else {
+                return false;
             };
-            if is_doubtful(&error) {
-                // Who says another size may be right.
-                let is_size = matches!(error, WriteError::Fetch(FetchError::Size { .. }));
-                self.cx.blob_requests.doubt(if is_size { self.measured } else { self.peer });
-            }
-            if let Err(reason) = self.change(&error).await {
-                let _ = to.send(Err(reason.clone())).await;
-                return Err(reason);
+            current.peer = peer;
+            current.connection = connection;
+            current.body = body;
+            return true;
+        }
+        match request_whole(&connection, self.hash).await {
+            Ok((size, body)) => self.current = Some(Response { peer, connection, body, size, sized_by: peer }),
+            Err(error) if error.is_unavailable() && !matches!(error, WriteError::Unread) => {}
+            Err(error) => {
+                if is_misbehavior(&error) {
+                    self.cx.blob_requests.doubt(peer);
+                }
+                self.failure = Some(error);
             }
         }
+        self.current.is_some()
     }
 
-    /// Has somebody else go on.
-    async fn change(&mut self, failure: &WriteError) -> Result<(), String> {
-        while let Some(peer) = self.others.pop() {
-            let Some(connection) = self.cx.replication.links.get(&peer) else { continue };
-            let Ok((send, response)) = content_stream::open(&connection, Priority::Live).await else { continue };
-            if let Ok(recv) = response.into_body() {
-                self.body = fetch(recv, send, self.hash, self.size, self.offset..self.size);
-                (self.peer, self.connection) = (peer, connection);
-                return Ok(());
+    async fn receive(&mut self, remaining: &Range<u64>) -> Result<Event, String> {
+        let Some(current) = &mut self.current else { return Ok(Event::Failover) };
+        let error = match patiently(&current.connection, current.body.next()).await {
+            Ok(Some(Ok(piece))) => return Ok(Event::Piece(piece)),
+            // An empty blob has no piece, but its hash is verified too.
+            Ok(None) if remaining.start == current.size => return Ok(Event::End),
+            Ok(None) => WriteError::Fetch(FetchError::Ended { offset: remaining.start }),
+            Ok(Some(Err(error))) => error.into(),
+            Err(error) => error,
+        };
+        if is_misbehavior(&error) {
+            // A peer that reports another size may be right, so the first one is blamed.
+            let is_size = matches!(error, WriteError::Fetch(FetchError::Size { .. }));
+            self.cx.blob_requests.doubt(if is_size { current.sized_by } else { current.peer });
+        }
+        self.failure = Some(error);
+        Ok(Event::Failover)
+    }
+
+    fn exhausted(&mut self, remaining: &Range<u64>) -> String {
+        let connected = self.connected;
+        match (&self.current, &self.failure) {
+            _ if connected == 0 => "no peer is connected".to_owned(),
+            (_, None) => {
+                format!("none of the {connected} connected peers has the blob in a bucket that this node may read")
+            }
+            (None, Some(error)) => {
+                format!("failed to fetch the blob from any of the {connected} connected peers: {error}")
+            }
+            (Some(Response { size, .. }), Some(error)) => {
+                format!("the transfer was interrupted after {} of {size} bytes: {error}", remaining.start)
             }
         }
-        Err(format!("the transfer was interrupted after {} of {} bytes: {failure}", self.offset, self.size))
     }
 }
 
-/// Whether others are to be asked before a node that has failed so.
-fn is_doubtful(error: &WriteError) -> bool {
+/// Returns once a peer has sent the blob's size and first piece.
+pub(super) async fn start(
+    cx: &Context,
+    hash: BlobHash,
+    author: PublicKey,
+) -> Result<Download<BlobSources<'_>>, String> {
+    let connected = cx.replication.links.report().into_iter().filter(|peer| peer.live.is_some()).map(|peer| peer.peer);
+    let mut untried: Vec<PublicKey> = connected.collect();
+    untried.sort_by_cached_key(|peer| (cx.blob_requests.trust(peer), *peer == author));
+    let sources = BlobSources { cx, hash, connected: untried.len(), untried, current: None, failure: None };
+    let mut download = Download::new(sources, 0..u64::MAX);
+    download.connect().await?;
+    Ok(download)
+}
+
+/// Sends the blob into the channel of [`source`], until it is complete or the upload has ended.
+pub(super) async fn feed(
+    mut download: Download<BlobSources<'_>>,
+    upload: mpsc::Sender<Result<Bytes, String>>,
+) -> Result<(), String> {
+    while let Some(piece) = download.next().await.transpose() {
+        let failure = piece.as_ref().err().cloned();
+        let is_closed = upload.send(piece).await.is_err();
+        if let Some(reason) = failure {
+            return Err(reason);
+        }
+        if is_closed || download.offset() == download.sources().size() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Whether a peer that has failed like this is tried after the others from now on.
+fn is_misbehavior(error: &WriteError) -> bool {
     error.is_violation() || matches!(error, WriteError::Stalled)
 }
 
-/// Asks a node for all of a blob. Its first piece must have come: with a size that is made up, it hardly has the hash.
-async fn open(cx: &Context, peer: PublicKey, hash: BlobHash) -> Result<(Connection, u64, Fetch), WriteError> {
-    let connection = cx.replication.links.get(&peer).ok_or(WriteError::Nowhere)?;
-    let (send, response) = content_stream::open(&connection, Priority::Live).await?;
+/// Requests a whole blob, and returns its size. It waits for the first piece, because a false size is unlikely to verify.
+async fn request_whole(connection: &Connection, hash: BlobHash) -> Result<(u64, Fetch), WriteError> {
+    let (send, response) = content_stream::open(connection, Priority::Live).await?;
     let recv = response.into_body()?;
-    let asking = async {
+    let first_piece = async {
         let (size, body) = fetch_whole(recv, send, hash).await?;
         let mut body = body.fuse();
         let first = body.next().await.transpose()?;
         let body: Fetch = Box::pin(stream::iter(first.map(Ok)).chain(body));
         Ok::<_, FetchError>((size, body))
     };
-    let (size, body) = download::patiently(&connection, asking).await??;
-    Ok((connection, size, body))
+    Ok(patiently(connection, first_piece).await??)
 }
 
-/// The content for an upload, and the channel that [`Arrival::feed`] fills it through.
+/// The content for an upload, and the channel that [`feed`] fills it through.
 pub(super) fn source(hash: BlobHash, size: u64) -> (mpsc::Sender<Result<Bytes, String>>, Source) {
-    let (sender, mut pieces) = mpsc::channel::<Result<Bytes, String>>(AHEAD);
+    let (sender, mut pieces) = mpsc::channel::<Result<Bytes, String>>(QUEUE_LEN);
     let body = stream::poll_fn(move |cx| pieces.poll_recv(cx)).map_err(CommandError::unavailable).boxed();
     let wrong_size = CommandError::unavailable("the transfer ended early");
     (sender, Source { body, size: Some(size), hash: Some(hash), wrong_size })

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::blob_download::{self, Arrival};
+use super::blob_download;
 use super::place::{self, Place};
 use crate::objects::blob_requests::BlobRequest;
 use crate::objects::context::Context;
@@ -179,15 +179,16 @@ async fn bring(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Her
     if let Some(here) = find(place, request, &key).await? {
         return Ok(here);
     }
-    let arrival = Arrival::begin(cx, request.hash, request.author).await.map_err(CommandError::unavailable)?;
-    let (size, peer) = (arrival.size, Some(arrival.peer));
+    let download = blob_download::start(cx, request.hash, request.author).await.map_err(CommandError::unavailable)?;
+    let size = download.sources().size();
+    let peer = download.sources().peer();
     let progress = cx.store.transfers.begin(Direction::Receive, place.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
     let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
     // Somebody may put another object there meanwhile.
     let condition = if cx.blob_requests.tries(&request.hash) < CAREFUL { Condition::Absent } else { Condition::None };
     let keeping = place::keep(cx, place, &key, source, (&labels, &condition), &progress);
-    match tokio::join!(keeping, arrival.feed(to)) {
+    match tokio::join!(keeping, blob_download::feed(download, to)) {
         (Ok(put), _) if put.hash == request.hash => Ok(Here { key, size }),
         (Ok(_), _) => Err(CommandError::unavailable("another client overwrote the object during the transfer")),
         (Err(_), Err(reason)) => Err(CommandError::unavailable(reason)),

@@ -17,8 +17,8 @@ use super::source::{Source, SourceReader};
 use crate::objects::bucket::capabilities;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::TransferMeter;
+use crate::objects::transfer::checkpoint::CheckpointedUpload;
 use crate::objects::writer::inspect::has_content;
-use crate::objects::writer::multipart_checkpoint::CheckpointedUpload;
 
 /// Parts in flight.
 const CONCURRENT_PARTS: usize = 3;

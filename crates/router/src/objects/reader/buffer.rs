@@ -15,7 +15,7 @@ use rhio_core::id::{BlobHash, PublicKey};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::download::Download;
+use super::download::SharedDownload;
 use super::window::Window;
 
 /// Memory for all segments.
@@ -56,7 +56,7 @@ pub struct Buffer {
 }
 
 struct Content {
-    download: Arc<Download>,
+    download: Arc<SharedDownload>,
     /// By their start. They do not overlap.
     segments: BTreeMap<u64, Segment>,
     readers: HashMap<u64, Cursor>,
@@ -106,7 +106,12 @@ enum Need {
 
 impl Buffer {
     /// Adds a reader, and returns the download that it shares. `None` if there are too many.
-    pub fn join(&mut self, download: Download, range: Range<u64>, is_eager: bool) -> Option<(ReaderId, Arc<Download>)> {
+    pub fn join(
+        &mut self,
+        download: SharedDownload,
+        range: Range<u64>,
+        is_eager: bool,
+    ) -> Option<(ReaderId, Arc<SharedDownload>)> {
         if self.contents.values().map(|content| content.readers.len()).sum::<usize>() >= MAX_READERS {
             return None;
         }

@@ -29,6 +29,7 @@ use crate::objects::forwarder::content;
 use crate::objects::publication::Location;
 use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::transfer::download::{Download, Event, Sources};
 use crate::replication::source_selection::possible_replicas;
 
 /// How long a source may be silent before the next one is tried too: the local bucket, a connected peer, a dial.
@@ -49,7 +50,7 @@ type Provider = Option<PublicKey>;
 type Attempt<'a> = BoxFuture<'a, (Provider, Result<Delivered, Failure>)>;
 
 /// What the segments of one object share.
-pub struct Download {
+pub struct SharedDownload {
     cx: Arc<Context>,
     wanted: Wanted,
     /// The bytes that the first reader wants.
@@ -69,7 +70,7 @@ struct Ranking {
     failed: BTreeSet<Provider>,
 }
 
-impl Download {
+impl SharedDownload {
     pub fn new(cx: Arc<Context>, wanted: Wanted, len: u64) -> Self {
         let (location, ranking, meter, changed) = Default::default();
         Self { cx, wanted, len, location, ranking, meter, changed }
@@ -85,87 +86,20 @@ impl Download {
     }
 
     /// Delivers a group-aligned range in verified pieces.
-    pub async fn fetch(&self, mut left: Range<u64>, mut deliver: impl FnMut(Bytes)) -> Result<(), CommandError> {
-        let (Wanted { bucket, key, .. }, store) = (&self.wanted, &self.cx.store);
-        let mut current = None;
-        while !left.is_empty() {
-            let racing = tokio::time::timeout(PIECE_TIMEOUT, self.race(current.take(), &left));
-            let (provider, (source, piece)) = store
-                .stop
-                .run_until_cancelled(racing)
-                .await
-                .ok_or_else(|| CommandError::unavailable("rhio is shutting down"))?
-                .map_err(|_| {
+    pub async fn fetch(&self, range: Range<u64>, mut deliver: impl FnMut(Bytes)) -> Result<(), CommandError> {
+        let key = &self.wanted.key;
+        let end = range.end;
+        let mut download = Download::new(Race::new(self), range);
+        while download.offset() < end {
+            let next = self.cx.store.stop.run_until_cancelled(tokio::time::timeout(PIECE_TIMEOUT, download.next()));
+            let piece =
+                next.await.ok_or_else(|| CommandError::unavailable("rhio is shutting down"))?.map_err(|_| {
                     CommandError::new(ErrorKind::Timeout, format!("timed out waiting for a provider to hash '{key}'"))
                 })??;
-            if provider.is_some() {
-                let begin = || store.transfers.begin(Direction::Receive, bucket, key, self.len, provider);
-                self.meter.get_or_init(begin).add(piece.len() as u64);
-            }
-            left.start += piece.len() as u64;
+            let Some(piece) = piece else { break };
             deliver(piece);
-            current = Some((provider, source));
         }
         Ok(())
-    }
-
-    /// Gets the first piece of `left`, from the current source or else from whichever delivers first.
-    async fn race(
-        &self,
-        current: Option<(Provider, Source)>,
-        left: &Range<u64>,
-    ) -> Result<(Provider, Delivered), CommandError> {
-        let mut attempts: FuturesUnordered<Attempt<'_>> = FuturesUnordered::new();
-        let (mut tried, mut failures, mut hedge) = (BTreeSet::new(), Vec::new(), None);
-        let before = current.as_ref().map(|(provider, _)| *provider);
-        let mut may_redial = self.ranking.lock().preferred;
-        if let Some((provider, source)) = current {
-            attempts.push(source.next(&self.cx, &self.wanted).map(move |result| (provider, result)).boxed());
-            tried.insert(provider);
-            hedge = Some(Hedge::new(&self.cx, provider));
-        }
-        loop {
-            if hedge.is_none()
-                && let Some(provider) = self.select(&tried)
-            {
-                attempts.push(self.open(provider, left.clone()).map(move |result| (provider, result)).boxed());
-                tried.insert(provider);
-                hedge = Some(Hedge::new(&self.cx, provider));
-            }
-            let due = async {
-                match &mut hedge {
-                    Some(hedge) => hedge.due().await,
-                    // A peer may connect meanwhile.
-                    None => tokio::time::sleep(PEER_HEDGE_DELAY).await,
-                }
-            };
-            let attempt = tokio::select! {
-                biased;
-                attempt = attempts.next() => Some(attempt.ok_or_else(|| self.error(&failures))?),
-                () = due => None,
-            };
-            match attempt {
-                Some((provider, Ok(delivered))) => {
-                    if before != Some(provider) {
-                        let mut ranking = self.ranking.lock();
-                        ranking.preferred = Some(provider);
-                        ranking.failed.remove(&provider);
-                    }
-                    return Ok((provider, delivered));
-                }
-                Some((provider, Err(failure))) => {
-                    self.record(provider, &failure);
-                    // A transfer survives a reconnect of its only provider.
-                    if matches!(failure, Failure::Disconnected) && may_redial.take_if(|it| *it == provider).is_some() {
-                        tried.remove(&provider);
-                    } else {
-                        failures.push((provider, failure));
-                    }
-                    hedge.take_if(|hedge| hedge.provider == provider);
-                }
-                None => hedge = None,
-            }
-        }
     }
 
     async fn open(&self, provider: Provider, range: Range<u64>) -> Result<Delivered, Failure> {
@@ -233,7 +167,21 @@ impl Download {
         all.filter(|provider| tried.len() < MAX_SOURCES && !tried.contains(provider)).min_by_key(rank)
     }
 
-    fn record(&self, provider: Provider, failure: &Failure) {
+    /// Counts a piece. `is_new`: another provider sent the previous one.
+    fn record_piece(&self, provider: Provider, piece: &Bytes, is_new: bool) {
+        if is_new {
+            let mut ranking = self.ranking.lock();
+            ranking.preferred = Some(provider);
+            ranking.failed.remove(&provider);
+        }
+        if provider.is_some() {
+            let Wanted { bucket, key, .. } = &self.wanted;
+            let begin = || self.cx.store.transfers.begin(Direction::Receive, bucket, key, self.len, provider);
+            self.meter.get_or_init(begin).add(piece.len() as u64);
+        }
+    }
+
+    fn record_failure(&self, provider: Provider, failure: &Failure) {
         let key = &self.wanted.key;
         self.ranking.lock().failed.insert(provider);
         match (provider, failure) {
@@ -258,6 +206,118 @@ impl Download {
             return CommandError::new(ErrorKind::Forbidden, reason);
         }
         summarize((key.as_str(), *author), failures, name)
+    }
+}
+
+/// The requests for the next piece of one segment. The first to deliver wins, and the others are cancelled.
+struct Race<'a> {
+    shared: &'a SharedDownload,
+    attempts: FuturesUnordered<Attempt<'a>>,
+    tried: BTreeSet<Provider>,
+    failures: Vec<(Provider, Failure)>,
+    /// For the latest attempt, until it fails or its delay has passed.
+    hedge: Option<Hedge>,
+    /// The provider that is tried again, once, if it loses its connection.
+    may_redial: Option<Provider>,
+    /// The provider of the previous piece.
+    previous: Option<Provider>,
+    /// Its open request, which starts the next race.
+    winner: Option<Source>,
+}
+
+impl<'a> Race<'a> {
+    fn new(shared: &'a SharedDownload) -> Self {
+        Self {
+            shared,
+            attempts: FuturesUnordered::new(),
+            tried: BTreeSet::new(),
+            failures: Vec::new(),
+            hedge: None,
+            may_redial: shared.ranking.lock().preferred,
+            previous: None,
+            winner: None,
+        }
+    }
+
+    fn start(&mut self, provider: Provider, attempt: impl Future<Output = Result<Delivered, Failure>> + Send + 'a) {
+        self.attempts.push(attempt.map(move |result| (provider, result)).boxed());
+        self.tried.insert(provider);
+        self.hedge = Some(Hedge::new(&self.shared.cx, provider));
+    }
+
+    fn on_piece(&mut self, provider: Provider, source: Source, piece: &Bytes) {
+        self.shared.record_piece(provider, piece, self.previous != Some(provider));
+        self.attempts.clear();
+        self.tried.clear();
+        self.failures.clear();
+        self.previous = Some(provider);
+        self.winner = Some(source);
+    }
+
+    fn on_failure(&mut self, provider: Provider, failure: Failure) {
+        self.shared.record_failure(provider, &failure);
+        // A transfer survives a reconnect of its only provider.
+        if matches!(failure, Failure::Disconnected) && self.may_redial.take_if(|it| *it == provider).is_some() {
+            self.tried.remove(&provider);
+        } else {
+            self.failures.push((provider, failure));
+        }
+        self.hedge.take_if(|hedge| hedge.provider == provider);
+    }
+}
+
+impl Sources for Race<'_> {
+    type Source = Provider;
+    type Error = CommandError;
+
+    fn select(&mut self, _: &Range<u64>) -> Option<Provider> {
+        self.shared.select(&self.tried)
+    }
+
+    async fn request(&mut self, provider: Provider, remaining: &Range<u64>) -> bool {
+        let shared = self.shared;
+        self.start(provider, shared.open(provider, remaining.clone()));
+        true
+    }
+
+    async fn receive(&mut self, _: &Range<u64>) -> Result<Event, CommandError> {
+        let shared = self.shared;
+        if let Some((provider, source)) = self.previous.zip(self.winner.take()) {
+            self.may_redial = shared.ranking.lock().preferred;
+            self.start(provider, source.next(&shared.cx, &shared.wanted));
+        }
+        loop {
+            let due = async {
+                match &mut self.hedge {
+                    Some(hedge) => hedge.due().await,
+                    // A peer may connect meanwhile.
+                    None => tokio::time::sleep(PEER_HEDGE_DELAY).await,
+                }
+            };
+            let attempt = tokio::select! {
+                biased;
+                attempt = self.attempts.next() => match attempt {
+                    None => return Ok(Event::Failover),
+                    attempt => attempt,
+                },
+                () = due => None,
+            };
+            match attempt {
+                Some((provider, Ok((source, piece)))) => {
+                    self.on_piece(provider, source, &piece);
+                    return Ok(Event::Piece(piece));
+                }
+                Some((provider, Err(failure))) => self.on_failure(provider, failure),
+                None => self.hedge = None,
+            }
+            if self.hedge.is_none() && !self.attempts.is_empty() {
+                return Ok(Event::Hedge);
+            }
+        }
+    }
+
+    fn exhausted(&mut self, _: &Range<u64>) -> CommandError {
+        self.shared.error(&self.failures)
     }
 }
 

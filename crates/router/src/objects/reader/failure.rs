@@ -7,7 +7,7 @@ use rhio_core::wire::CloseCode;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
-use crate::objects::writer::error::WriteError;
+use crate::objects::transfer::error::WriteError;
 
 #[derive(Debug, Error)]
 pub enum Failure {

@@ -20,7 +20,7 @@ use super::context::Context;
 use buffer::{Buffer, Poll, ReaderId, SegmentId};
 pub use cache::CacheStats;
 use cache::{Cache, CacheKey, Split};
-use download::Download;
+use download::SharedDownload;
 use rhio_api::{CommandError, ErrorKind};
 pub use source::Wanted;
 
@@ -60,7 +60,7 @@ pub struct Reads {
 impl Reads {
     /// Starts a read, and waits for its first bytes. The range must be within the object.
     pub async fn open(&self, cx: &Arc<Context>, wanted: Wanted, range: Range<u64>) -> Result<Pieces, CommandError> {
-        self.start(Download::new(Arc::clone(cx), wanted, range.end - range.start), range, Caching::Off).await
+        self.start(SharedDownload::new(Arc::clone(cx), wanted, range.end - range.start), range, Caching::Off).await
     }
 
     /// Like [`open`](Self::open), through the cache. A node that the author refuses gets no hits.
@@ -71,7 +71,7 @@ impl Reads {
         range: Range<u64>,
     ) -> Result<Pieces, CommandError> {
         let (key, len) = (CacheKey::from(&wanted), range.end - range.start);
-        let download = Download::new(Arc::clone(cx), wanted, len);
+        let download = SharedDownload::new(Arc::clone(cx), wanted, len);
         if range.is_empty() || download.is_denied() {
             return self.start(download, range, Caching::Off).await;
         }
@@ -85,7 +85,7 @@ impl Reads {
 
     /// Fetches a range into the cache. A client that wants it meanwhile shares the transfer.
     pub async fn prefetch(&self, cx: &Arc<Context>, wanted: Wanted, range: Range<u64>) -> Result<(), CommandError> {
-        let download = Download::new(Arc::clone(cx), wanted, range.end - range.start);
+        let download = SharedDownload::new(Arc::clone(cx), wanted, range.end - range.start);
         if !download.is_denied() {
             let mut pieces = self.start(download, range, Caching::Fill).await?;
             while pieces.try_next().await?.is_some() {}
@@ -101,7 +101,12 @@ impl Reads {
         self.cache.lock().stats()
     }
 
-    async fn start(&self, download: Download, range: Range<u64>, caching: Caching) -> Result<Pieces, CommandError> {
+    async fn start(
+        &self,
+        download: SharedDownload,
+        range: Range<u64>,
+        caching: Caching,
+    ) -> Result<Pieces, CommandError> {
         let wanted = download.wanted();
         if wanted.size == 0 && wanted.hash != BlobHash::from_bytes(*blake3::hash(&[]).as_bytes()) {
             return Err(CommandError::new(
@@ -121,7 +126,7 @@ impl Reads {
     }
 
     /// Fetches one segment into the buffer.
-    async fn fetch(self, download: Arc<Download>, id: SegmentId, range: Range<u64>, caching: Caching) {
+    async fn fetch(self, download: Arc<SharedDownload>, id: SegmentId, range: Range<u64>, caching: Caching) {
         let key = CacheKey::from(download.wanted());
         let Split { mut head, gap, tail } = match caching {
             Caching::Off => Split { head: Vec::new(), gap: range, tail: Vec::new() },
@@ -152,7 +157,7 @@ impl Reads {
 /// A read whose range was cached when it started. It pins no groups, so a slow client holds no memory.
 struct Hit {
     reads: Reads,
-    download: Download,
+    download: SharedDownload,
     key: CacheKey,
     left: Range<u64>,
     caching: Caching,
@@ -177,7 +182,7 @@ impl Hit {
 struct Reader {
     reads: Reads,
     id: ReaderId,
-    download: Arc<Download>,
+    download: Arc<SharedDownload>,
     caching: Caching,
 }
 

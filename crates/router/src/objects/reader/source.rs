@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use rhio_blobs::fetch::{Fetch, FetchError, fetch};
+use rhio_blobs::fetch::{Fetch, FetchError};
 use rhio_blobs::serve::{BlobLocation, LocalRead};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
@@ -20,9 +20,8 @@ use crate::objects::context::Context;
 use crate::objects::publication::Location;
 use crate::objects::publisher::content_server::{self, BlobError};
 use crate::objects::publisher::hashing;
-use crate::objects::writer::content_stream;
-use crate::objects::writer::download::patiently;
-use crate::objects::writer::error::WriteError;
+use crate::objects::transfer::content_stream::{self, fetch_range, patiently};
+use crate::objects::transfer::error::WriteError;
 use crate::replication::source_selection::CONNECT_TIMEOUT;
 
 /// How long an older peer may take for its first bytes. It cannot report that it rehashes the object.
@@ -69,14 +68,15 @@ impl Source {
         let connection = connection.map_err(|_| Failure::Unreachable)?;
         let has_status = connection.supports(content::CAPABILITY).await;
         let _place = connection.place(Priority::User).await;
-        let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
-        let (offset, (hash, size)) = (range.start, (wanted.hash, wanted.size));
+        let Wanted { hash, size, .. } = *wanted;
         if !has_status {
-            let mut body = fetch(response.into_body()?, send, hash, size, range);
+            let offset = range.start;
+            let mut body = fetch_range(&connection, Priority::User, hash, size, range).await?;
             let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| WriteError::Stalled)?;
             let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(WriteError::from)?;
             return Ok((Self::Peer { connection, body, _place }, first));
         }
+        let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
         let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(WriteError::from)?;
         loop {
             let status =

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
 use crate::objects::writer::inspect::Inspection;
 use crate::objects::writer::{adoption, delete};
 use crate::replication::control::DRAIN_TIMEOUT;

@@ -7,7 +7,7 @@ use rhio_core::log::operation::OperationError;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
-use crate::objects::writer::error::WriteError;
+use crate::objects::transfer::error::WriteError;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::Rejection;
 use crate::status::diagnostic::ErrorCode;

@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::NOTICE;
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

@@ -12,7 +12,7 @@ use tracing::{debug, info};
 
 use crate::objects::failures::ObjectFailures;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::writer::error::WriteError;
+use crate::objects::transfer::error::WriteError;
 use crate::status::Count;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

@@ -27,9 +27,9 @@ use tracing::debug;
 use super::checkpoint::FollowedBucket;
 use super::error::SubscribeError;
 use super::missing::{self, Notices};
+use crate::objects::transfer::checkpoint::{self, MultipartCheckpoint};
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
-use crate::objects::writer::multipart_checkpoint::{self, MultipartCheckpoint};
 use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -406,7 +406,7 @@ pub async fn abort_obsolete_uploads(
             || upload.is_import()
             || keys.remote(&upload.key).is_none_or(|key| plan.wanted(&key).is_some_and(|put| upload.is_of(&put)))
     };
-    multipart_checkpoint::sweep(&destination.cx, is_wanted).await.map_err(SubscribeError::Write)
+    checkpoint::sweep(&destination.cx, is_wanted).await.map_err(SubscribeError::Write)
 }
 
 /// The errors that affect many objects alike, and may clear later.

@@ -12,8 +12,8 @@ use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
 use serde::{Deserialize, Serialize};
 
-use super::error::WriteError;
 use crate::objects::context::Context;
+use crate::objects::transfer::error::WriteError;
 
 #[derive(Serialize, Deserialize)]
 struct Record {

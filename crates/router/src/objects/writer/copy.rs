@@ -7,9 +7,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::destination::Destination;
-use super::error::WriteError;
 use super::inspect::Inspection;
 use super::{adoption, verify};
+use crate::objects::transfer::error::WriteError;
 
 /// Copies a replica that has the same content under another key.
 pub async fn from_key(

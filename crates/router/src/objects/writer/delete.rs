@@ -6,9 +6,9 @@ use rhio_core::objects::writer::bucket::Check;
 use tokio_util::sync::CancellationToken;
 
 use super::destination::Destination;
-use super::error::WriteError;
 use super::inspect::Inspection;
 use super::{adoption, backup};
+use crate::objects::transfer::error::WriteError;
 
 /// Why a replica is deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]

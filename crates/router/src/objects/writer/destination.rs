@@ -10,7 +10,6 @@ use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tokio::sync::Semaphore;
 
-use super::error::WriteError;
 use super::freshness::Freshness;
 use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
@@ -18,6 +17,7 @@ use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
 use crate::objects::store::RESERVED_LANDINGS;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::transfer::error::WriteError;
 
 /// The cache is cleared when it has this many entries.
 const MAX_CACHED_HASHES: usize = 20_000;

@@ -1,36 +1,30 @@
-//! Downloads a range of an object, and switches to another source if one fails, sends invalid data or is slow. Received
-//! bytes are verified, so the next source continues behind them.
+//! The sources of a replicated object: the subscription's balancer ranks them. A source is replaced if it fails, sends
+//! invalid data, stalls, or is much slower than another.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
-use rhio_blobs::fetch::{Fetch, fetch};
+use rhio_blobs::fetch::Fetch;
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::sources::balancer::WantedContent;
-use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::content_stream;
-use super::error::{WriteError, stall};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::sources::ContentSource;
-use crate::runtime::timeouts::IdleTimeout;
+use crate::objects::transfer::content_stream::{POLL_INTERVAL, fetch_range, idle_timeout};
+use crate::objects::transfer::download::{Download, Event, Sources};
+use crate::objects::transfer::error::WriteError;
 use crate::status::Rejection;
 use crate::status::diagnostic::Diagnostic;
 
-/// How often the transfer is checked for a stall or a faster source.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A request times out after this many [`stall`] periods, even if the connection carries other data.
-const MAX_STALLS: u32 = 10;
+pub(crate) use crate::objects::transfer::content_stream::patiently; // alias
+
 /// The maximum number of switches for speed alone.
 const MAX_SWITCHES: u32 = 4;
 
@@ -44,73 +38,97 @@ pub(super) struct Remote {
     pub priority: Priority,
 }
 
-/// The download of one range.
-pub(super) struct Delivery {
+/// The sources of one range.
+pub(super) struct BalancedSources {
     remote: Remote,
-    /// A replica advertised it before any peer was asked.
+    /// A replica advertised the content before the first request.
     was_advertised: bool,
-    /// The bytes not received yet.
-    left: Range<u64>,
     current: Option<(ContentSource, Fetch)>,
     /// Sources that have failed.
     tried: BTreeSet<PublicKey>,
     /// The author's error, or else the first.
     failure: Option<WriteError>,
     switches: u32,
+    /// When it last checked for a faster source.
     checked: Instant,
 }
 
 impl Remote {
     /// Returns once a source has accepted the request.
-    pub(super) async fn download(&self, range: Range<u64>) -> Result<Delivery, WriteError> {
-        let mut delivery = Delivery {
+    pub(super) async fn download(&self, range: Range<u64>) -> Result<Download<BalancedSources>, WriteError> {
+        let sources = BalancedSources {
             was_advertised: self.subscription.sources.is_advertised(self.wanted),
             remote: self.clone(),
-            left: range,
             current: None,
             tried: BTreeSet::new(),
             failure: None,
             switches: 0,
             checked: Instant::now(),
         };
-        delivery.ask().await?;
-        Ok(delivery)
+        let mut download = Download::new(sources, range);
+        download.connect().await?;
+        Ok(download)
     }
 }
 
-impl Delivery {
-    /// The next bytes; `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
+impl Sources for BalancedSources {
+    type Source = ContentSource;
+    type Error = WriteError;
+
+    fn select(&mut self, remaining: &Range<u64>) -> Option<ContentSource> {
+        self.remote.subscription.sources.ask(&self.tried, self.remote.wanted, remaining.end - remaining.start)
+    }
+
+    async fn request(&mut self, mut source: ContentSource, remaining: &Range<u64>) -> bool {
+        let Remote { put, priority, .. } = &self.remote;
+        source.place = source.connection.place(*priority).await;
+        match fetch_range(&source.connection, *priority, put.hash, put.size, remaining.clone()).await {
+            Ok(body) => self.current = Some((source, body)),
+            Err(error) => self.record_failure(source.peer, error),
+        }
+        self.current.is_some()
+    }
+
+    async fn receive(&mut self, remaining: &Range<u64>) -> Result<Event, WriteError> {
         let mut idle = idle_timeout();
-        loop {
-            if self.is_slow() {
-                (self.current, self.switches) = (None, self.switches + 1);
+        let error = loop {
+            if !remaining.is_empty() && self.is_slow() {
+                self.current = None;
+                self.switches += 1;
                 // The faster source may be the author.
                 self.remote.wanted.spares_author = false;
             }
-            let Some((source, body)) = &mut self.current else {
-                self.ask().await?;
-                idle = idle_timeout();
-                continue;
-            };
+            let Some((source, body)) = &mut self.current else { return Ok(Event::Failover) };
             match tokio::time::timeout(POLL_INTERVAL, body.next()).await {
-                Ok(Some(Ok(bytes))) => {
-                    source.came(bytes.len() as u64);
-                    self.left.start += bytes.len() as u64;
-                    return Ok(Some(bytes));
+                Ok(Some(Ok(piece))) => {
+                    source.came(piece.len() as u64);
+                    return Ok(Event::Piece(piece));
                 }
-                Ok(None) => return Ok(None),
-                Ok(Some(Err(error))) => self.abandon_source(error.into())?,
+                Ok(None) => return Ok(Event::End),
+                Ok(Some(Err(error))) => break error.into(),
                 Err(_) if source.connection.is_yielding(self.remote.priority) => idle.came(Instant::now()),
-                Err(_) if idle.is_over(&source.connection) => self.abandon_source(WriteError::Stalled)?,
+                Err(_) if idle.is_over(&source.connection) => break WriteError::Stalled,
                 Err(_) => {}
             }
-        }
+        };
+        let Some((source, _)) = self.current.take() else { return Err(error) };
+        self.record_failure(source.peer, error);
+        // After the last byte, nothing is left to request from another source.
+        if remaining.is_empty() && self.remote.put.size > 0 { Err(self.take_failure()) } else { Ok(Event::Failover) }
     }
 
+    fn exhausted(&mut self, _: &Range<u64>) -> WriteError {
+        if self.was_advertised && self.failure.as_ref().is_some_and(WriteError::is_crowded) {
+            self.remote.subscription.sources.undelivered();
+        }
+        self.take_failure()
+    }
+}
+
+impl BalancedSources {
     /// Whether to switch to a faster source.
     fn is_slow(&mut self) -> bool {
-        if self.left.is_empty() || self.switches == MAX_SWITCHES || self.checked.elapsed() < POLL_INTERVAL {
+        if self.switches == MAX_SWITCHES || self.checked.elapsed() < POLL_INTERVAL {
             return false;
         }
         self.checked = Instant::now();
@@ -118,36 +136,8 @@ impl Delivery {
         self.remote.subscription.sources.has_faster(source, &self.tried, self.remote.wanted)
     }
 
-    /// Requests the rest from the best source that has not failed.
-    async fn ask(&mut self) -> Result<(), WriteError> {
-        loop {
-            let len = self.left.end - self.left.start;
-            let sources = &self.remote.subscription.sources;
-            let Some(mut source) = sources.ask(&self.tried, self.remote.wanted, len) else {
-                if self.was_advertised && self.failure.as_ref().is_some_and(WriteError::is_crowded) {
-                    sources.undelivered();
-                }
-                return Err(self.failure.take().unwrap_or(WriteError::Nowhere));
-            };
-            source.place = source.connection.place(self.remote.priority).await;
-            match open(&source, &self.remote.put, self.left.clone(), self.remote.priority).await {
-                Ok(body) => {
-                    self.current = Some((source, body));
-                    return Ok(());
-                }
-                Err(error) => self.record_failure(source.peer, error),
-            }
-        }
-    }
-
-    /// Drops the current source. Fails if the error came after the last byte, because nothing is left to retry.
-    fn abandon_source(&mut self, error: WriteError) -> Result<(), WriteError> {
-        let Some((source, _)) = self.current.take() else { return Err(error) };
-        self.record_failure(source.peer, error);
-        match self.left.is_empty() && self.remote.put.size > 0 {
-            true => Err(self.failure.take().unwrap_or(WriteError::Nowhere)),
-            false => Ok(()),
-        }
+    fn take_failure(&mut self) -> WriteError {
+        self.failure.take().unwrap_or(WriteError::Nowhere)
     }
 
     fn record_failure(&mut self, peer: PublicKey, error: WriteError) {
@@ -206,26 +196,4 @@ pub(super) fn reject_content(subscription: &BucketSubscription, peer: PublicKey,
         );
     }
     subscription.sources.lied(peer);
-}
-
-fn idle_timeout() -> IdleTimeout {
-    IdleTimeout::new(stall(), stall() * MAX_STALLS)
-}
-
-/// Waits for a response until the connection is idle for too long.
-pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Output = T>) -> Result<T, WriteError> {
-    let mut idle = idle_timeout();
-    let mut future = pin!(future);
-    loop {
-        match tokio::time::timeout(POLL_INTERVAL, future.as_mut()).await {
-            Ok(output) => return Ok(output),
-            Err(_) if idle.is_over(connection) => return Err(WriteError::Stalled),
-            Err(_) => {}
-        }
-    }
-}
-
-async fn open(source: &ContentSource, put: &Put, range: Range<u64>, priority: Priority) -> Result<Fetch, WriteError> {
-    let (send, response) = content_stream::open(&source.connection, priority).await?;
-    Ok(fetch(response.into_body()?, send, put.hash, put.size, range))
 }

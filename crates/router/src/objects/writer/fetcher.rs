@@ -18,9 +18,10 @@ use tracing::debug;
 
 use super::delta::{Basis, DeltaReader};
 use super::destination::Destination;
-use super::download::{Delivery, Remote};
-use super::error::WriteError;
+use super::download::{BalancedSources, Remote};
 use crate::objects::store::transfers::{Counter, TransferMeter};
+use crate::objects::transfer::download::Download;
+use crate::objects::transfer::error::WriteError;
 
 /// What a streamed body counts against the memory budget. It is one segment of a delta transfer. Other bodies use
 /// less, but more concurrency gains nothing.
@@ -48,7 +49,7 @@ pub struct Fetcher<'a> {
 
 /// The verified bytes of one range.
 enum Source {
-    Full(Box<Delivery>, Counter),
+    Full(Box<Download<BalancedSources>>, Counter),
     Delta(DeltaReader),
 }
 

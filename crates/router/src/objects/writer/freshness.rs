@@ -9,7 +9,7 @@ use rhio_nats::state::StateStore;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::error::WriteError;
+use crate::objects::transfer::error::WriteError;
 use crate::replication::replica::LogReplicas;
 
 /// How long this process may take to see the acknowledgement of its own append.

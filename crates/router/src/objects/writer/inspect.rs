@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::destination::Destination;
-use super::error::WriteError;
-use super::multipart_checkpoint;
+use crate::objects::transfer::checkpoint;
+use crate::objects::transfer::error::WriteError;
 
 /// Reading back an object of at least this size is logged.
 const LOGGED_SIZE: u64 = 256 * 1024 * 1024;
@@ -70,7 +70,7 @@ impl<'a> Inspection<'a> {
         match check {
             Check::IsListed => Ok(bucket.is_listed(key).await?),
             Check::KeepsStaleMetadata => Ok(bucket.outlived_by_labels(key).await?),
-            Check::HasUploadCheckpoint => multipart_checkpoint::exists(&destination.cx, bucket, key).await,
+            Check::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
             Check::MatchesOrigin => {
                 let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse().ok()) else {
                     return Ok(false);

@@ -4,20 +4,20 @@
 
 pub mod adoption;
 pub mod backup;
-pub mod content_stream;
 pub mod copy;
 pub mod delete;
 pub mod delta;
 pub mod destination;
 pub mod download;
-pub mod error;
 pub mod fetcher;
 pub mod freshness;
 pub mod inspect;
 pub mod multipart;
-pub mod multipart_checkpoint;
 pub mod omitted;
 pub mod put;
 pub mod same_bucket;
 pub mod source_query;
 pub mod verify;
+
+pub use crate::objects::transfer::checkpoint as multipart_checkpoint; // alias
+pub use crate::objects::transfer::error; // alias

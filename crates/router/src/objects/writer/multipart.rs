@@ -1,4 +1,4 @@
-//! Stores a large object with a multipart upload that resumes from its [checkpoint](super::multipart_checkpoint).
+//! Stores a large object with a multipart upload that resumes from its [checkpoint](crate::objects::transfer::checkpoint).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,11 +10,11 @@ use tokio::sync::Mutex;
 use tracing::{debug, info};
 
 use super::destination::Destination;
-use super::error::WriteError;
 use super::fetcher::Fetcher;
-use super::multipart_checkpoint::CheckpointedUpload;
 use super::{adoption, verify};
 use crate::objects::store::transfers::TransferMeter;
+use crate::objects::transfer::checkpoint::CheckpointedUpload;
+use crate::objects::transfer::error::WriteError;
 
 /// Parts of one object that are in flight, so that downloads and uploads overlap.
 const CONCURRENT_PARTS: usize = 4;

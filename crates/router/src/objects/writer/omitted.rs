@@ -12,10 +12,10 @@ use rhio_net::protocol::exists;
 use rhio_net::protocol::service::CONFIRM_DELETE;
 use serde::{Deserialize, Serialize};
 
-use super::error::WriteError;
 use super::{adoption, source_query};
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
+use crate::objects::transfer::error::WriteError;
 use crate::replication::services::{self, PeerRequestError};
 
 const UNCONFIRMED: &str = "the author has not confirmed the delete";

@@ -17,12 +17,13 @@ use rhio_core::objects::writer::bucket::{
 };
 use tracing::{debug, info};
 
-use super::error::WriteError;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
-use super::{adoption, backup, copy, multipart, multipart_checkpoint, same_bucket, verify};
+use super::{adoption, backup, copy, multipart, same_bucket, verify};
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::store::transfers::Direction;
+use crate::objects::transfer::checkpoint;
+use crate::objects::transfer::error::WriteError;
 use crate::status::diagnostic::Diagnostic;
 
 /// The start of a download of at least this size is logged.
@@ -201,7 +202,7 @@ impl<'a> ObjectWriter<'a> {
             }
             PutAction::Keep => Break(Stored::Unchanged),
             PutAction::Confirm => {
-                multipart_checkpoint::abort(&destination.cx, bucket, &put.key).await?;
+                checkpoint::abort(&destination.cx, bucket, &put.key).await?;
                 Break(Stored::Written(object.etag))
             }
             PutAction::Adopt => Break(Stored::Written(self.adopt(object).await?)),
@@ -254,7 +255,7 @@ impl<'a> ObjectWriter<'a> {
             }
             verified => Some(verified?),
         };
-        multipart_checkpoint::abort(&destination.cx, destination.bucket(), &put.key).await?;
+        checkpoint::abort(&destination.cx, destination.bucket(), &put.key).await?;
         if let Some(etag) = verified {
             return Ok(Break(Stored::Written(etag)));
         }

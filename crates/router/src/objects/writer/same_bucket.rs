@@ -12,12 +12,12 @@ use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_net::protocol::exists;
 use tracing::debug;
 
-use super::error::WriteError;
 use super::source_query;
 use crate::objects::bucket::probe::Overlap;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::keys::KeyMap;
+use crate::objects::transfer::error::WriteError;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const NOTICE: &str = "local_bucket";

@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::destination::Destination;
-use super::error::WriteError;
 use super::inspect::{Inspection, has_content};
+use crate::objects::transfer::error::WriteError;
 
 /// Like [`by_head`], but sends no request if the acknowledgement matches a checksum.
 pub async fn unless_checksummed(

@@ -7,8 +7,8 @@ use rhio_core::sources::balancer::WantedContent;
 use serde::Serialize;
 
 use crate::objects::events;
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
 
 /// The subject.
 pub const SUBJECT: &str = "rhio.events.object";

@@ -20,8 +20,8 @@ use super::transfer::Transfer;
 use crate::objects::subscriber::checkpoint::FollowedBucket;
 use crate::objects::subscriber::error::SubscribeError;
 use crate::objects::subscriber::missing;
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
 use crate::objects::writer::inspect::Inspection;
 use crate::runtime::clock::now_millis;
 

@@ -14,14 +14,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::arrival_events;
 use crate::objects::store::transfers::Direction;
+use crate::objects::transfer::checkpoint;
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
 use crate::objects::writer::fetcher::Fetcher;
 use crate::objects::writer::put::{ObjectWriter, Stored};
-use crate::objects::writer::{delete, multipart_checkpoint, omitted};
+use crate::objects::writer::{delete, omitted};
 use crate::status::diagnostic::Diagnostic;
 
-/// A write or a delete, omitted, with what the plan knew when it was scheduled.
+/// A write or a delete, with what the plan knew when it was scheduled.
 pub struct Transfer {
     pub destination: Arc<Destination>,
     pub task: Task,
@@ -74,7 +75,7 @@ impl Transfer {
             // A superseded upload is never resumed.
             Err(_) if self.superseded.is_cancelled() => match destination.subscription.keys.local(self.task.key()) {
                 Ok(key) => {
-                    let aborted = multipart_checkpoint::abort(&destination.cx, destination.bucket(), &key);
+                    let aborted = checkpoint::abort(&destination.cx, destination.bucket(), &key);
                     aborted.await.and(Err(WriteError::Superseded))
                 }
                 Err(_) => Err(WriteError::Superseded),

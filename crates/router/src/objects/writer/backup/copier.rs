@@ -7,9 +7,9 @@ use rhio_core::object::ObjectKey;
 use tracing::debug;
 
 use crate::objects::bucket::capabilities;
+use crate::objects::transfer::checkpoint::CheckpointedUpload;
+use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
-use crate::objects::writer::error::WriteError;
-use crate::objects::writer::multipart_checkpoint::CheckpointedUpload;
 use crate::objects::writer::verify;
 use crate::runtime::quotas::Taken;
 

@@ -12,8 +12,8 @@ use rhio_core::objects::writer::bucket::is_folder_marker;
 use tracing::{debug, info, warn};
 
 use super::destination::Destination;
-use super::error::WriteError;
 use super::inspect::has_content;
+use crate::objects::transfer::error::WriteError;
 use crate::runtime::clock::now_millis;
 use copier::Copier;
 use names::Names;

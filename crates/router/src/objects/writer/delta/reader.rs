@@ -16,8 +16,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::basis::Basis;
 use super::hashes::Window;
 use crate::objects::store::transfers::Counter;
-use crate::objects::writer::download::{Delivery, Remote};
-use crate::objects::writer::error::WriteError;
+use crate::objects::transfer::download::Download;
+use crate::objects::transfer::error::WriteError;
+use crate::objects::writer::download::{BalancedSources, Remote};
 
 /// Where the next bytes come from.
 enum Piece {
@@ -26,7 +27,7 @@ enum Piece {
     /// A range within a segment. Those of one segment download concurrently, into memory.
     Buffered { chunks: mpsc::Receiver<Result<Bytes, WriteError>>, _task: AbortOnDropHandle<()> },
     /// A range of any length.
-    Streamed(Box<Delivery>),
+    Streamed(Box<Download<BalancedSources>>),
 }
 
 /// It holds at most one segment in memory.

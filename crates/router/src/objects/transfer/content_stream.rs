@@ -1,7 +1,14 @@
-//! Opens the stream on which a peer is asked for content, in the best form that the peer supports.
+//! Opens the QUIC stream on which content is requested from a peer, with the compression and priority that the peer
+//! supports.
+
+use std::ops::Range;
+use std::pin::pin;
+use std::time::Duration;
 
 use rhio_blobs::chunks::{ChunkReader, RecvStream};
+use rhio_blobs::fetch::{Fetch, fetch};
 use rhio_blobs::serve::SendStream;
+use rhio_core::id::BlobHash;
 use rhio_core::wire::Frame;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
@@ -10,7 +17,12 @@ use rhio_net::savings::{Method, Savings};
 use rhio_net::stream::{self, FrameReader};
 
 use super::error::{WriteError, stall};
-use crate::runtime::timeouts::within;
+use crate::runtime::timeouts::{IdleTimeout, within};
+
+/// How often a request is checked for a stall.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A request times out after this many [`stall`] periods, even if the connection carries other data.
+const MAX_STALLS: u32 = 10;
 
 /// The receiving half of a content stream.
 pub(crate) struct Response {
@@ -51,4 +63,33 @@ pub(crate) async fn open(
         Ok((writer.into_stream()?, Response { frames, savings }))
     };
     within(stall(), opening).await
+}
+
+/// Opens a stream for a range of a blob. The request is sent when the result is first polled.
+pub(crate) async fn fetch_range(
+    connection: &Connection,
+    priority: Priority,
+    hash: BlobHash,
+    size: u64,
+    range: Range<u64>,
+) -> Result<Fetch, WriteError> {
+    let (send, response) = open(connection, priority).await?;
+    Ok(fetch(response.into_body()?, send, hash, size, range))
+}
+
+pub(crate) fn idle_timeout() -> IdleTimeout {
+    IdleTimeout::new(stall(), stall() * MAX_STALLS)
+}
+
+/// Waits for a response until the connection is idle for too long.
+pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Output = T>) -> Result<T, WriteError> {
+    let mut idle = idle_timeout();
+    let mut future = pin!(future);
+    loop {
+        match tokio::time::timeout(POLL_INTERVAL, future.as_mut()).await {
+            Ok(output) => return Ok(output),
+            Err(_) if idle.is_over(connection) => return Err(WriteError::Stalled),
+            Err(_) => {}
+        }
+    }
 }

@@ -1,0 +1,8 @@
+//! Moves an object's content: a verified [`download`] from peers, and a [`multipart`] upload to a bucket.
+//!
+//! Replication, reads on demand, imports and backups share these loops. Each supplies its own sources and its own parts.
+
+pub mod checkpoint;
+pub mod content_stream;
+pub mod download;
+pub mod error;
