@@ -10,7 +10,7 @@ use rhio_blobs::hashing::Hashed;
 use rhio_blobs::outboard::OutboardDraft;
 use rhio_core::object::ObjectKey;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::source::{Source, SourceReader};
@@ -18,6 +18,7 @@ use crate::objects::bucket::capabilities;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::TransferMeter;
 use crate::objects::transfer::checkpoint::CheckpointedUpload;
+use crate::objects::transfer::multipart::PartUploads;
 use crate::objects::writer::inspect::has_content;
 
 /// Parts in flight.
@@ -56,30 +57,43 @@ pub async fn store(
         .await
         .map_err(|error| CommandError::unavailable(error.to_string()))?;
     let outcome = async {
-        let mut parts = Parts::new(bucket, upload.id(), progress);
+        let mut uploads = PartUploads::new(CONCURRENT_PARTS, Vec::new());
+        let mut parts = PartSpawner { bucket, upload: upload.id(), progress, count: 0, offset: 0 };
         while reader.has_more().await? {
             if parts.count == capabilities.max_parts {
                 let message = format!("content of unknown size is limited to {} bytes; send its size", parts.offset);
                 return Err(CommandError::new(ErrorKind::TooLarge, message));
             }
-            parts.wait_until(CONCURRENT_PARTS - 1).await?;
+            uploads.ready().await?;
             match (size, first.take()) {
-                (Some(size), _) => parts.stream(&mut reader, part_size.min(size - parts.offset)).await?,
-                (None, Some(first)) => parts.start(Content::from_bytes(first)),
-                (None, None) => parts.start(Content::from_bytes(reader.read(part_size).await?)),
+                // The part is uploaded while it is read, so that memory does not grow with the part size.
+                (Some(size), _) => {
+                    let len = part_size.min(size - parts.offset);
+                    let (sender, mut receiver) = mpsc::channel(QUEUE_LEN);
+                    let body = Box::pin(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
+                    uploads.start(parts.spawn(Content { len, body }));
+                    if !feed_part(&mut reader, len, &sender).await? {
+                        // The request has ended early; its result has the reason.
+                        uploads.flush().await?;
+                        return Err(CommandError::unavailable("the bucket did not read the whole part"));
+                    }
+                }
+                (None, Some(first)) => uploads.start(parts.spawn(Content::from_bytes(first))),
+                (None, None) => {
+                    let content = reader.read(part_size).await?;
+                    uploads.start(parts.spawn(Content::from_bytes(content)));
+                }
             }
         }
         let hashed = reader.finish()?;
-        parts.wait_until(0).await?;
-        parts.stored.sort_by_key(|part| part.number);
-        let mut written = bucket.complete(upload.id(), &parts.stored, condition).await.map_err(write_error)?;
-        written.checked &= parts.checked;
+        let stored = uploads.finish().await?;
+        let mut written = bucket.complete(upload.id(), &stored.what, condition).await.map_err(write_error)?;
+        written.checked &= stored.checked;
         verify(&**bucket, key, &written, &hashed).await?;
         Ok(hashed)
     }
     .await;
-    let ended = if outcome.is_ok() { upload.forget(cx).await } else { upload.abort(cx, &**bucket).await };
-    if let Err(error) = ended {
+    if let Err(error) = upload.end(cx, &**bucket, outcome.is_ok()).await {
         warn!(
             code = "import_cleanup_failed",
             bucket = bucket.name(),
@@ -122,61 +136,46 @@ async fn verify(
     Err(CommandError::unavailable("the stored object does not match the uploaded data; check the S3 server's storage"))
 }
 
-/// The parts of a multipart upload.
-struct Parts<'a> {
+/// Numbers the parts of an upload, and sends each from a task, which makes progress while the next part is read.
+struct PartSpawner<'a> {
     bucket: &'a Arc<dyn Bucket>,
     upload: &'a Upload,
     progress: &'a TransferMeter,
     /// The number and the total length of the parts that have started.
     count: u32,
     offset: u64,
-    in_flight: JoinSet<Result<Written<Part>, BucketError>>,
-    stored: Vec<Part>,
-    /// Whether the server has confirmed the checksum of each.
-    checked: bool,
 }
 
-impl<'a> Parts<'a> {
-    fn new(bucket: &'a Arc<dyn Bucket>, upload: &'a Upload, progress: &'a TransferMeter) -> Self {
-        let (in_flight, stored) = Default::default();
-        Self { bucket, upload, progress, count: 0, offset: 0, in_flight, stored, checked: true }
-    }
-
-    fn start(&mut self, content: Content) {
-        let (bucket, upload, number, offset) =
-            (Arc::clone(self.bucket), self.upload.clone(), self.count + 1, self.offset);
-        (self.count, self.offset) = (number, offset + content.len);
-        self.in_flight.spawn(async move { bucket.put_part(&upload, number, offset, content).await });
-    }
-
-    /// Uploads a part while it is read, so that memory does not grow with the part size.
-    async fn stream(&mut self, reader: &mut SourceReader, len: u64) -> Result<(), CommandError> {
-        let (sender, mut receiver) = mpsc::channel::<Result<Bytes, BodyError>>(QUEUE_LEN);
-        self.start(Content { len, body: Box::pin(stream::poll_fn(move |cx| receiver.poll_recv(cx))) });
-        let mut left = len;
-        while left > 0
-            && let Some(piece) = reader.next(left).await?
-        {
-            left -= piece.len() as u64;
-            if sender.send(Ok(piece)).await.is_err() {
-                // The request has ended early; its result has the reason.
-                self.wait_until(0).await?;
-                return Err(CommandError::unavailable("the bucket did not read the whole part"));
-            }
+impl<'a> PartSpawner<'a> {
+    fn spawn(&mut self, content: Content) -> impl Future<Output = Result<Written<Part>, CommandError>> + use<'a> {
+        let Self { progress, offset, .. } = *self;
+        self.count += 1;
+        self.offset += content.len;
+        let number = self.count;
+        let bucket = Arc::clone(self.bucket);
+        let upload = self.upload.clone();
+        let task = tokio::spawn(async move { bucket.put_part(&upload, number, offset, content).await });
+        let task = AbortOnDropHandle::new(task);
+        async move {
+            let result = task.await.unwrap_or_else(|error| Err(BucketError::Body(error.to_string())));
+            result.inspect(|part| progress.add(part.what.size)).map_err(write_error)
         }
-        Ok(())
     }
+}
 
-    /// Waits until at most this many parts are in flight.
-    async fn wait_until(&mut self, in_flight: usize) -> Result<(), CommandError> {
-        while self.in_flight.len() > in_flight
-            && let Some(result) = self.in_flight.join_next().await
-        {
-            let part = result.unwrap_or_else(|error| Err(BucketError::Body(error.to_string()))).map_err(write_error)?;
-            self.progress.add(part.what.size);
-            self.checked &= part.checked;
-            self.stored.push(part.what);
+/// Sends the next `len` bytes into a part's body. Returns `false` if its request has ended before that.
+async fn feed_part(
+    reader: &mut SourceReader,
+    mut len: u64,
+    body: &mpsc::Sender<Result<Bytes, BodyError>>,
+) -> Result<bool, CommandError> {
+    while len > 0
+        && let Some(piece) = reader.next(len).await?
+    {
+        len -= piece.len() as u64;
+        if body.send(Ok(piece)).await.is_err() {
+            return Ok(false);
         }
-        Ok(())
     }
+    Ok(true)
 }

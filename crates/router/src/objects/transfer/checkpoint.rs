@@ -219,6 +219,11 @@ impl CheckpointedUpload {
         bucket.abort(&self.upload).await?;
         self.forget(cx).await
     }
+
+    /// Ends an upload that never resumes: deletes its record if it is complete, and aborts it otherwise.
+    pub(crate) async fn end(&mut self, cx: &Context, bucket: &dyn Bucket, is_complete: bool) -> Result<(), WriteError> {
+        if is_complete { self.forget(cx).await } else { self.abort(cx, bucket).await }
+    }
 }
 
 fn read(bytes: &[u8]) -> Option<MultipartCheckpoint> {

@@ -6,3 +6,4 @@ pub mod checkpoint;
 pub mod content_stream;
 pub mod download;
 pub mod error;
+pub mod multipart;

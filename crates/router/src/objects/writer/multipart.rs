@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Part, Upload, Written};
 use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteAttempts};
 use tokio::sync::Mutex;
@@ -15,14 +14,10 @@ use super::{adoption, verify};
 use crate::objects::store::transfers::TransferMeter;
 use crate::objects::transfer::checkpoint::CheckpointedUpload;
 use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::multipart::{PartUploads, layout};
 
 /// Parts of one object that are in flight, so that downloads and uploads overlap.
 const CONCURRENT_PARTS: usize = 4;
-
-/// Part numbers, from 1, with their byte ranges.
-fn layout(size: u64, part: u64) -> impl Iterator<Item = (u32, Range<u64>)> {
-    (0..size.div_ceil(part)).map(move |index| (index as u32 + 1, index * part..((index + 1) * part).min(size)))
-}
 
 /// Starts again with another part size when the server turns out to have a lower limit.
 pub async fn upload(
@@ -160,7 +155,7 @@ async fn stored_parts(bucket: &dyn Bucket, upload: &CheckpointedUpload) -> Resul
 async fn upload_parts(
     content: &Fetcher<'_>,
     upload: &mut CheckpointedUpload,
-    mut stored: BTreeMap<u32, Part>,
+    stored: BTreeMap<u32, Part>,
     meter: &TransferMeter,
 ) -> Result<Vec<Part>, WriteError> {
     let parts = layout(content.put.size, upload.record().part);
@@ -168,19 +163,14 @@ async fn upload_parts(
     if missing.last().is_some_and(|(number, _)| BucketCapabilities::probes_part_count(u64::from(*number))) {
         missing.rotate_right(1);
     }
-    let mut missing = missing.into_iter();
-    let (id, upload) = (upload.id().clone(), Mutex::new(upload));
-    let mut in_flight = FuturesUnordered::new();
-    loop {
-        while in_flight.len() < CONCURRENT_PARTS
-            && let Some((number, range)) = missing.next()
-        {
-            in_flight.push(upload_part(content, &id, &upload, number, range, meter));
-        }
-        let Some(part) = in_flight.next().await.transpose()? else { break };
-        stored.insert(part.number, part);
+    let id = upload.id().clone();
+    let upload = Mutex::new(upload);
+    let mut uploads = PartUploads::new(CONCURRENT_PARTS, stored.into_values().collect());
+    for (number, range) in missing {
+        uploads.ready().await?;
+        uploads.start(upload_part(content, &id, &upload, number, range, meter));
     }
-    Ok(stored.into_values().collect())
+    Ok(uploads.finish().await?.what)
 }
 
 async fn upload_part(
@@ -190,7 +180,7 @@ async fn upload_part(
     number: u32,
     range: Range<u64>,
     meter: &TransferMeter,
-) -> Result<Part, WriteError> {
+) -> Result<Written<Part>, WriteError> {
     let (destination, offset) = (content.destination, range.start);
     let part = content.pipe(range, meter, |body| destination.bucket().put_part(id, number, offset, body)).await?;
     failpoint::hit("part-stored");
@@ -198,7 +188,7 @@ async fn upload_part(
     upload.record_checksum(&destination.cx, part.checked).await?;
     upload.confirm(&destination.cx, &part.what).await?;
     failpoint::hit("part-noted");
-    Ok(part.what)
+    Ok(part)
 }
 
 async fn complete(
@@ -233,21 +223,5 @@ async fn complete(
             Err(error.into())
         }
         completed => Ok(completed?),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parts_cover_an_object() {
-        const PART: u64 = 8 << 20;
-        for size in [1, PART - 1, PART, PART + 1, 3 * PART, 9_999 * PART + 1] {
-            let parts: Vec<_> = layout(size, PART).collect();
-            assert_eq!(parts.first().map(|(number, range)| (*number, range.start)), Some((1, 0)));
-            assert_eq!(parts.last().map(|(_, range)| range.end), Some(size));
-            assert!(parts.windows(2).all(|pair| pair[0].1.end == pair[1].1.start && pair[0].0 + 1 == pair[1].0));
-        }
     }
 }

@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Upload, Written};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Part, Upload, Written};
 use rhio_core::object::ObjectKey;
 use tracing::debug;
 
 use crate::objects::bucket::capabilities;
 use crate::objects::transfer::checkpoint::CheckpointedUpload;
 use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::multipart::{PartUploads, layout};
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::verify;
 use crate::runtime::quotas::Taken;
@@ -63,20 +64,25 @@ impl Copier<'_> {
         let (cx, bucket) = (&self.destination.cx, self.bucket);
         let mut upload = CheckpointedUpload::import(cx, bucket, self.to, self.object.size, &self.labels).await?;
         let result = self.upload_parts(upload.id(), upload.record().part, condition).await;
-        let ended = if result.is_ok() { upload.forget(cx).await } else { upload.abort(cx, bucket).await };
+        let ended = upload.end(cx, bucket, result.is_ok()).await;
         result.and_then(|etag| ended.map(|()| etag))
     }
 
     async fn upload_parts(&self, upload: &Upload, part_size: u64, condition: &Condition) -> Result<Etag, WriteError> {
-        let (bucket, size) = (self.bucket, self.object.size);
-        let mut parts = Vec::new();
-        for index in 0..size.div_ceil(part_size) {
-            let start = index * part_size;
-            let (content, _memory) = self.read(start..size.min(start + part_size)).await?;
-            parts.push(bucket.put_part(upload, index as u32 + 1, start, content).await?.what);
+        let mut uploads = PartUploads::new(1, Vec::new());
+        for (number, range) in layout(self.object.size, part_size) {
+            uploads.ready().await?;
+            uploads.start(self.upload_part(upload, number, range));
         }
-        verify::precondition(bucket, self.to, condition).await?;
-        Ok(bucket.complete(upload, &parts, condition).await?.what)
+        let parts = uploads.finish().await?.what;
+        verify::precondition(self.bucket, self.to, condition).await?;
+        Ok(self.bucket.complete(upload, &parts, condition).await?.what)
+    }
+
+    async fn upload_part(&self, upload: &Upload, number: u32, range: Range<u64>) -> Result<Written<Part>, WriteError> {
+        let offset = range.start;
+        let (content, _memory) = self.read(range).await?;
+        Ok(self.bucket.put_part(upload, number, offset, content).await?)
     }
 
     /// Opens a range, with the memory that writing it takes.
