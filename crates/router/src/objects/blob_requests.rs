@@ -1,7 +1,7 @@
-//! What messages of other clusters have named, and is not here yet.
+//! The queue of blobs that replicated messages reference and that are not stored yet, with their retries.
 //!
-//! The invariant: a blob is noted in the state stream before the message that names it is written to the local stream. So
-//! whoever has seen the message can count on the blob, or on being told why it does not come, whatever crashes.
+//! A request is recorded in the state stream before its message is written to the destination stream. So even after a
+//! crash, a consumer of that message gets the blob or a failure event.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,73 +22,75 @@ use tracing::warn;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Recent, summarize};
 
-/// Blobs that are waited for. From there on a new one takes the place of one that was tried in vain, which apps are told of
-/// as failed. Of more than the second number nothing is noted, which is logged.
-const MAX_WISHES: (usize, usize) = (1_000, 4_000);
-/// Nodes that are remembered for having failed.
-const MAX_DOUBTED: usize = 64;
+/// From this many pending requests on, each new one expires the oldest that has failed, which is reported as failed.
+const EXPIRY_THRESHOLD: usize = 1_000;
+/// Further requests are dropped and logged.
+const MAX_PENDING: usize = 4_000;
+/// The most peers that are remembered as demoted.
+const MAX_DEMOTED: usize = 64;
 /// The backoff between attempts, in milliseconds.
 const BACKOFF_MS: Backoff<u64> = Backoff::new(1_000, 300_000);
-/// Failed attempts, about 15 s of them, after which a blob that nobody has degrades health. A message often arrives before
+/// Failed attempts, about 15 s of them, after which an unavailable blob degrades health. A message often arrives before
 /// its author has hashed the object.
-const OVERDUE_TRIES: u32 = 5;
+const OVERDUE_ATTEMPTS: u32 = 5;
 
 const VERSION: u8 = 1;
 
-/// A blob that a message has named.
+/// The stored record of a referenced blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobRequest {
-    /// Format of the note.
+    /// Format version.
     version: u8,
-    /// The blob.
     pub hash: BlobHash,
     /// The message's subject.
     pub subject: String,
-    /// The node that has signed the message.
+    /// The node that signed the message.
     pub author: PublicKey,
-    /// When it came, in milliseconds since the Unix epoch.
+    /// When the message arrived, in milliseconds since the Unix epoch. 0 expires the request.
     pub since: u64,
 }
 
 #[derive(Debug)]
-struct Open {
+struct Pending {
     request: BlobRequest,
-    /// When it is tried next.
+    /// The time of the next attempt, in milliseconds since the Unix epoch.
     due: u64,
-    tries: u32,
+    attempts: u32,
     running: bool,
     /// Why the last attempt failed.
     failure: Option<Diagnostic>,
 }
 
-/// All of them.
 #[derive(Debug)]
 pub struct BlobRequests {
     state: Arc<StateStore>,
-    open: Mutex<BTreeMap<BlobHash, Open>>,
+    pending: Mutex<BTreeMap<BlobHash, Pending>>,
     changed: Notify,
-    /// Blobs that there was no room for.
+    /// Requests that were dropped because the queue was full.
     refused: AtomicU64,
-    /// Blobs that were given up lately.
+    /// Requests that were abandoned recently.
     abandoned: Mutex<Recent>,
-    /// Nodes that sent something else than they were asked for, or nothing at all, the last one last.
-    doubted: Mutex<Vec<PublicKey>>,
+    /// Peers that sent invalid data or stalled, most recent last.
+    demoted: Mutex<Vec<PublicKey>>,
 }
 
 impl BlobRequests {
-    /// Nothing is waited for yet.
     pub fn new(state: Arc<StateStore>) -> Self {
-        let (open, doubted, abandoned) = Default::default();
-        Self { state, open, abandoned, changed: Notify::new(), refused: AtomicU64::new(0), doubted }
+        Self {
+            state,
+            pending: Default::default(),
+            abandoned: Default::default(),
+            changed: Notify::new(),
+            refused: AtomicU64::new(0),
+            demoted: Default::default(),
+        }
     }
 
-    /// Goes on with what an earlier process has noted.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Loads the requests that an earlier process recorded.
     pub async fn load(&self) -> Result<(), StateError> {
-        for note in self.state.named_blobs().await? {
-            let request = serde_json::from_slice(&note).ok().filter(|request: &BlobRequest| request.version == VERSION);
+        for stored in self.state.named_blobs().await? {
+            let request =
+                serde_json::from_slice(&stored).ok().filter(|request: &BlobRequest| request.version == VERSION);
             match request {
                 Some(request) => self.insert(request, 0),
                 None => warn!(
@@ -102,29 +104,28 @@ impl BlobRequests {
     }
 
     fn insert(&self, request: BlobRequest, now_ms: u64) {
-        let open = Open { request, due: now_ms, tries: 0, running: false, failure: None };
-        self.open.lock().entry(open.request.hash).or_insert(open);
+        let pending = Pending { request, due: now_ms, attempts: 0, running: false, failure: None };
+        self.pending.lock().entry(pending.request.hash).or_insert(pending);
         self.changed.notify_one();
     }
 
-    /// Notes what the author's messages name. They are not in the local stream yet.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Records the blobs that these messages reference. Call it before the messages are written.
     pub async fn enqueue(&self, author: PublicKey, records: &[Outgoing], now_ms: u64) -> Result<(), StateError> {
         for record in records {
-            let named = headers::get(&record.parts.headers, headers::BLOB);
-            let hash = named.and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
+            let header = headers::get(&record.parts.headers, headers::BLOB);
+            let hash = header.and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
             let Some(hash) = hash else { continue };
             let known = {
-                let mut open = self.open.lock();
-                if open.len() >= MAX_WISHES.0 && !open.contains_key(&hash) {
-                    let tried = open.values_mut().filter(|one| !one.running && one.tries > 0 && one.request.since > 0);
+                let mut pending = self.pending.lock();
+                if pending.len() >= EXPIRY_THRESHOLD && !pending.contains_key(&hash) {
+                    let tried =
+                        pending.values_mut().filter(|one| !one.running && one.attempts > 0 && one.request.since > 0);
                     if let Some(oldest) = tried.min_by_key(|one| one.request.since) {
-                        (oldest.request.since, oldest.due) = (0, now_ms);
+                        oldest.request.since = 0;
+                        oldest.due = now_ms;
                     }
                 }
-                if open.len() >= MAX_WISHES.1 && !open.contains_key(&hash) {
+                if pending.len() >= MAX_PENDING && !pending.contains_key(&hash) {
                     self.abandon();
                     let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
                     if refused.is_power_of_two() {
@@ -138,8 +139,8 @@ impl BlobRequests {
                     }
                     continue;
                 }
-                // Whoever names it again may have put it there just now.
-                open.get_mut(&hash).map(|open| open.due = now_ms).is_some()
+                // A new reference may mean that the blob has just become available.
+                pending.get_mut(&hash).map(|pending| pending.due = now_ms).is_some()
             };
             if known {
                 self.changed.notify_one();
@@ -147,69 +148,71 @@ impl BlobRequests {
             }
             let subject = String::from_utf8_lossy(&record.parts.subject).into_owned();
             let request = BlobRequest { version: VERSION, hash, subject, author, since: now_ms };
-            let note = serde_json::to_vec(&request).unwrap_or_default();
-            self.state.put_named_blob(hash, Bytes::from(note)).await?;
+            let stored = serde_json::to_vec(&request).unwrap_or_default();
+            self.state.put_named_blob(hash, Bytes::from(stored)).await?;
             failpoint::hit("blob-noted");
             self.insert(request, now_ms);
         }
         Ok(())
     }
 
-    /// Takes one that is due, until [`again`](Self::again) or [`end`](Self::end) is said of it.
+    /// Takes a request that is due. It counts as running until [`retry`](Self::retry) or [`remove`](Self::remove).
     pub fn take(&self, now_ms: u64) -> Option<BlobRequest> {
-        let mut open = self.open.lock();
-        let next = open.values_mut().filter(|open| !open.running && open.due <= now_ms).min_by_key(|open| open.due)?;
+        let mut pending = self.pending.lock();
+        let next = pending.values_mut().filter(|one| !one.running && one.due <= now_ms).min_by_key(|one| one.due)?;
         next.running = true;
         Some(next.request.clone())
     }
 
-    /// When the next one is due, in milliseconds since the Unix epoch.
+    /// When the next request is due, in milliseconds since the Unix epoch.
     pub fn next_due(&self) -> Option<u64> {
-        self.open.lock().values().filter(|open| !open.running).map(|open| open.due).min()
+        self.pending.lock().values().filter(|pending| !pending.running).map(|pending| pending.due).min()
     }
 
-    /// Waits until something was named.
+    /// Waits until a request is added or becomes due early.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// How often it was tried in vain.
-    pub fn tries(&self, hash: &BlobHash) -> u32 {
-        self.open.lock().get(hash).map_or(0, |open| open.tries)
+    /// The number of failed attempts.
+    pub fn attempts(&self, hash: &BlobHash) -> u32 {
+        self.pending.lock().get(hash).map_or(0, |pending| pending.attempts)
     }
 
-    /// A node has sent something else than it was asked for, or nothing at all: from now on others are asked before it.
-    pub fn doubt(&self, peer: PublicKey) {
-        let mut doubted = self.doubted.lock();
-        doubted.retain(|one| *one != peer);
-        if doubted.len() == MAX_DOUBTED {
-            doubted.remove(0);
+    /// Ranks a peer that sent invalid data or stalled below all others.
+    pub fn demote(&self, peer: PublicKey) {
+        let mut demoted = self.demoted.lock();
+        demoted.retain(|one| *one != peer);
+        if demoted.len() == MAX_DEMOTED {
+            demoted.remove(0);
         }
-        doubted.push(peer);
+        demoted.push(peer);
     }
 
-    /// Those with the highest number are to be asked first: who has not failed, then those for whom that is longest ago.
-    pub fn trust(&self, peer: &PublicKey) -> usize {
-        self.doubted.lock().iter().rev().position(|one| one == peer).unwrap_or(usize::MAX)
+    /// A peer's rank, highest first: peers that were never demoted, then those demoted longest ago.
+    pub fn rank(&self, peer: &PublicKey) -> usize {
+        self.demoted.lock().iter().rev().position(|one| one == peer).unwrap_or(usize::MAX)
     }
 
     /// Records why an attempt failed.
-    pub fn failed(&self, hash: &BlobHash, diagnostic: Diagnostic) {
-        if let Some(open) = self.open.lock().get_mut(hash) {
-            let words = format!("failed to store blob {hash}: {diagnostic}");
-            open.failure = Some(diagnostic.with_message(words));
+    pub fn record_failure(&self, hash: &BlobHash, diagnostic: Diagnostic) {
+        if let Some(pending) = self.pending.lock().get_mut(hash) {
+            let message = format!("failed to store blob {hash}: {diagnostic}");
+            pending.failure = Some(diagnostic.with_message(message));
         }
     }
 
-    /// Counts a blob that is not fetched any more.
+    /// Counts a request that is no longer retried.
     pub fn abandon(&self) {
         self.abandoned.lock().add(1, Instant::now());
     }
 
-    /// What an operator must know of blobs that are not stored, one entry for each cause.
+    /// The failures that degrade health, one for each cause.
     pub fn conditions(&self) -> Vec<Diagnostic> {
-        let mut conditions = summarize(self.open.lock().values().filter_map(|open| {
-            open.failure.as_ref().filter(|why| why.cause() != ErrorCode::BlobUnavailable || open.tries >= OVERDUE_TRIES)
+        let mut conditions = summarize(self.pending.lock().values().filter_map(|one| {
+            one.failure
+                .as_ref()
+                .filter(|why| why.cause() != ErrorCode::BlobUnavailable || one.attempts >= OVERDUE_ATTEMPTS)
         }));
         let abandoned = self.abandoned.lock().count(Instant::now());
         conditions.extend(abandoned.map(|count| {
@@ -221,21 +224,20 @@ impl BlobRequests {
         conditions
     }
 
-    /// It is not here yet: schedules a retry.
-    pub fn again(&self, hash: &BlobHash, now_ms: u64) {
-        let mut open = self.open.lock();
-        let Some(open) = open.get_mut(hash) else { return };
-        let wait = BACKOFF_MS.delay(open.tries);
-        (open.running, open.due, open.tries) = (false, now_ms.saturating_add(wait), open.tries.saturating_add(1));
+    /// Schedules the next attempt, with backoff.
+    pub fn retry(&self, hash: &BlobHash, now_ms: u64) {
+        let mut pending = self.pending.lock();
+        let Some(pending) = pending.get_mut(hash) else { return };
+        let wait = BACKOFF_MS.delay(pending.attempts);
+        pending.running = false;
+        pending.due = now_ms.saturating_add(wait);
+        pending.attempts = pending.attempts.saturating_add(1);
     }
 
-    /// Apps know what became of it.
-    ///
-    /// # Errors
-    /// When NATS does not answer; then it is looked at once more.
-    pub async fn end(&self, hash: &BlobHash) -> Result<(), StateError> {
+    /// Deletes a request whose outcome has been published. After an error it stays pending.
+    pub async fn remove(&self, hash: &BlobHash) -> Result<(), StateError> {
         self.state.drop_named_blob(*hash).await?;
-        self.open.lock().remove(hash);
+        self.pending.lock().remove(hash);
         Ok(())
     }
 }

@@ -7,16 +7,15 @@ use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
 
 use crate::replication::format1::Converter;
 
-/// Reads one catalog.
 pub(crate) struct CommitReader<'a> {
     reader: StateReader,
     state: &'a StateStore,
-    /// For a catalog that the first release stored.
+    /// Set for a catalog in format 1.
     converter: Option<Converter>,
 }
 
 impl<'a> CommitReader<'a> {
-    /// Begins with its first commit.
+    /// Starts at the first commit.
     pub(crate) async fn begin(state: &'a StateStore, log: LogId, subject: &LogSubject) -> Result<Self, StateError> {
         let converter = state.is_format1(log).then(|| Converter::new(log));
         Ok(Self { reader: state.read(subject, 1).await?, state, converter })

@@ -1,4 +1,4 @@
-//! What the workers for buckets use.
+//! The node's identity, connections and settings, shared by all tasks that work on buckets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use super::store::ObjectStore;
 use super::validation::Validation;
 use crate::replication;
 
-/// The local object store, and what publications and subscriptions of buckets share.
 pub struct Context {
     pub me: PublicKey,
     pub key: SigningKey,
@@ -39,8 +38,9 @@ pub struct Context {
 }
 
 impl Context {
-    /// Identifies what holds the state stream's acknowledged writes: one run of a server, or a replica set.
-    pub fn keeper(&self) -> String {
+    /// Identifies the server run or replica set that stores the state stream. If it changes, acknowledged writes may be
+    /// lost.
+    pub fn state_server(&self) -> String {
         self.state.keeper(self.client.server_id())
     }
 }

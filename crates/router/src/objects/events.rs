@@ -1,4 +1,4 @@
-//! Tells local apps what has happened.
+//! Publishes events about objects and blobs to local applications, over NATS.
 
 use std::time::Duration;
 
@@ -10,26 +10,30 @@ use time::format_description::well_known::Rfc3339;
 
 use super::context::Context;
 
-/// How long NATS may take to have it.
-const TELL: Duration = Duration::from_secs(10);
+/// How long NATS may take to confirm an event.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time as events have it.
+/// The current time in RFC 3339.
 pub(crate) fn now() -> String {
     OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default()
 }
 
-/// Publishes an event. What is the `same` is the same event, and told once by a stream that looks at ids.
-///
-/// # Errors
-/// When NATS does not have it.
-pub(crate) async fn tell(cx: &Context, subject: &str, same: &str, event: &impl Serialize) -> Result<(), StreamError> {
+/// Publishes an event and waits for the confirmation. Events with one `dedup_key` get one message id, by which a stream
+/// deduplicates them.
+pub(crate) async fn publish(
+    cx: &Context,
+    subject: &str,
+    dedup_key: &str,
+    event: &impl Serialize,
+) -> Result<(), StreamError> {
     let payload = serde_json::to_vec(event).unwrap_or_default();
-    let id = blake3::hash(same.as_bytes()).to_hex();
-    let telling = Box::pin(cx.client.publish_confirmed(subject, Some(id.as_str()), Bytes::from(payload)));
-    match tokio::time::timeout(TELL, telling).await {
-        Ok(told) => told.map_err(|error| StreamError::Lost(error.to_string())),
-        Err(_) => {
-            Err(StreamError::Lost(format!("timeout: failed to publish an event to NATS within {} s", TELL.as_secs())))
-        }
+    let id = blake3::hash(dedup_key.as_bytes()).to_hex();
+    let publishing = Box::pin(cx.client.publish_confirmed(subject, Some(id.as_str()), Bytes::from(payload)));
+    match tokio::time::timeout(PUBLISH_TIMEOUT, publishing).await {
+        Ok(result) => result.map_err(|error| StreamError::Lost(error.to_string())),
+        Err(_) => Err(StreamError::Lost(format!(
+            "timeout: failed to publish an event to NATS within {} s",
+            PUBLISH_TIMEOUT.as_secs()
+        ))),
     }
 }

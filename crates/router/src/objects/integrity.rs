@@ -24,7 +24,7 @@ pub enum Integrity {
     Altered,
 }
 
-/// Stands for a key and its content, in less memory.
+/// A 16-byte digest of a key and its content hash, which takes less memory than both.
 pub fn fingerprint(key: &ObjectKey, known: &ObjectVersion) -> [u8; 16] {
     let mut bytes = [0; 16];
     let mut hasher = blake3::Hasher::new();
@@ -34,10 +34,10 @@ pub fn fingerprint(key: &ObjectKey, known: &ObjectVersion) -> [u8; 16] {
 
 /// Reads the plan, with a timeout.
 pub async fn query<T: Send + 'static>(
-    of: &BucketSubscription,
+    subscription: &BucketSubscription,
     read: impl FnOnce(&TransferPlan) -> T + Send + 'static,
 ) -> Result<T> {
-    timeout(QUERY_TIMEOUT, of.queries.read(read)).await.ok().flatten().context("the catalog is not loaded")
+    timeout(QUERY_TIMEOUT, subscription.queries.read(read)).await.ok().flatten().context("the catalog is not loaded")
 }
 
 /// Checks the copy of the author's `key`. Without `rehash`, its content is read only if its metadata is inconclusive.

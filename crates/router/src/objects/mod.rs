@@ -1,8 +1,9 @@
 //! Replicates buckets.
 //!
-//! The [`publisher`] signs a bucket's catalog and serves its content. The [`subscriber`] copies a catalog and has the [`writer`]
-//! store each object; the [`forwarder`] serves both to other subscribers. [`import`] stores local files, and blobs that messages
-//! reference. [`fencing`] keeps a former leader from writing. [`verify`] compares a destination with its catalog.
+//! The [`publisher`] signs a bucket's catalog and serves its content. The [`subscriber`] copies a catalog and has the
+//! [`writer`] store each object; the [`forwarder`] serves both to other subscribers. The [`reader`] fetches ranges on
+//! demand. [`import`] stores local files, and blobs that messages reference. All of them move content with
+//! [`transfer`]. [`fencing`] keeps a former leader from writing. [`verify`] compares a destination with its catalog.
 
 pub mod blob_requests;
 pub mod bucket;

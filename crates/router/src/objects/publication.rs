@@ -1,4 +1,4 @@
-//! A publication of a bucket: what it is about, and what its tasks share.
+//! A published bucket: its settings, and the state that its worker shares with the tasks that serve it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -39,32 +39,29 @@ use unserved::Unserved;
 pub mod source_folder;
 pub mod unserved;
 
-/// Requests that wait for the task that writes a catalog.
-const BACKLOG: usize = 64;
-/// Most objects that are remembered of which something tells that they have changed. Of more only listings tell.
+/// Requests that wait for the publication's worker.
+const QUEUE_LEN: usize = 64;
+/// The most pending tag change notifications. Further ones are logged and dropped.
 const MAX_HINTS: usize = 10_000;
-/// How long an object that this node put itself may wait to be in the catalog, before whoever put it is told.
-pub const ANNOUNCE: Duration = Duration::from_secs(30);
+/// How long an import waits for its catalog entry to be durable.
+pub const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A catalog as far as it is durable.
+/// The durable end of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// What it is about.
     pub descriptor: LogDescriptor,
-    /// Its name.
     pub log: LogId,
-    /// Where its operations are.
+    /// The subject of its operations in the state stream.
     pub subject: LogSubject,
-    /// Its last operation.
     pub head: Option<Head>,
-    /// How much it says.
+    /// The number of its entries, and their bytes.
     pub total: Total,
-    /// Changes that are known and not said yet; `None` while the bucket has not been listed, or cannot be.
+    /// Detected changes that are not signed yet; `None` while the bucket has not been listed, or cannot be.
     pub pending: Option<u64>,
 }
 
 impl View {
-    /// What subscribers are told.
+    /// The state that is sent to subscribers.
     pub fn state(&self) -> LogState {
         LogState {
             descriptor: self.descriptor.clone(),
@@ -79,36 +76,31 @@ impl View {
     }
 }
 
-/// What the writing task is asked.
+/// A request to the publication's worker.
 #[derive(Debug)]
 pub enum Request {
-    /// Say that an object was put by this node itself; answered when that is durable.
+    /// Add an imported object to the catalog, and signal when its entry is durable.
     Announce(Put, oneshot::Sender<()>),
-    /// Look at the bucket now.
-    Look,
+    /// List the bucket now.
+    List,
     /// Check these objects for changes now.
     Check(Vec<ObjectKey>),
-    /// Read an object again: its content is not what the catalog says.
-    Doubt(ObjectKey),
+    /// Hash an object again, because its content does not match the catalog.
+    Rehash(ObjectKey),
 }
 
-/// Where an object with a certain content is.
+/// A version of an object in a local bucket.
 #[derive(Clone, Debug)]
 pub struct Location {
-    /// The bucket.
     pub bucket: Arc<dyn Bucket>,
-    /// The object.
     pub key: ObjectKey,
-    /// Its version.
     pub etag: Etag,
-    /// Its size.
     pub size: u64,
 }
 
 /// A bucket that this node publishes.
 #[derive(Debug)]
 pub struct BucketPublication {
-    /// The bucket.
     pub bucket: Arc<dyn Bucket>,
     /// Whether a missing file may count as deleted.
     pub folder: Arc<SourceFolder>,
@@ -122,31 +114,30 @@ pub struct BucketPublication {
     view: watch::Sender<Option<View>>,
     complete: AtomicBool,
     requests: mpsc::Sender<Request>,
-    held: Mutex<HashSet<ObjectKey>>,
+    importing: Mutex<HashSet<ObjectKey>>,
     hints: Mutex<BTreeSet<ObjectKey>>,
     /// There are [hints](Self::take_hints).
     pub hinted: Notify,
-    /// A subscriber holds operations that this node does not know: a new epoch must begin.
-    pub doubted: Notify,
-    /// Who may read it, and who does now.
+    /// A subscriber has operations that this node has lost, so a new epoch must start.
+    pub log_lost: Notify,
+    /// The allowed and the connected subscribers.
     pub readership: Readership,
     pub redirects: Redirector,
     pub foreign_authors: Arc<ForeignAuthors>,
     max_direct: AtomicU32,
-    /// Objects that can't be read, and what is there that can't be an object.
+    /// Unreadable objects, and listing entries that cannot be objects.
     pub failures: ObjectFailures,
-    /// Those of them that only readers miss.
+    /// The failures that only subscribers' requests reveal.
     pub unserved: Unserved,
-    /// What an operator sees of it.
     pub status: EntryStatus,
-    /// Ends its task.
+    /// Stops its worker.
     pub stop: CancellationToken,
 }
 
 impl BucketPublication {
-    /// A publication whose task has not begun, and what that task is asked.
+    /// Also returns the receiver of requests, for the worker.
     pub fn new(bucket: Arc<dyn Bucket>, readers: Readers, stop: CancellationToken) -> (Self, mpsc::Receiver<Request>) {
-        let (requests, receiver) = mpsc::channel(BACKLOG);
+        let (requests, receiver) = mpsc::channel(QUEUE_LEN);
         let name = bucket.name();
         let id = format!("publication:bucket:{name}");
         let span = error_span!(parent: None, "publication", publication = %id, bucket = %name);
@@ -161,10 +152,10 @@ impl BucketPublication {
             view: watch::Sender::default(),
             complete: AtomicBool::new(false),
             requests,
-            held: Mutex::default(),
+            importing: Mutex::default(),
             hints: Mutex::default(),
             hinted: Notify::new(),
-            doubted: Notify::new(),
+            log_lost: Notify::new(),
             readership: Readership::new(readers),
             redirects: Redirector::default(),
             foreign_authors: Arc::default(),
@@ -177,57 +168,54 @@ impl BucketPublication {
         (publication, receiver)
     }
 
-    /// Changes how many readers get content from here; further ones are sent to those.
+    /// Sets how many subscribers fetch content from this node. Further ones are redirected to those.
     pub fn set_max_direct(&self, max: u32) {
         self.max_direct.store(max, Ordering::Relaxed);
     }
 
-    /// How many do.
     pub fn max_direct(&self) -> u32 {
         self.max_direct.load(Ordering::Relaxed)
     }
 
-    /// Changes who may read it.
     pub fn set_readers(&self, readers: Readers) {
         self.readership.allow(readers);
-        // Sessions look again.
+        // Wakes the sessions, which check access again.
         self.view.send_modify(|_| ());
     }
 
-    /// What the catalog knows of the bucket.
+    /// The bucket's objects according to the catalog.
     pub fn inventory(&self) -> RwLockReadGuard<'_, Inventory> {
         self.inventory.read()
     }
 
-    /// The same, to change it.
     pub fn inventory_mut(&self) -> RwLockWriteGuard<'_, Inventory> {
         self.inventory.write()
     }
 
-    /// The catalog, now and whenever it changes; `None` while it can't be written.
+    /// Watches the catalog's end; `None` while the catalog cannot be written.
     pub fn view(&self) -> watch::Receiver<Option<View>> {
         self.view.subscribe()
     }
 
-    /// The object that an entry of its catalog puts.
+    /// The validation candidate for a put entry.
     pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
         let (CatalogEntry::Put(put), bucket) = (entry, self.bucket.name()) else { return None };
         Some(Candidate::of(me, bucket, put, Some((bucket.to_owned(), put.key.to_string()))))
     }
 
-    /// Whether this is its log now.
-    pub fn is_of(&self, log: LogId) -> bool {
+    /// Whether this is its current catalog.
+    pub fn has_log(&self, log: LogId) -> bool {
         self.view.borrow().as_ref().is_some_and(|view| view.log == log)
     }
 
-    /// The catalog can't be written for now.
-    pub fn hide(&self) {
+    /// Stops serving the catalog while it cannot be written.
+    pub fn clear_view(&self) {
         self.complete.store(false, Ordering::Relaxed);
         self.view.send_if_modified(|view| view.take().is_some());
     }
 
-    /// Shows how far the catalog is. While the publication waits for a complete listing, its backlog is unknown.
-    pub fn show(&self, now: &View) {
+    /// Publishes the catalog's end. While the publication waits for a complete listing, its backlog is unknown.
+    pub fn set_view(&self, now: &View) {
         let is_stalled = self.status.is_waiting() || self.status.has_outage();
         let unknown = is_stalled.then(|| View { pending: None, ..now.clone() });
         let now = unknown.as_ref().unwrap_or(now);
@@ -240,28 +228,28 @@ impl BucketPublication {
         });
     }
 
-    /// Everything that the bucket holds is in the inventory.
     pub fn set_complete(&self) {
         self.complete.store(true, Ordering::Relaxed);
     }
 
-    /// Whether everything that the bucket holds is in the inventory.
+    /// Whether the inventory covers the whole bucket.
     pub fn is_complete(&self) -> bool {
         self.complete.load(Ordering::Relaxed)
     }
 
-    /// Says that an object was put by this node itself. Returns when that is durable, `false` when it can't be said now,
-    /// or not within [`ANNOUNCE`].
+    /// Adds an imported object to the catalog. Returns whether its entry became durable within [`ANNOUNCE_TIMEOUT`].
     pub async fn announce(&self, put: Put) -> bool {
-        let (done, said) = oneshot::channel();
-        let announced = async { self.requests.send(Request::Announce(put, done)).await.is_ok() && said.await.is_ok() };
-        tokio::time::timeout(ANNOUNCE, announced).await.unwrap_or(false)
+        let (done, durable) = oneshot::channel();
+        let announced =
+            async { self.requests.send(Request::Announce(put, done)).await.is_ok() && durable.await.is_ok() };
+        tokio::time::timeout(ANNOUNCE_TIMEOUT, announced).await.unwrap_or(false)
     }
 
-    /// Has the bucket looked at soon.
+    /// Schedules a listing.
+    // rename: request_listing
     pub fn look(&self) {
-        // A full queue means that something is about to happen anyway.
-        let _ = self.requests.try_send(Request::Look);
+        // With a full queue, the worker is about to run anyway.
+        let _ = self.requests.try_send(Request::List);
     }
 
     /// Schedules a check of these objects, without a listing. Returns `false` if the request queue is full.
@@ -269,32 +257,34 @@ impl BucketPublication {
         keys.is_empty() || self.requests.try_send(Request::Check(keys)).is_ok()
     }
 
-    /// Has an object read again whose content is not what the catalog says of its version.
-    pub fn doubt(&self, key: &ObjectKey) {
-        // Whoever wants the content asks again, and it is doubted again.
-        let _ = self.requests.try_send(Request::Doubt(key.clone()));
+    /// Schedules hashing an object whose content does not match the catalog, although its ETag does.
+    pub fn request_rehash(&self, key: &ObjectKey) {
+        // If the queue is full, the subscriber's retry requests it again.
+        let _ = self.requests.try_send(Request::Rehash(key.clone()));
     }
 
-    /// A reader has asked for an object that the bucket has, and does not give.
-    pub fn withheld(&self, key: &ObjectKey, diagnostic: &Diagnostic) {
-        if self.unserved.add(key.as_str(), Instant::now()) && self.failures.meet(key.as_str(), diagnostic) {
+    /// An object that exists could not be read for a subscriber. It is reported if that persists.
+    pub fn on_read_failed(&self, key: &ObjectKey, diagnostic: &Diagnostic) {
+        if self.unserved.add(key.as_str(), Instant::now()) && self.failures.record(key.as_str(), diagnostic) {
             self.status.diagnostic(diagnostic);
         }
     }
 
-    /// A reader has asked for an object while the bucket itself is away. What has the same content is asked for first.
-    pub fn pass_over(&self, key: &ObjectKey) {
-        self.unserved.pass_over(key.as_str(), Instant::now());
+    /// A read has failed because the whole bucket is unavailable. Other objects with this content are preferred from
+    /// now on.
+    pub fn on_bucket_unavailable(&self, key: &ObjectKey) {
+        self.unserved.restart(key.as_str(), Instant::now());
     }
 
-    /// An object was given, or is another one by now.
-    pub fn given(&self, key: &ObjectKey) {
+    /// An object was served or replaced, which clears its read failure.
+    pub fn clear_read_failure(&self, key: &ObjectKey) {
         if self.unserved.remove(key.as_str()) {
             self.failures.clear(key.as_str());
         }
     }
 
-    /// Has one of these objects looked at soon, also when its version is the same: that which is known, if there is one.
+    /// Schedules a metadata check, even if the ETag is unchanged. `keys` are spellings of one key: if the inventory has
+    /// one of them, only that is checked.
     pub fn hint(&self, mut keys: Vec<ObjectKey>) {
         keys.retain(|key| self.filter.admits(key.as_str()));
         let known = keys.iter().find(|key| self.inventory().holds(key)).cloned();
@@ -313,27 +303,26 @@ impl BucketPublication {
         self.hinted.notify_one();
     }
 
-    /// What is to be looked at.
+    /// The keys whose metadata has to be checked.
     pub fn take_hints(&self) -> BTreeSet<ObjectKey> {
         std::mem::take(&mut *self.hints.lock())
     }
 
-    /// Keeps listings from having an object read that this node is writing itself. `None` when it is held already.
-    pub fn hold(self: &Arc<Self>, key: &ObjectKey) -> Option<Hold> {
-        let new = self.held.lock().insert(key.clone());
-        new.then(|| Hold { publication: Arc::clone(self), key: key.clone() })
+    /// Keeps the scanner from reading a key that is being imported. `None` if another import has the key.
+    pub fn begin_import(self: &Arc<Self>, key: &ObjectKey) -> Option<ImportGuard> {
+        let new = self.importing.lock().insert(key.clone());
+        new.then(|| ImportGuard { publication: Arc::clone(self), key: key.clone() })
     }
 
-    /// Whether this node is writing an object itself.
-    pub fn is_held(&self, key: &ObjectKey) -> bool {
-        self.held.lock().contains(key)
+    pub fn is_importing(&self, key: &ObjectKey) -> bool {
+        self.importing.lock().contains(key)
     }
 
-    /// An object that has this content, if one is known: if there are several, one that nobody has asked for in vain.
+    /// An object with this content, preferably one without a recent read failure.
     pub fn locate(&self, hash: &BlobHash) -> Option<Location> {
         let inventory = self.inventory();
-        let given = inventory.find(hash).find(|(key, _)| !self.unserved.has(key.as_str()));
-        let (key, known) = given.or_else(|| inventory.find(hash).next())?;
+        let readable = inventory.find(hash).find(|(key, _)| !self.unserved.has(key.as_str()));
+        let (key, known) = readable.or_else(|| inventory.find(hash).next())?;
         Some(Location {
             bucket: Arc::clone(&self.bucket),
             key: key.clone(),
@@ -343,16 +332,16 @@ impl BucketPublication {
     }
 }
 
-/// An object that this node is writing itself.
+/// Marks a key as being imported until it is dropped.
 #[derive(Debug)]
-pub struct Hold {
+pub struct ImportGuard {
     publication: Arc<BucketPublication>,
     key: ObjectKey,
 }
 
-impl Drop for Hold {
+impl Drop for ImportGuard {
     fn drop(&mut self) {
-        self.publication.held.lock().remove(&self.key);
+        self.publication.importing.lock().remove(&self.key);
     }
 }
 

@@ -52,19 +52,19 @@ impl Registry {
 
     /// The publication that has this catalog.
     pub fn publisher_of(&self, log: LogId) -> Option<Arc<BucketPublication>> {
-        self.publications.borrow().iter().find(|publication| publication.is_of(log)).cloned()
+        self.publications.borrow().iter().find(|publication| publication.has_log(log)).cloned()
     }
 
     /// The subscriptions that are offered to other readers.
     pub fn full_replicas(&self) -> Vec<Arc<BucketSubscription>> {
-        self.subscriptions.borrow().iter().filter(|of| of.is_full_replica()).cloned().collect()
+        self.subscriptions.borrow().iter().filter(|one| one.is_full_replica()).cloned().collect()
     }
 
     /// The longest copy of another author's catalog, among full replicas and shard members. The members serve it so that a new
     /// owner can get its share while the author is unreachable.
     pub fn replica_of(&self, log: LogId) -> Option<(Arc<BucketSubscription>, Arc<LogReplica>)> {
-        let serving = self.subscriptions().into_iter().filter(|of| of.is_full_replica() || of.shard().is_some());
-        let replicas = serving.filter_map(|of| Some((Arc::clone(&of), of.held.find(log)?)));
-        replicas.max_by_key(|(of, replica)| (replica.end().borrow().head.map(|head| head.seq), of.is_full_replica()))
+        let serving = self.subscriptions().into_iter().filter(|one| one.is_full_replica() || one.shard().is_some());
+        let replicas = serving.filter_map(|one| Some((Arc::clone(&one), one.held.find(log)?)));
+        replicas.max_by_key(|(one, replica)| (replica.end().borrow().head.map(|head| head.seq), one.is_full_replica()))
     }
 }

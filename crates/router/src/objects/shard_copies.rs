@@ -11,18 +11,19 @@ use tokio::time::Instant;
 
 use crate::runtime::quotas::Quotas;
 
-/// How long a DELETE without a response may still land. Servers reject a signed request after that.
+/// How long a DELETE without a response may still take effect. Servers reject a signed request after that.
 const DELETE_WINDOW: Duration = Duration::from_secs(15 * 60);
-/// The requests that are served concurrently: in total, and for one peer.
-const MAX_REQUESTS: (usize, usize) = (16, 2);
+/// Handover requests that are served concurrently.
+const MAX_REQUESTS: usize = 16;
+const MAX_REQUESTS_PER_PEER: usize = 2;
 const MAX_READS: usize = 16;
 /// The results are dropped when there are this many.
 const MAX_RESULTS: usize = 10_000;
 
 /// A local bucket and key.
-pub type Place = (String, ObjectKey);
+pub type LocalKey = (String, ObjectKey);
 /// A version of an object, and the content that it should have.
-pub type Subject = (Place, Etag, BlobHash);
+pub type ExpectedContent = (LocalKey, Etag, BlobHash);
 
 #[derive(Debug)]
 pub struct ShardCopies {
@@ -32,12 +33,12 @@ pub struct ShardCopies {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Until when each delete may land, by ticket. `None` while it is in flight.
-    deletes: HashMap<u64, (Place, Option<Instant>)>,
+    /// Until when each delete may take effect, by ticket. `None` while it is in flight.
+    deletes: HashMap<u64, (LocalKey, Option<Instant>)>,
     next_ticket: u64,
-    reading: Vec<Subject>,
+    reading: Vec<ExpectedContent>,
     /// Whether the content matched. `None` for a failed read.
-    results: HashMap<Subject, Option<bool>>,
+    results: HashMap<ExpectedContent, Option<bool>>,
 }
 
 /// The state of a read-back.
@@ -55,58 +56,58 @@ pub struct Deleting<'a> {
     copies: &'a ShardCopies,
     ticket: u64,
     /// A request was sent and has no response.
-    pub may_land: bool,
+    pub may_apply: bool,
 }
 
 impl Drop for Deleting<'_> {
     fn drop(&mut self) {
         let (deletes, now) = (&mut self.copies.state.lock().deletes, Instant::now());
-        if let Some((place, _)) = deletes.remove(&self.ticket).filter(|_| self.may_land) {
-            deletes.retain(|_, (other, until)| until.is_none_or(|until| until > now && *other != place));
-            deletes.insert(self.ticket, (place, Some(now + DELETE_WINDOW)));
+        if let Some((key, _)) = deletes.remove(&self.ticket).filter(|_| self.may_apply) {
+            deletes.retain(|_, (other, until)| until.is_none_or(|until| until > now && *other != key));
+            deletes.insert(self.ticket, (key, Some(now + DELETE_WINDOW)));
         }
     }
 }
 
 impl Default for ShardCopies {
     fn default() -> Self {
-        Self { requests: Quotas::new(MAX_REQUESTS.0, MAX_REQUESTS.1), state: Mutex::default() }
+        Self { requests: Quotas::new(MAX_REQUESTS, MAX_REQUESTS_PER_PEER), state: Mutex::default() }
     }
 }
 
 impl ShardCopies {
-    pub fn begin_delete(&self, place: Place) -> Deleting<'_> {
+    pub fn begin_delete(&self, key: LocalKey) -> Deleting<'_> {
         let mut state = self.state.lock();
         let ticket = state.next_ticket;
         state.next_ticket += 1;
-        state.deletes.insert(ticket, (place, None));
-        Deleting { copies: self, ticket, may_land: false }
+        state.deletes.insert(ticket, (key, None));
+        Deleting { copies: self, ticket, may_apply: false }
     }
 
-    pub fn is_deleting(&self, place: &Place) -> bool {
+    pub fn is_deleting(&self, key: &LocalKey) -> bool {
         let now = Instant::now();
-        self.state.lock().deletes.values().any(|(other, until)| other == place && until.is_none_or(|until| until > now))
+        self.state.lock().deletes.values().any(|(other, until)| other == key && until.is_none_or(|until| until > now))
     }
 
-    pub fn verify(&self, subject: &Subject) -> Verification {
+    pub fn verify(&self, expected: &ExpectedContent) -> Verification {
         let mut state = self.state.lock();
-        match state.results.get(subject).copied() {
-            Some(None) => Verification::Done(state.results.remove(subject).flatten()),
+        match state.results.get(expected).copied() {
+            Some(None) => Verification::Done(state.results.remove(expected).flatten()),
             Some(matches) => Verification::Done(matches),
-            None if state.reading.len() >= MAX_READS || state.reading.contains(subject) => Verification::Busy,
+            None if state.reading.len() >= MAX_READS || state.reading.contains(expected) => Verification::Busy,
             None => {
-                state.reading.push(subject.clone());
+                state.reading.push(expected.clone());
                 Verification::Started
             }
         }
     }
 
-    pub fn verified(&self, subject: Subject, matches: Option<bool>) {
+    pub fn verified(&self, expected: ExpectedContent, matches: Option<bool>) {
         let mut state = self.state.lock();
-        state.reading.retain(|other| *other != subject);
+        state.reading.retain(|other| *other != expected);
         if state.results.len() >= MAX_RESULTS {
             state.results.clear();
         }
-        state.results.insert(subject, matches);
+        state.results.insert(expected, matches);
     }
 }

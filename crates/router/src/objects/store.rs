@@ -1,4 +1,4 @@
-//! What the tasks about buckets share: the way to the buckets, the outboards, and bounds on what goes on at once.
+//! The node's local buckets and hash trees, with the limits on concurrent hashing, uploads, serving and memory.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,34 +32,35 @@ pub mod content_cache;
 mod serve_limits;
 pub mod transfers;
 
-/// Objects from this size on are asked for in several ranges at once, and worth a line in the log.
+/// From this size on, an object is read in concurrent ranges, and hashing it is logged.
 pub const LARGE: u64 = 64 * 1024 * 1024;
-/// Objects that are read and hashed at once: small ones, and large ones. Each kind waits for its own, because a large one may
-/// take hours.
-const MAX_IMPORTS: (usize, usize) = (16, 2);
-/// Uploads at once: small ones, and large ones, which buffer up to three parts each.
-const MAX_UPLOADS: (usize, usize) = (16, 4);
+/// Objects that are hashed concurrently. Large ones have a limit of their own, because one may take hours.
+const MAX_SMALL_IMPORTS: usize = 16;
+const MAX_LARGE_IMPORTS: usize = 2;
+/// Concurrent uploads from clients. A large one buffers up to three parts.
+const MAX_SMALL_UPLOADS: usize = 16;
+const MAX_LARGE_UPLOADS: usize = 4;
 const _: () = assert!(MAX_LARGE_TRANSFERS < concurrency::MIN_CONCURRENCY, "small objects pass large ones");
-/// KiB of content that may be under way into local buckets at once, and as much in reserve for when slow authors' content has
-/// taken that; and the same for small content, which would wait for all of the other otherwise. Memory is bounded by the sum,
-/// however many subscriptions there are.
-const MAX_LANDING_KIB: u32 = 80 * 1024;
+/// KiB of content in flight to local buckets. A reserve of the same size keeps slow authors from starving other
+/// subscriptions, and small objects have separate pools so that they do not queue behind large ones. The sum bounds
+/// memory for any number of subscriptions.
+const MAX_LARGE_KIB: u32 = 80 * 1024;
 const MAX_SMALL_KIB: u32 = 16 * 1024;
-/// Requests of one subscription that may take from the reserve at once: for large content, and for small.
-pub const RESERVED_LANDINGS: [usize; 2] = [1, 2];
+/// How many writes of one subscription may use the reserve concurrently: large ones, and small ones.
+pub const RESERVED_WRITES: [usize; 2] = [1, 2];
 
-/// What the tasks share.
+/// The local buckets, and the caches and limits that all tasks share.
 #[derive(Debug)]
 pub struct ObjectStore {
     buckets: Buckets,
     lease: Lease,
     /// Hash trees of published and replicated objects.
     pub outboards: OutboardStore,
-    /// What was just hashed.
-    pub fresh: ContentCache,
-    /// Whether buckets give what they have.
-    pub sums: Checksums,
-    /// What goes on.
+    /// Content that was just hashed and is about to be sent.
+    pub content_cache: ContentCache,
+    /// Detects reads that do not match their ETag.
+    pub checksums: Checksums,
+    /// The transfers in progress.
     pub transfers: Transfers,
     /// One permit for each object that is read and hashed.
     imports: Semaphore,
@@ -67,18 +68,18 @@ pub struct ObjectStore {
     small_uploads: Arc<Semaphore>,
     large_uploads: Arc<Semaphore>,
     served: ServeLimits,
-    /// One permit for each KiB that may be under way.
-    landing: Pool,
-    small_landing: Pool,
-    /// Outboards that are made again just now, and why that has failed.
+    /// One permit for each KiB in flight.
+    large_memory: Pool,
+    small_memory: Pool,
+    /// The outboards that are being rebuilt. Each channel closes at the end, and carries the error if there was one.
     pub(crate) rebuilding: Mutex<HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>>,
     /// The bucket and the local key prefix of each configured subscription.
     destinations: RwLock<BTreeSet<(String, String)>>,
     /// The bucket and the `backup_prefix` of each that has one.
     backups: RwLock<BTreeSet<(String, String)>>,
-    /// Tasks that outlive what asked for them.
+    /// Tasks that outlive the request that started them.
     pub tasks: TaskTracker,
-    /// Ends those that may take long.
+    /// Cancels the long-running ones.
     pub(crate) stop: CancellationToken,
 }
 
@@ -89,16 +90,16 @@ impl ObjectStore {
             buckets,
             lease: Lease::default(),
             outboards,
-            fresh: ContentCache::default(),
-            sums: Checksums::default(),
+            content_cache: ContentCache::default(),
+            checksums: Checksums::default(),
             transfers: Transfers::new(metrics),
-            imports: Semaphore::new(MAX_IMPORTS.0),
-            large_imports: Semaphore::new(MAX_IMPORTS.1),
-            small_uploads: Arc::new(Semaphore::new(MAX_UPLOADS.0)),
-            large_uploads: Arc::new(Semaphore::new(MAX_UPLOADS.1)),
+            imports: Semaphore::new(MAX_SMALL_IMPORTS),
+            large_imports: Semaphore::new(MAX_LARGE_IMPORTS),
+            small_uploads: Arc::new(Semaphore::new(MAX_SMALL_UPLOADS)),
+            large_uploads: Arc::new(Semaphore::new(MAX_LARGE_UPLOADS)),
             served: ServeLimits::default(),
-            landing: Pool::new(MAX_LANDING_KIB as usize, MAX_LANDING_KIB as usize),
-            small_landing: Pool::new(MAX_SMALL_KIB as usize, MAX_SMALL_KIB as usize),
+            large_memory: Pool::new(MAX_LARGE_KIB as usize, MAX_LARGE_KIB as usize),
+            small_memory: Pool::new(MAX_SMALL_KIB as usize, MAX_SMALL_KIB as usize),
             rebuilding: Mutex::default(),
             destinations: RwLock::default(),
             backups: RwLock::default(),
@@ -113,12 +114,12 @@ impl ObjectStore {
         Self { lease, stop, ..self }
     }
 
-    /// A bucket. `None` when there can't be one, which is logged.
+    /// A bucket, fenced by the lease. `None` after an error, which is logged.
     pub fn bucket(&self, name: &str) -> Option<Arc<dyn Bucket>> {
         self.bucket_in(name, "")
     }
 
-    /// The same, with listings and probes limited to a prefix.
+    /// Like [`bucket`](Self::bucket), with listings and probes limited to a prefix.
     pub fn bucket_in(&self, name: &str, prefix: &str) -> Option<Arc<dyn Bucket>> {
         let found = self.buckets.find_in(name, prefix).map(|bucket| fenced(bucket, &self.lease, None));
         found
@@ -128,10 +129,7 @@ impl ObjectStore {
             .ok()
     }
 
-    /// A bucket.
-    ///
-    /// # Errors
-    /// When there can't be one: the configuration has no `s3`, or the name does not fit the server.
+    /// A bucket, fenced by the lease. Fails if the configuration has no `s3`, or the name is invalid for the server.
     pub fn find_bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         self.buckets.find(name).map(|bucket| fenced(bucket, &self.lease, None))
     }
@@ -141,7 +139,7 @@ impl ObjectStore {
         *self.destinations.write() = buckets;
     }
 
-    /// Whether something is brought into a bucket.
+    /// Whether a subscription writes to this bucket.
     pub fn is_destination(&self, bucket: &str) -> bool {
         self.has_destination(bucket, |_| true)
     }
@@ -163,7 +161,7 @@ impl ObjectStore {
     }
 
     /// Waits until one more upload of this size may start. `None` when the node stops.
-    pub async fn may_upload(&self, size: Option<u64>) -> Option<OwnedSemaphorePermit> {
+    pub async fn upload_permit(&self, size: Option<u64>) -> Option<OwnedSemaphorePermit> {
         let uploads = if size.is_some_and(|size| size <= MAX_SMALL_OBJECT_SIZE) {
             &self.small_uploads
         } else {
@@ -172,25 +170,24 @@ impl ObjectStore {
         self.stop.run_until_cancelled(Arc::clone(uploads).acquire_owned()).await?.ok()
     }
 
-    /// Waits until one more object of this size may be read and hashed.
-    ///
-    /// # Errors
-    /// When the node stops.
-    pub async fn may_import(&self, size: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
+    /// Waits until one more object of this size may be hashed.
+    pub async fn import_permit(&self, size: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
         if size < LARGE { self.imports.acquire().await } else { self.large_imports.acquire().await }
     }
 
-    /// Waits until there is memory for so many bytes on their way into a local bucket. What the subscription may take from the
-    /// reserve are as many permits as [`RESERVED_LANDINGS`]. `None` when the node stops.
-    pub async fn may_land(&self, [large, small]: &[Arc<Semaphore>; 2], bytes: u64) -> Option<Taken> {
-        let (room, few, most) = match bytes <= MAX_SMALL_OBJECT_SIZE {
-            true => (&self.small_landing, small, MAX_SMALL_KIB),
-            false => (&self.landing, large, MAX_LANDING_KIB),
+    /// Waits for memory for `bytes` in flight to a local bucket. `reserved` has the subscription's [`RESERVED_WRITES`]
+    /// permits. `None` when the node stops.
+    pub async fn reserve_memory(&self, reserved: &[Arc<Semaphore>; 2], bytes: u64) -> Option<Taken> {
+        let [large, small] = reserved;
+        let (pool, permits, max_kib) = match bytes <= MAX_SMALL_OBJECT_SIZE {
+            true => (&self.small_memory, small, MAX_SMALL_KIB),
+            false => (&self.large_memory, large, MAX_LARGE_KIB),
         };
-        room.take(few, u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, most)).await
+        pool.take(permits, u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, max_kib)).await
     }
 
-    /// Waits until one more request of a peer may be answered. `None` when the node stops.
+    /// Waits until one more request of a peer may be served. `None` when the node stops.
+    // rename: serve_permit
     pub async fn may_serve(&self, peer: PublicKey, priority: Priority) -> Option<Share> {
         self.served.take(peer, priority).await
     }

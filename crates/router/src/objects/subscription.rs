@@ -46,7 +46,6 @@ pub mod resync;
 pub mod selection;
 pub mod sources;
 
-/// One subscription.
 #[derive(Debug)]
 pub struct BucketSubscription {
     /// The source bucket's name.
@@ -67,6 +66,7 @@ pub struct BucketSubscription {
     pub delta: bool,
     pub commit_markers: Option<KeyPatterns>,
     /// The operator has confirmed the held deletes.
+    // rename: deletes_confirmed
     pub confirmed: Notify,
     /// The local copies of the author's catalogs.
     pub held: LogReplicas,
@@ -74,8 +74,8 @@ pub struct BucketSubscription {
     pub readership: Readership,
     /// The peers that content can be fetched from.
     pub sources: Arc<Sources>,
-    /// What is waiting to be fetched. Nothing while paused.
-    pub lack: watch::Sender<Lag>,
+    /// The objects that wait to be fetched. Zero while paused.
+    pub backlog: watch::Sender<Lag>,
     pub queries: QueryHandle,
     pub resync: Resync,
     pub losses: Arc<Losses>,
@@ -142,7 +142,7 @@ impl BucketSubscription {
             held: LogReplicas::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             sources: Arc::default(),
-            lack: watch::Sender::default(),
+            backlog: watch::Sender::default(),
             queries: QueryHandle::default(),
             resync: Resync::default(),
             losses: Arc::default(),
@@ -158,7 +158,7 @@ impl BucketSubscription {
         }
     }
 
-    /// Whether it can keep running for this entry, provided that the author is the same.
+    /// Whether it can keep running for this configuration entry, provided that the author is the same.
     pub fn is(&self, entry: &SubscribeBucket) -> bool {
         self.remote == entry.remote_bucket
             && self.bucket.name() == entry.local_bucket.as_deref().unwrap_or_default()
@@ -222,16 +222,16 @@ impl BucketSubscription {
     }
 
     /// Publishes the plan's state. `catalog` is the log that it follows.
-    pub fn show_plan(&self, catalog: Option<LogId>, plan: &TransferPlan) {
+    pub fn publish_plan(&self, catalog: Option<LogId>, plan: &TransferPlan) {
         let backlog = if self.control.is_paused() { Lag::default() } else { plan.lag() };
-        self.lack.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
+        self.backlog.send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
         let mut snapshot = self.snapshot.lock();
         snapshot.stored = Count { messages: plan.stored_objects() as u64, bytes: plan.stored_bytes() };
         snapshot.screened = plan.screened();
         if let Some(log) = catalog {
             // A partial replica's progress includes the entries that it has skipped.
-            let told = if self.is_full_replica() { plan.progress().told() } else { Progress::default() };
-            snapshot.progress = Some((log, told));
+            let advertised = if self.is_full_replica() { plan.progress().told() } else { Progress::default() };
+            snapshot.progress = Some((log, advertised));
         }
     }
 
@@ -272,6 +272,7 @@ impl BucketSubscription {
     }
 
     /// The author's objects in the destination bucket.
+    // rename: stored
     pub fn here(&self) -> Count {
         self.snapshot.lock().stored
     }

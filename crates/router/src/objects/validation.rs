@@ -1,4 +1,4 @@
-//! What the router exchanges with whoever validates content: it learns verdicts, and reports the objects that need one.
+//! The interface to the content validator: the router receives verdicts, and reports the objects that need one.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use rhio_core::object::ObjectKey;
 use tokio::sync::{broadcast, watch};
 
 /// How many candidates a slow listener may fall behind before it has to scan.
-const BACKLOG: usize = 4096;
+const QUEUE_LEN: usize = 4096;
 
-/// What the voters have decided about some content.
+/// The voters' decision on a content hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// More than half say that it is valid.
+    /// More than half vote valid.
     Valid,
-    /// More than half say that it is invalid.
+    /// More than half vote invalid.
     Invalid,
     /// Neither.
     Undecided,
@@ -34,13 +34,11 @@ pub trait Verdicts: Send + Sync {
 /// An object that this node publishes, has stored, or holds back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// Who publishes it.
     pub author: PublicKey,
     /// The author's bucket.
     pub bucket: String,
     /// The author's key.
     pub key: ObjectKey,
-    /// Its content.
     pub hash: BlobHash,
     /// Its size in bytes.
     pub size: u64,
@@ -59,7 +57,7 @@ pub struct HeldBack {
     pub invalid: u64,
 }
 
-/// Both directions.
+/// The channels to and from the validator.
 pub struct Validation {
     pub verdicts: watch::Sender<Option<Arc<dyn Verdicts>>>,
     pub candidates: broadcast::Sender<Option<Arc<Candidate>>>,
@@ -67,7 +65,7 @@ pub struct Validation {
 
 impl Default for Validation {
     fn default() -> Self {
-        Self { verdicts: watch::Sender::new(None), candidates: broadcast::Sender::new(BACKLOG) }
+        Self { verdicts: watch::Sender::new(None), candidates: broadcast::Sender::new(QUEUE_LEN) }
     }
 }
 

@@ -1,9 +1,9 @@
-//! Collects what a bucket's server can do into one value.
+//! Collects the limits and quirks of a bucket's server into [`BucketCapabilities`].
 
 use rhio_blobs::bucket::Bucket;
 use rhio_core::objects::writer::bucket::BucketCapabilities;
 
-/// What the bucket's client knows. A subscription's writer detects the rest.
+/// The capabilities that the bucket's client knows of. A subscription's writer detects the rest.
 pub fn of(bucket: &dyn Bucket) -> BucketCapabilities {
     let (limits, server) = (bucket.limits(), bucket.behavior());
     BucketCapabilities {

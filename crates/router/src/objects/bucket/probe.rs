@@ -34,7 +34,7 @@ impl Overlap {
     }
 }
 
-/// The fixed name of the object that another subscriber looks for in its own destination.
+/// The fixed name of the object that another subscriber checks for in its own destination.
 pub fn marker_name(subscriber: &PublicKey, subscription: &str) -> String {
     format!("{PREFIX}shared-{}-{subscription}", subscriber.short())
 }

@@ -54,7 +54,7 @@ impl SideFiles {
         if let Some(exist) = *self.listed.lock() {
             return Ok(exist);
         }
-        let probe = || async {
+        let list_folder = || async {
             match bucket.list(None).await {
                 Ok(page) => Ok(page.next.is_some() || page.objects.iter().any(|one| is_side_file(one.key.as_str()))),
                 // A policy for a prefix denies it.
@@ -62,7 +62,7 @@ impl SideFiles {
                 Err(error) => Err(error),
             }
         };
-        self.probed.get_or_try_init(probe).await.copied()
+        self.probed.get_or_try_init(list_folder).await.copied()
     }
 }
 

@@ -32,7 +32,7 @@ pub fn key_id(parts: &[&str]) -> KeyId {
     KeyId::from_le_bytes(id)
 }
 
-/// What is stored.
+/// The journal's record in the state stream.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Record {
     pub in_flight: BTreeSet<Mutation>,
@@ -70,20 +70,20 @@ pub struct Journal {
 pub struct Entry<'a> {
     journal: &'a Journal,
     ticket: u64,
-    may_land: bool,
+    may_apply: bool,
 }
 
 impl Entry<'_> {
     /// The server has applied or refused it.
     pub fn resolve(mut self) {
-        self.may_land = false;
+        self.may_apply = false;
     }
 }
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         let mut state = self.journal.state.lock();
-        if let Some(mutation) = state.active.remove(&self.ticket).filter(|_| self.may_land) {
+        if let Some(mutation) = state.active.remove(&self.ticket).filter(|_| self.may_apply) {
             state.abandoned.retain(|(_, other)| *other != mutation);
             if state.abandoned.len() == MAX_ABANDONED {
                 state.abandoned.pop_front();
@@ -104,15 +104,16 @@ impl Journal {
             state.active.insert(ticket, mutation);
             ticket
         };
-        let mut entry = Entry { journal: self, ticket, may_land: false };
+        let mut entry = Entry { journal: self, ticket, may_apply: false };
         self.changed.notify_one();
         // It cannot fail while `self` holds the sender.
         let _ = self.durable.subscribe().wait_for(|durable| *durable > ticket).await;
-        entry.may_land = true;
+        entry.may_apply = true;
         entry
     }
 
-    /// The mutations that a successor may have to deal with. Even a finished one may have landed after the takeover.
+    /// The mutations that a successor may have to deal with. Even a finished one may have taken effect after the
+    /// takeover.
     pub fn recorded(&self) -> BTreeSet<Mutation> {
         self.state.lock().recorded.clone()
     }
@@ -124,10 +125,8 @@ impl Journal {
         state.recorded.clear();
     }
 
-    /// Writes the record for one session. The first write fences the previous leader.
-    ///
-    /// # Errors
-    /// [`StateError::Refused`] when another process has written it since `note` was read, or when NATS does not respond.
+    /// Writes the record for one session. The first write fences the previous leader. Fails with
+    /// [`StateError::Refused`] if another process has written it since `note` was read.
     pub async fn run(&self, store: &StateStore, lease: &Lease, mut note: Note) -> Result<Infallible, StateError> {
         while lease.is_held() {
             let (record, tickets) = {

@@ -1,4 +1,5 @@
-//! Stores the keys on which a request of an earlier leader or session may still land. [`Rechecks`] schedules their checks.
+//! Stores the keys on which a request of an earlier leader or session may still take effect. [`Rechecks`] schedules
+//! their checks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::journal::{Journal, Record, key_id};
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
-/// How often the leader looks for a predecessor's report.
+/// How often the leader polls for a predecessor's report.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a former leader tries to store its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);

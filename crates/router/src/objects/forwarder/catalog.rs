@@ -1,4 +1,4 @@
-//! Serves what this node holds of another author's catalog: its copy says everything. A [`ServedLog`].
+//! Forwards this node's copy of another author's catalog. Its operations have no separate payloads.
 
 use std::sync::Arc;
 
@@ -19,27 +19,24 @@ use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, 
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
 
-/// One reader's way through a catalog that somebody else wrote.
+/// One reader's view of the catalog.
 struct Forwarded {
     subscription: Arc<BucketSubscription>,
     granted: GrantedLog,
 }
 
-/// Serves a catalog that this node has a copy of, until the reader leaves or may not read it any more.
-///
-/// # Errors
-/// When the reader may not have it, or the stream breaks.
+/// Forwards a catalog until the reader leaves or loses access.
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
-    asked: &LogRequest,
-    (subscription, held): (Arc<BucketSubscription>, Arc<LogReplica>),
+    request: &LogRequest,
+    (subscription, replica): (Arc<BucketSubscription>, Arc<LogReplica>),
 ) -> Result<(), SessionError> {
-    let granted = GrantedLog::new(&cx.replication, held, subscription.stop.clone());
+    let granted = GrantedLog::new(&cx.replication, replica, subscription.stop.clone());
     if !granted.admits(&incoming.peer) {
         return Err(SessionError::Refused(CloseCode::Refused));
     }
-    server::serve(&cx.replication, incoming, asked, &Forwarded { subscription, granted }).await
+    server::serve(&cx.replication, incoming, request, &Forwarded { subscription, granted }).await
 }
 
 impl ServedLog for Forwarded {

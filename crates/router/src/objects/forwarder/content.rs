@@ -1,4 +1,4 @@
-//! Finds content of other authors' objects that this node has and may hand on.
+//! Finds a replicated object by its content hash, and checks that this node may forward it to a peer.
 
 use std::time::Duration;
 
@@ -10,13 +10,12 @@ use crate::objects::publication::Location;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::adoption;
 
-/// How long it may take to find out where something is.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where an object is that has this content, if the author that it came from lets this node give it to the other one.
+/// A replica with this content, if its author's grant lets this node forward it to `reader`.
 pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option<Location> {
     for subscription in cx.registry.subscriptions() {
-        if !may_have(cx, reader, &subscription) {
+        if !may_forward(cx, reader, &subscription) {
             continue;
         }
         if let Some(location) = find(cx, &subscription, hash).await {
@@ -29,10 +28,10 @@ pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option
 /// Whether the reader still has access to the replicated object at this location.
 pub fn admits(cx: &Context, reader: &PublicKey, Location { bucket, key, .. }: &Location) -> bool {
     let owns = |one: &BucketSubscription| one.bucket.name() == bucket.name() && one.keys.remote(key.as_str()).is_some();
-    cx.registry.subscriptions().iter().any(|one| owns(one) && may_have(cx, reader, one))
+    cx.registry.subscriptions().iter().any(|one| owns(one) && may_forward(cx, reader, one))
 }
 
-fn may_have(cx: &Context, reader: &PublicKey, subscription: &BucketSubscription) -> bool {
+fn may_forward(cx: &Context, reader: &PublicKey, subscription: &BucketSubscription) -> bool {
     let interest = Interest::Bucket(subscription.remote.clone());
     cx.replication.forwarding.enabled
         && (*reader == subscription.author
@@ -52,14 +51,14 @@ async fn look_up(cx: &Context, subscription: &BucketSubscription, hash: &BlobHas
         return None;
     };
     adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
-    // What somebody has put in its place is not the author's.
-    let is_right = object
+    // An application may have overwritten it.
+    let is_replica = object
         .own_origin()
         .is_some_and(|origin| origin.hash == hash.to_string() && origin.author == subscription.author.to_string());
-    if !is_right {
+    if !is_replica {
         subscription.losses.suspect(remote);
     }
-    is_right.then(|| Location {
+    is_replica.then(|| Location {
         bucket: std::sync::Arc::clone(&subscription.bucket),
         key,
         etag: object.etag.clone(),

@@ -82,7 +82,7 @@ impl Sources for BlobSources<'_> {
             Err(error) if error.is_unavailable() && !matches!(error, WriteError::Unread) => {}
             Err(error) => {
                 if is_misbehavior(&error) {
-                    self.cx.blob_requests.doubt(peer);
+                    self.cx.blob_requests.demote(peer);
                 }
                 self.failure = Some(error);
             }
@@ -103,7 +103,7 @@ impl Sources for BlobSources<'_> {
         if is_misbehavior(&error) {
             // A peer that reports another size may be right, so the first one is blamed.
             let is_size = matches!(error, WriteError::Fetch(FetchError::Size { .. }));
-            self.cx.blob_requests.doubt(if is_size { current.sized_by } else { current.peer });
+            self.cx.blob_requests.demote(if is_size { current.sized_by } else { current.peer });
         }
         self.failure = Some(error);
         Ok(Event::Failover)
@@ -134,7 +134,7 @@ pub(super) async fn start(
 ) -> Result<Download<BlobSources<'_>>, String> {
     let connected = cx.replication.links.report().into_iter().filter(|peer| peer.live.is_some()).map(|peer| peer.peer);
     let mut untried: Vec<PublicKey> = connected.collect();
-    untried.sort_by_cached_key(|peer| (cx.blob_requests.trust(peer), *peer == author));
+    untried.sort_by_cached_key(|peer| (cx.blob_requests.rank(peer), *peer == author));
     let sources = BlobSources { cx, hash, connected: untried.len(), untried, current: None, failure: None };
     let mut download = Download::new(sources, 0..u64::MAX);
     download.connect().await?;

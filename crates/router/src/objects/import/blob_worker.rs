@@ -1,4 +1,4 @@
-//! Puts blobs that messages have named into the bucket for imports, and tells apps what became of each.
+//! Fetches the blobs that messages reference into the import bucket, and publishes an event with each outcome.
 //!
 //! A blob is stored with an origin mark, so it stays out of the catalog if that bucket is published.
 
@@ -27,41 +27,41 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The subject of the event.
 pub const SUBJECT: &str = "rhio.events.blob";
-/// Blobs that are brought at once.
-const AT_ONCE: usize = 4;
+/// Blobs that are fetched concurrently.
+const MAX_CONCURRENT: usize = 4;
 /// How long a failing fetch is retried: a link may be down for the night.
 const RETRY_TIMEOUT_MS: u64 = 24 * 3_600_000;
-/// Attempts that write only where nothing is: a server that keeps versions may take what was deleted for something.
-const CAREFUL: u32 = 2;
-/// How long nothing is looked at that is not known yet.
-const IDLE: Duration = Duration::from_secs(60);
+/// How many attempts require the key to be absent. A versioned bucket may take a deleted object for an existing one.
+const CONDITIONAL_ATTEMPTS: u32 = 2;
+/// The longest sleep without a due request.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The message. Fields may be added.
+/// The event's payload. Fields may be added.
 #[derive(Debug, Serialize)]
-struct Told<'a> {
+struct BlobEvent<'a> {
     hash: String,
-    /// `stored`, `waiting` (it could not be had at first, and is tried again) or `failed`.
+    /// `stored`, `waiting` (the first attempt has failed, and it is retried) or `failed`.
     outcome: &'a str,
-    /// Where it is, or is to be; `null` when there is no bucket for it.
+    /// The destination; `null` if no bucket is configured.
     bucket: Option<&'a str>,
     key: Option<&'a str>,
     size: Option<u64>,
-    /// Why it is not here.
+    /// Why it is not stored.
     reason: Option<&'a str>,
-    /// The subject of the message that has named it, and the node that has signed that.
+    /// The subject and the author of the message that references it.
     subject: &'a str,
     author: String,
     /// RFC 3339.
     time: String,
 }
 
-/// An object that is here.
-struct Here {
+/// The object that has the blob.
+struct StoredBlob {
     key: ObjectKey,
     size: u64,
 }
 
-/// Brings what messages name, until stopped.
+/// Runs the pending blob requests until stopped.
 pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> Job {
     Box::pin(async move {
         let import = Arc::new(import);
@@ -71,14 +71,14 @@ pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> Job {
         }
         let mut running = JoinSet::new();
         loop {
-            while running.len() < AT_ONCE
+            while running.len() < MAX_CONCURRENT
                 && let Some(request) = cx.blob_requests.take(now_millis())
             {
                 let (cx, import) = (Arc::clone(&cx), Arc::clone(&import));
-                running.spawn(async move { attend(&cx, &import, request).await });
+                running.spawn(async move { attempt(&cx, &import, request).await });
             }
-            let due = cx.blob_requests.next_due().filter(|_| running.len() < AT_ONCE);
-            let wait = due.map_or(IDLE, |due| Duration::from_millis(due.saturating_sub(now_millis()).max(1)));
+            let due = cx.blob_requests.next_due().filter(|_| running.len() < MAX_CONCURRENT);
+            let wait = due.map_or(IDLE_INTERVAL, |due| Duration::from_millis(due.saturating_sub(now_millis()).max(1)));
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = cx.blob_requests.changed() => {}
@@ -89,11 +89,11 @@ pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> Job {
     })
 }
 
-/// Does what can be done about one now.
-async fn attend(cx: &Context, import: &Import, request: BlobRequest) {
+/// Makes one attempt, publishes its outcome, and then removes the request or schedules a retry.
+async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
     let place = place(cx, import);
-    let brought = match &place {
-        Ok(place) => bring(cx, place, &request).await.map_err(|failure| {
+    let fetched = match &place {
+        Ok(place) => fetch(cx, place, &request).await.map_err(|failure| {
             let cause =
                 if failure.kind == ErrorKind::Conflict { ErrorCode::BlobRefused } else { ErrorCode::BlobUnavailable };
             Diagnostic::new(cause, failure.reason)
@@ -102,26 +102,26 @@ async fn attend(cx: &Context, import: &Import, request: BlobRequest) {
     };
     let bucket = place.as_ref().ok().map(|place| place.bucket.name());
     let (hash, now) = (request.hash, now_millis());
-    let over = match brought {
-        Ok(here) => {
+    let is_finished = match fetched {
+        Ok(stored) => {
             info!(
                 code = "blob_stored",
                 %hash,
                 bucket,
-                key = %here.key,
-                size = here.size,
+                key = %stored.key,
+                size = stored.size,
                 "stored a blob referenced by a message"
             );
-            tell(cx, &request, "stored", bucket, Ok(&here)).await
+            publish_event(cx, &request, "stored", bucket, Ok(&stored)).await
         }
         Err(diagnostic) => {
             let reason = diagnostic.to_string();
             let is_expired = now.saturating_sub(request.since) > RETRY_TIMEOUT_MS;
-            let is_first = cx.blob_requests.tries(&hash) == 0;
-            cx.blob_requests.failed(&hash, diagnostic);
-            // Without a bucket apps need not wait. The blob is still fetched if one is configured in time.
+            let is_first = cx.blob_requests.attempts(&hash) == 0;
+            cx.blob_requests.record_failure(&hash, diagnostic);
+            // Without a bucket, applications need not wait. The blob is still fetched if one is configured in time.
             let has_failed = if place.is_err() { is_first } else { is_expired };
-            let mut is_told = true;
+            let mut is_published = true;
             if has_failed {
                 warn!(
                     code = "blob_fetch_failed",
@@ -130,7 +130,7 @@ async fn attend(cx: &Context, import: &Import, request: BlobRequest) {
                     error = %reason,
                     "failed to fetch a blob referenced by a message; fix the cause, then republish the message"
                 );
-                is_told = tell(cx, &request, "failed", bucket, Err(&reason)).await;
+                is_published = publish_event(cx, &request, "failed", bucket, Err(&reason)).await;
             } else if is_first {
                 info!(
                     code = "blob_fetch_retrying",
@@ -139,45 +139,45 @@ async fn attend(cx: &Context, import: &Import, request: BlobRequest) {
                     error = %reason,
                     "cannot fetch a blob referenced by a message yet; retrying for up to a day"
                 );
-                tell(cx, &request, "waiting", bucket, Err(&reason)).await;
+                publish_event(cx, &request, "waiting", bucket, Err(&reason)).await;
             }
-            if is_expired && is_told {
+            if is_expired && is_published {
                 cx.blob_requests.abandon();
             }
-            is_expired && is_told
+            is_expired && is_published
         }
     };
-    if !over {
-        cx.blob_requests.again(&hash, now);
-    } else if let Err(error) = cx.blob_requests.end(&hash).await {
+    if !is_finished {
+        cx.blob_requests.retry(&hash, now);
+    } else if let Err(error) = cx.blob_requests.remove(&hash).await {
         warn!(
             code = "blob_request_cleanup_failed",
             %hash,
             %error,
             "failed to remove a finished blob request from the state stream; retrying"
         );
-        cx.blob_requests.again(&hash, now);
+        cx.blob_requests.retry(&hash, now);
     }
 }
 
-/// Where it goes: into the bucket for imports, whether that is published or not.
+/// The import bucket, whether or not it is published.
 fn place(cx: &Context, import: &Import) -> Result<Place, Diagnostic> {
-    let nowhere = |words: String| Diagnostic::new(ErrorCode::BlobNoBucket, words);
+    let no_bucket = |message: String| Diagnostic::new(ErrorCode::BlobNoBucket, message);
     match &import.bucket {
         Some(name) if cx.registry.publication(name).is_none() => {
-            let bucket = cx.store.find_bucket(name).map_err(|diagnostic| nowhere(diagnostic.to_string()))?;
+            let bucket = cx.store.find_bucket(name).map_err(|diagnostic| no_bucket(diagnostic.to_string()))?;
             Ok(Place { bucket, publication: None })
         }
         _ => place::find(cx, import, None)
-            .map_err(|_| nowhere("'import.bucket' is not set, and this node publishes no bucket".to_owned())),
+            .map_err(|_| no_bucket("'import.bucket' is not set, and this node publishes no bucket".to_owned())),
     }
 }
 
-async fn bring(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Here, CommandError> {
+async fn fetch(cx: &Context, place: &Place, request: &BlobRequest) -> Result<StoredBlob, CommandError> {
     let key = ObjectKey::new(request.hash.to_string())
         .map_err(|error| CommandError::new(ErrorKind::Internal, error.to_string()))?;
-    if let Some(here) = find(place, request, &key).await? {
-        return Ok(here);
+    if let Some(stored) = find(place, request, &key).await? {
+        return Ok(stored);
     }
     let download = blob_download::start(cx, request.hash, request.author).await.map_err(CommandError::unavailable)?;
     let size = download.sources().size();
@@ -185,21 +185,25 @@ async fn bring(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Her
     let progress = cx.store.transfers.begin(Direction::Receive, place.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
     let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
-    // Somebody may put another object there meanwhile.
-    let condition = if cx.blob_requests.tries(&request.hash) < CAREFUL { Condition::Absent } else { Condition::None };
-    let keeping = place::keep(cx, place, &key, source, (&labels, &condition), &progress);
-    match tokio::join!(keeping, blob_download::feed(download, to)) {
-        (Ok(put), _) if put.hash == request.hash => Ok(Here { key, size }),
+    // An application may write the key during the download.
+    let condition = if cx.blob_requests.attempts(&request.hash) < CONDITIONAL_ATTEMPTS {
+        Condition::Absent
+    } else {
+        Condition::None
+    };
+    let storing = place::store(cx, place, &key, source, &labels, &condition, &progress);
+    match tokio::join!(storing, blob_download::feed(download, to)) {
+        (Ok(put), _) if put.hash == request.hash => Ok(StoredBlob { key, size }),
         (Ok(_), _) => Err(CommandError::unavailable("another client overwrote the object during the transfer")),
         (Err(_), Err(reason)) => Err(CommandError::unavailable(reason)),
         (Err(failure), Ok(())) => Err(failure),
     }
 }
 
-/// An object with this content that is there already. What is no blob's is left alone.
-async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<Option<Here>, CommandError> {
+/// An existing object with this content. Fails if the blob's key has other content, which is never overwritten.
+async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<Option<StoredBlob>, CommandError> {
     if let Some(location) = place.publication.as_ref().and_then(|publication| publication.locate(&request.hash)) {
-        return Ok(Some(Here { key: location.key, size: location.size }));
+        return Ok(Some(StoredBlob { key: location.key, size: location.size }));
     }
     let failed = |error: String| CommandError::unavailable(error);
     let Some(object) = place.bucket.head(key).await.map_err(|error| failed(error.to_string()))? else {
@@ -213,32 +217,33 @@ async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<O
             place.bucket.name()
         )));
     }
-    Ok(Some(Here { key: key.clone(), size: object.size }))
+    Ok(Some(StoredBlob { key: key.clone(), size: object.size }))
 }
 
-/// Returns whether NATS has it.
-async fn tell(
+/// Returns whether NATS has confirmed the event.
+async fn publish_event(
     cx: &Context,
     request: &BlobRequest,
     outcome: &str,
     bucket: Option<&str>,
-    what: Result<&Here, &str>,
+    result: Result<&StoredBlob, &str>,
 ) -> bool {
-    let (here, reason) = (what.ok(), what.err());
-    let told = Told {
+    let (stored, reason) = (result.ok(), result.err());
+    let event = BlobEvent {
         hash: request.hash.to_string(),
         outcome,
         bucket,
-        key: here.map(|here| here.key.as_str()),
-        size: here.map(|here| here.size),
+        key: stored.map(|stored| stored.key.as_str()),
+        size: stored.map(|stored| stored.size),
         reason,
         subject: &request.subject,
         author: request.author.to_string(),
         time: events::now(),
     };
-    // After a crash it may be said again; the id is the same then.
-    let told = events::tell(cx, SUBJECT, &format!("{} {} {outcome}", request.hash, request.since), &told).await;
-    if let Err(error) = &told {
+    // A repeat after a crash has the same id.
+    let published =
+        events::publish(cx, SUBJECT, &format!("{} {} {outcome}", request.hash, request.since), &event).await;
+    if let Err(error) = &published {
         warn!(
             code = "blob_event_failed",
             hash = %request.hash,
@@ -246,5 +251,5 @@ async fn tell(
             "failed to publish a blob event on rhio.events.blob; check the NATS connection"
         );
     }
-    told.is_ok()
+    published.is_ok()
 }

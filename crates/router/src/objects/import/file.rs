@@ -1,5 +1,6 @@
-//! `rhio.import`: puts a file of the node's own machine into a published bucket.
+//! `rhio.import`: stores a file from the node's own file system in a published bucket.
 
+use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
@@ -21,53 +22,50 @@ use super::source::Source;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::{Direction, TransferMeter};
 
-/// Bytes that are read at once.
-const PIECE: u64 = 1024 * 1024;
-/// Pieces that wait.
-const AHEAD: usize = 4;
+/// Bytes per read.
+const PIECE_SIZE: u64 = 1024 * 1024;
+/// Pieces that wait for the upload.
+const QUEUE_LEN: usize = 4;
 /// How often a long import is logged.
-const REPORT: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is to be imported.
+/// A request to import a file.
 #[derive(Clone, Debug)]
 pub struct FileImport {
-    /// The file.
+    /// An absolute path below one of `import.dirs`.
     pub path: String,
     /// The bucket; `None`: the configured one, else the first that is published.
     pub bucket: Option<String>,
-    /// The key; `None`: the path below the folder that may be imported from.
+    /// The key; `None`: the path relative to its directory in `import.dirs`.
     pub key: Option<String>,
 }
 
-/// Imports a file. When this returns, the object is in the bucket and the catalog tells of it.
-///
-/// # Errors
-/// When it may not be, or can't be; the bucket has nothing of it then.
+/// Imports a file. On success the object is in the bucket and in the catalog.
 pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Result<Put, CommandError> {
     let place = place::find(cx, config, request.bucket.as_deref())?;
     let (path, dirs) = (PathBuf::from(&request.path), config.dirs.clone());
     let opened = tokio::task::spawn_blocking(move || open(&path, &dirs)).await;
-    let Opened { file, size, time, below } =
+    let Opened { file, size, time, relative } =
         opened.map_err(|_| CommandError::new(ErrorKind::Internal, "failed to open the file"))??;
     let key = match request.key {
         Some(key) => key,
-        None => below
+        None => relative
             .ok_or_else(|| CommandError::invalid("the file name is not valid UTF-8; set \"key\" in the request"))?,
     };
     let key = ObjectKey::new(key).map_err(|error| CommandError::invalid(error.to_string()))?;
     let labels = Labels { attributes: attributes(&key, None, time), ..Labels::default() };
     let bucket = place.bucket.name();
     let progress = cx.store.transfers.begin(Direction::Import, bucket, &key, size, None);
-    let begun = Instant::now();
+    let started = Instant::now();
     let put = {
-        let keeping = place::keep(cx, &place, &key, source(file, size), (&labels, &Condition::None), &progress);
-        let reporting = report(&request.path, &progress);
+        let storing = place::store(cx, &place, &key, source(file, size), &labels, &Condition::None, &progress);
+        let reporting = log_progress(&request.path, &progress);
         tokio::select! {
-            kept = keeping => kept?,
+            stored = storing => stored?,
             never = reporting => match never {},
         }
     };
-    let (hash, seconds) = (put.hash, begun.elapsed().as_secs_f64());
+    let (hash, seconds) = (put.hash, started.elapsed().as_secs_f64());
     info!(code = "file_imported", path = request.path, bucket, %key, size, %hash, seconds, "imported file");
     Ok(put)
 }
@@ -75,13 +73,13 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
 struct Opened {
     file: File,
     size: u64,
-    /// When it was written, as an attribute has it.
+    /// The `mtime` attribute.
     time: Option<String>,
-    /// The path below the folder.
-    below: Option<String>,
+    /// The path relative to its directory in `import.dirs`.
+    relative: Option<String>,
 }
 
-/// Opens a file if it is really below one of the folders, whatever links lead there.
+/// Opens a file if it is below one of `dirs` after symbolic links are resolved.
 fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     if dirs.is_empty() {
         return Err(CommandError::new(
@@ -92,7 +90,7 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     if !path.is_absolute() {
         return Err(CommandError::invalid("the path must be absolute"));
     }
-    // Only what is below the folders is looked at further: nobody learns from here which other files there are.
+    // Every failure outside the directories gets this error, so that a client cannot probe for other files.
     let outside = || {
         let names: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
         CommandError::new(
@@ -100,13 +98,13 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
             format!("the file is outside the directories in 'import.dirs' ({})", names.join(", ")),
         )
     };
-    let looks_inside = dirs.iter().any(|dir| path.starts_with(dir));
+    let seems_inside = dirs.iter().any(|dir| path.starts_with(dir));
     let unreadable = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::NotFound if looks_inside => CommandError::not_found("file not found"),
-        std::io::ErrorKind::PermissionDenied if looks_inside => {
+        std::io::ErrorKind::NotFound if seems_inside => CommandError::not_found("file not found"),
+        std::io::ErrorKind::PermissionDenied if seems_inside => {
             CommandError::new(ErrorKind::Forbidden, "failed to read the file: permission denied")
         }
-        _ if looks_inside => CommandError::new(ErrorKind::Internal, format!("failed to read the file: {error}")),
+        _ if seems_inside => CommandError::new(ErrorKind::Internal, format!("failed to read the file: {error}")),
         _ => outside(),
     };
     let real = path.canonicalize().map_err(unreadable)?;
@@ -118,24 +116,25 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
         return Err(CommandError::invalid("the path is not a regular file"));
     }
     let file = File::open(&real).map_err(unreadable)?;
-    // Somebody may have put a link in its place since it was looked at: what counts is what was opened.
+    // The path may have been replaced by a link since the check, so the opened file is checked too.
     let real = opened_path(&file).unwrap_or(real);
     let dir = root(&real).ok_or_else(outside)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if !metadata.is_file() {
         return Err(CommandError::invalid("the path is not a regular file"));
     }
-    let below = requested_name(path, dirs).or_else(|| real.strip_prefix(&dir).ok().map(Path::to_owned));
-    let below = below.and_then(|below| below.to_str().map(str::to_owned));
-    Ok(Opened { file, size: metadata.len(), time: mtime(&metadata), below })
+    let relative = requested_name(path, dirs).or_else(|| real.strip_prefix(&dir).ok().map(Path::to_owned));
+    let relative = relative.and_then(|relative| relative.to_str().map(str::to_owned));
+    Ok(Opened { file, size: metadata.len(), time: mtime(&metadata), relative })
 }
 
 /// The path below its directory as the request spells it. Links are not resolved: in a ConfigMap volume they lead into a
 /// directory that is renamed with each update. `None` if the path has `..` or starts outside the directories.
 fn requested_name(path: &Path, dirs: &[PathBuf]) -> Option<PathBuf> {
     let mut spellings = dirs.iter().flat_map(|dir| [Some(dir.clone()), dir.canonicalize().ok()]).flatten();
-    let below = spellings.find_map(|dir| path.strip_prefix(dir).ok().filter(|below| below.file_name().is_some()))?;
-    below.components().map(|part| matches!(part, Component::Normal(_)).then_some(part)).collect()
+    let relative =
+        spellings.find_map(|dir| path.strip_prefix(dir).ok().filter(|relative| relative.file_name().is_some()))?;
+    relative.components().map(|part| matches!(part, Component::Normal(_)).then_some(part)).collect()
 }
 
 #[cfg(target_os = "linux")]
@@ -151,11 +150,11 @@ fn opened_path(_: &File) -> Option<PathBuf> {
 
 /// Reads the file on a blocking thread, ahead of the upload.
 fn source(mut file: File, size: u64) -> Source {
-    let (sender, mut pieces) = mpsc::channel(AHEAD);
+    let (sender, mut pieces) = mpsc::channel(QUEUE_LEN);
     tokio::task::spawn_blocking(move || {
         loop {
-            let mut buffer = Vec::with_capacity(PIECE.min(size) as usize);
-            let piece = match file.by_ref().take(PIECE).read_to_end(&mut buffer) {
+            let mut buffer = Vec::with_capacity(PIECE_SIZE.min(size) as usize);
+            let piece = match file.by_ref().take(PIECE_SIZE).read_to_end(&mut buffer) {
                 Ok(0) => return,
                 Ok(_) => Ok(buffer.into()),
                 Err(error) => Err(CommandError::new(ErrorKind::Internal, format!("failed to read the file: {error}"))),
@@ -173,12 +172,10 @@ fn source(mut file: File, size: u64) -> Source {
     }
 }
 
-enum Never {}
-
-/// Logs how far a long import is.
-async fn report(path: &str, progress: &TransferMeter) -> Never {
+/// Logs the progress of a long import.
+async fn log_progress(path: &str, progress: &TransferMeter) -> Infallible {
     loop {
-        tokio::time::sleep(REPORT).await;
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
         let now = progress.report();
         info!(
             code = "file_import_progress",

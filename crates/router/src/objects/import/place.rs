@@ -16,11 +16,10 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
 use crate::objects::store::transfers::TransferMeter;
 
-/// Where an imported file or a named blob goes.
+/// The bucket that an import is written to.
 pub(crate) struct Place {
-    /// The bucket.
     pub(crate) bucket: Arc<dyn Bucket>,
-    /// What tells others of it, if it is published.
+    /// Set if the bucket is published.
     pub(crate) publication: Option<Arc<BucketPublication>>,
 }
 
@@ -44,14 +43,15 @@ pub(crate) fn find(cx: &Context, config: &Import, wanted: Option<&str>) -> Resul
     })
 }
 
-/// Writes content as an object. When this returns, the object is in the bucket. Unless the labels have an origin mark it is
-/// this node's own, and the catalog has it if there is one.
-pub(crate) async fn keep(
+/// Writes an object. Unless the labels have an origin mark it is this node's own, and is added to the catalog if there
+/// is one.
+pub(crate) async fn store(
     cx: &Context,
     place: &Place,
     key: &ObjectKey,
     source: Source,
-    (labels, condition): (&Labels, &Condition),
+    labels: &Labels,
+    condition: &Condition,
     progress: &TransferMeter,
 ) -> Result<Put, CommandError> {
     let bucket = &place.bucket;
@@ -68,16 +68,16 @@ pub(crate) async fn keep(
         let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{}' publishes", bucket.name());
         return Err(CommandError::invalid(message));
     }
-    let hold = place.publication.as_ref().map(|publication| publication.hold(key));
-    if matches!(hold, Some(None)) {
-        let words = format!(
+    let guard = place.publication.as_ref().map(|publication| publication.begin_import(key));
+    if matches!(guard, Some(None)) {
+        let message = format!(
             "another import to key '{key}' in bucket '{}' is in progress; retry when it has finished",
             bucket.name()
         );
-        return Err(CommandError::conflict(words));
+        return Err(CommandError::conflict(message));
     }
     let Hashed { hash, size, sink: draft } =
-        upload::store(cx, bucket, key, source, (labels, condition), progress).await?;
+        upload::store(cx, bucket, key, source, labels, condition, progress).await?;
     progress.done();
     let failed = |reason: String| CommandError::unavailable(reason);
     if catalog.is_some() {
@@ -90,12 +90,12 @@ pub(crate) async fn keep(
     if place.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
         // Without its mark the next listing would publish it.
         bucket.delete_version(key, &object.etag).await.map_err(|error| failed(error.to_string()))?;
-        let words = format!(
+        let message = format!(
             "published bucket '{}' does not preserve the metadata that marks an object as replicated; set \
              'import.bucket' to a bucket that is not published",
             bucket.name()
         );
-        return Err(CommandError::conflict(words));
+        return Err(CommandError::conflict(message));
     }
     let put = hashing::put(key, &object, hash);
     failpoint::hit("import-stored");

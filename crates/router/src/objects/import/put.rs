@@ -26,12 +26,11 @@ const RESERVED_PREFIX: &str = ".rhio-probe";
 /// How long an upload waits for others to finish.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Where an upload goes, and what is known about its content.
+/// The destination of an upload, and what the client has declared about its content.
 #[derive(Clone, Debug)]
 pub struct PutRequest {
     /// A published bucket. `None`: `import.bucket`, else the first.
     pub bucket: Option<String>,
-    /// The key.
     pub key: String,
     /// The size. Content of another size is not stored.
     pub size: Option<u64>,
@@ -44,11 +43,8 @@ pub struct PutRequest {
 /// An object that is stored and in the catalog.
 #[derive(Clone, Debug)]
 pub struct Stored {
-    /// Its bucket.
     pub bucket: String,
-    /// Its key.
     pub key: String,
-    /// Its hash.
     pub hash: BlobHash,
     /// Its size in bytes.
     pub size: u64,
@@ -67,7 +63,7 @@ pub async fn put(
         return Err(CommandError::invalid(format!("names that start with '{RESERVED_PREFIX}' are reserved")));
     }
     let busy = || CommandError::unavailable("too many uploads are in progress; retry later");
-    let permit = tokio::time::timeout(QUEUE_TIMEOUT, cx.store.may_upload(request.size)).await;
+    let permit = tokio::time::timeout(QUEUE_TIMEOUT, cx.store.upload_permit(request.size)).await;
     let permit = permit.ok().flatten().ok_or_else(busy)?;
     // Some servers would store these under another key, or hide an object that is there.
     place.bucket.check_key(&key, request.size.unwrap_or(u64::MAX)).await.map_err(write_error)?;
@@ -86,7 +82,7 @@ pub async fn put(
     let task = cx.store.tasks.clone().spawn(async move {
         let bucket = place.bucket.name().to_owned();
         let progress = cx.store.transfers.begin(Direction::Import, &bucket, &key, size, None);
-        let put = place::keep(&cx, &place, &key, source, (&labels, &Condition::None), &progress).await?;
+        let put = place::store(&cx, &place, &key, source, &labels, &Condition::None, &progress).await?;
         drop(permit);
         debug!(bucket, %key, size = put.size, hash = %put.hash, "stored an upload");
         Ok(Stored { bucket, key: key.to_string(), hash: put.hash, size: put.size })

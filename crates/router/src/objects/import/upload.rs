@@ -34,7 +34,8 @@ pub async fn store(
     bucket: &Arc<dyn Bucket>,
     key: &ObjectKey,
     source: Source,
-    (labels, condition): (&Labels, &Condition),
+    labels: &Labels,
+    condition: &Condition,
     progress: &TransferMeter,
 ) -> Result<Hashed<OutboardDraft>, CommandError> {
     let (size, capabilities) = (source.size, capabilities::of(&**bucket));

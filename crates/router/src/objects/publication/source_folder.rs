@@ -4,7 +4,7 @@
 //! the [`Volumes`] are recorded in the state stream. Another volume takes the place of one only if it lacks no published file, or
 //! if the operator confirms it. A copy of the record in `blobs_dir` outlasts the state stream.
 //!
-//! After a loss of both, only subscribers know the earlier files. They ask before they delete one, which starts the hold.
+//! After a loss of both, only subscribers know the earlier files. Their query before a delete starts the hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -153,7 +153,7 @@ impl SourceFolder {
         state.held.is_empty()
     }
 
-    /// A listing of these volumes is complete. `lacks_files` tells whether it lacked a published file below a prefix.
+    /// A listing of these volumes is complete. `lacks_files` returns whether it lacked a published file below a prefix.
     pub fn on_listed(&self, listed: Volumes, lacks_files: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         let Some(accepted) = &state.accepted else {

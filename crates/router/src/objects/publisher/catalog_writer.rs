@@ -40,14 +40,14 @@ pub enum PublishError {
     State(#[from] StateError),
     /// The end of the log is in doubt.
     #[error("{0}; starting a new catalog epoch")]
-    Doubt(&'static str),
+    LogUncertain(&'static str),
 }
 
 impl From<&PublishError> for ErrorCode {
     fn from(error: &PublishError) -> Self {
         match error {
             PublishError::State(error) => error.into(),
-            PublishError::Doubt(_) => Self::StateFailed,
+            PublishError::LogUncertain(_) => Self::StateFailed,
         }
     }
 }
@@ -62,14 +62,14 @@ pub enum Recovery {
 
 enum State {
     Idle,
-    /// A signed operation waits for the state stream's acknowledgement. Changes collect in the census meanwhile.
+    /// A signed operation waits for the state stream's acknowledgement. Changes collect in the scheduler meanwhile.
     Appending(BoxFuture<'static, Result<u64, StateError>>),
 }
 
 /// Where an operation's entries come from.
 #[derive(Clone, Copy)]
 enum Source {
-    Census,
+    Scan,
     Marks,
 }
 
@@ -89,9 +89,9 @@ pub struct CatalogWriter<'a> {
     marks: Option<ScopeMarks>,
     /// Of the last operation that was signed.
     source: Source,
-    /// Entries taken from the census.
+    /// Entries taken from the scheduler.
     taken: u64,
-    /// Imports that are acknowledged when this many of the census's entries are durable.
+    /// Imports that are acknowledged when this many of the scheduler's entries are durable.
     waiters: VecDeque<(u64, oneshot::Sender<()>)>,
 }
 
@@ -103,7 +103,7 @@ impl<'a> CatalogWriter<'a> {
         recovery: Recovery,
     ) -> Result<(Self, ScanScheduler), PublishError> {
         cx.state.ensure().await?;
-        let (server, bucket, span) = (cx.keeper(), publication.bucket.name(), publication.status.span());
+        let (server, bucket, span) = (cx.state_server(), publication.bucket.name(), publication.status.span());
         let doubted = recovery == Recovery::NewEpoch;
         let wanted = WantedCatalog { author: cx.me, bucket, doubted, now: now_micros() / 1000 };
         // Free it first: recovery builds another one of the same size.
@@ -132,7 +132,7 @@ impl<'a> CatalogWriter<'a> {
             state_seq: end.state_seq,
             old_epochs: older,
             marks,
-            source: Source::Census,
+            source: Source::Scan,
             taken: 0,
             waiters: VecDeque::new(),
         };
@@ -148,46 +148,51 @@ impl<'a> CatalogWriter<'a> {
 
     /// Fails if the server has restarted, and may have lost acknowledged writes.
     pub fn check_server(&self) -> Result<(), PublishError> {
-        if self.cx.keeper() == self.server { Ok(()) } else { Err(PublishError::Doubt("the NATS server restarted")) }
+        if self.cx.state_server() == self.server {
+            Ok(())
+        } else {
+            Err(PublishError::LogUncertain("the NATS server restarted"))
+        }
     }
 
     /// Adds an imported object. `done` is signalled once its entry is durable.
-    pub fn announce(&mut self, census: &mut ScanScheduler, put: Put, done: oneshot::Sender<()>) {
+    pub fn announce(&mut self, scheduler: &mut ScanScheduler, put: Put, done: oneshot::Sender<()>) {
         if self.publication.filter.admits(put.key.as_str()) {
-            self.waiters.push_back((self.taken + census.announce(put) as u64, done));
+            self.waiters.push_back((self.taken + scheduler.announce(put) as u64, done));
         }
     }
 
     /// The entries of the next operation. All earlier ones must be committed.
-    fn next_entries(&mut self, census: &mut ScanScheduler) -> Option<(Source, Catalog)> {
+    fn next_entries(&mut self, scheduler: &mut ScanScheduler) -> Option<(Source, Catalog)> {
         loop {
             if let Some(marks) = &mut self.marks
-                && let Some(entries) = marks.take(&self.publication.inventory(), census.remembered())
+                && let Some(entries) = marks.take(&self.publication.inventory(), scheduler.remembered())
             {
                 return Some((Source::Marks, entries));
             }
-            let changes = census.take()?;
+            let changes = scheduler.take()?;
             self.taken += changes.entries().len() as u64;
             let changes = match &mut self.marks {
                 Some(marks) => marks.intercept(changes),
                 None => Some(changes),
             };
             if let Some(changes) = changes {
-                return Some((Source::Census, changes));
+                return Some((Source::Scan, changes));
             }
         }
     }
 
     /// Signs and appends the collected changes, unless an append is in flight.
-    pub fn flush(&mut self, census: &mut ScanScheduler) {
+    pub fn flush(&mut self, scheduler: &mut ScanScheduler) {
         if matches!(self.state, State::Idle)
-            && let Some((source, changes)) = self.next_entries(census)
+            && let Some((source, changes)) = self.next_entries(scheduler)
             && let Some(operation) = self.log.stage(changes, now_micros())
         {
             let (commit, expected) = (Commit::own(operation.raw().clone()), self.state_seq);
             let (state, View { descriptor, subject, .. }) = (Arc::clone(&self.cx.state), self.view.clone());
             let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
-            (self.state, self.source) = (State::Appending(Box::pin(append)), source);
+            self.state = State::Appending(Box::pin(append));
+            self.source = source;
         }
     }
 
@@ -203,7 +208,7 @@ impl<'a> CatalogWriter<'a> {
     pub async fn commit(
         &mut self,
         appended: Result<u64, StateError>,
-        census: &mut ScanScheduler,
+        scheduler: &mut ScanScheduler,
     ) -> Result<(), PublishError> {
         if matches!(appended, Err(StateError::Refused { .. })) {
             // A server that has lost the end of the log rejects the append too.
@@ -215,19 +220,20 @@ impl<'a> CatalogWriter<'a> {
         let (publication, entries) = (self.publication, operation.entries());
         let is_end = |entry| matches!(ScopeMark::of(entry), Some(ScopeMark::End(_)));
         let changes = match self.source {
-            Source::Census => entries,
+            Source::Scan => entries,
             Source::Marks if entries.iter().any(is_end) => &[CatalogEntry::Complete],
             Source::Marks => &[],
         };
         let is_complete = {
             let mut inventory = publication.inventory_mut();
-            let is_complete = census.on_committed(&mut inventory, changes);
+            let is_complete = scheduler.on_committed(&mut inventory, changes);
             inventory.number(&operation, self.state_seq);
             is_complete
         };
-        entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.given(key));
+        entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.clear_read_failure(key));
         self.cx.validation.report(changes.iter().filter_map(|entry| publication.candidate(self.cx.me, entry)));
-        (self.view.total, self.view.head) = (self.log.total(), self.log.head());
+        self.view.total = self.log.total();
+        self.view.head = self.log.head();
         let bytes = operation.body().content.amount().bytes;
         let messages = changes.iter().filter(|entry| entry.key().is_some()).count() as u64;
         publication.status.progress(Count { messages, bytes });
@@ -252,9 +258,9 @@ impl<'a> CatalogWriter<'a> {
         Ok(())
     }
 
-    /// Shows subscribers what is durable. `pending` counts the changes that are not.
-    pub fn show(&mut self, pending: Option<u64>) {
+    /// Publishes the durable end of the log. `pending` counts the changes that are not durable yet.
+    pub fn update_view(&mut self, pending: Option<u64>) {
         self.view.pending = pending.map(|pending| pending + self.marks.as_ref().map_or(0, ScopeMarks::pending));
-        self.publication.show(&self.view);
+        self.publication.set_view(&self.view);
     }
 }

@@ -1,4 +1,4 @@
-//! Sends content to a node that asks for it by its hash, over the iroh-blobs protocol.
+//! Serves a peer's request for content by hash, over the iroh-blobs protocol.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,43 +26,40 @@ use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// How often a user's node is told that the object is still being hashed.
+/// How often a read on demand gets a status frame while the object is being hashed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a peer may take to say what it wants.
-const REQUEST: Duration = Duration::from_secs(10);
-/// How often it is looked at whether a peer may still have what it is sent.
-const LOOK: Duration = Duration::from_secs(1);
+/// How long a peer may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a peer's access is checked during a transfer.
+const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the router's start a request may wait for the catalogs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why content was not sent.
 #[derive(Debug, Error)]
 pub enum BlobError {
-    /// The stream broke, or the peer broke the protocol before content was asked for.
+    /// The stream failed, or the peer broke the protocol before its request.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// Nothing that the peer may read has this content.
     #[error("no bucket that the peer may read has this content")]
     NotFound,
     /// The object was deleted or replaced, and the catalog does not show that yet.
     #[error("the object was modified or deleted")]
     Gone,
-    /// Enough others get it from here, and serve it as well.
+    /// The publication is at `max_direct`, so the peer has to use a replica.
     #[error("fan-out limit reached; replicas serve this content")]
     Crowded,
-    /// The object can't be read.
     #[error(transparent)]
     Import(#[from] ImportError),
-    /// Asking or sending failed.
+    /// Reading the request or sending the response failed.
     #[error(transparent)]
     Serve(#[from] ServeError),
-    /// The bucket has the object as its catalog says, and does not give it.
+    /// The bucket has the catalog's version of the object, but reading it fails.
     #[error("failed to read the object: {0}")]
     Unread(String),
-    /// The peer does not wait any more.
     #[error("the peer cancelled the request")]
+    // rename: Cancelled
     Left,
-    /// The node stops.
     #[error("rhio is shutting down")]
     Stopped,
 }
@@ -85,7 +82,7 @@ impl BlobError {
     }
 }
 
-/// What the first frame of a content stream asks for.
+/// The options in the first frame of a content stream.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestOptions {
     priority: Priority,
@@ -99,41 +96,35 @@ impl RequestOptions {
 }
 
 /// Reads the extension frame of this kind that starts a request.
-///
-/// # Errors
-/// When it is invalid or late.
 pub async fn read_options(incoming: &mut Incoming, kind: u8) -> Result<RequestOptions, StreamError> {
-    let frame = tokio::time::timeout(REQUEST, incoming.reader.next_extension(kind, frames::PAYLOAD_LEN));
+    let frame = tokio::time::timeout(REQUEST_TIMEOUT, incoming.reader.next_extension(kind, frames::PAYLOAD_LEN));
     let payload = frame.await.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?;
     Ok(RequestOptions { priority: frames::decode(&payload)?, is_chunked: kind == frames::ZSTD_REQUEST })
 }
 
-/// Answers one request.
-///
-/// # Errors
-/// When it can't be answered to its end.
+/// Serves one request. An error resets the stream with its close code.
 pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) -> Result<(), BlobError> {
     let Incoming { peer, writer, reader, connection } = incoming;
     let mut send = writer.into_stream()?;
     let mut recv = reader.into_stream()?;
-    let left = send.stopped();
+    let cancelled = send.stopped();
     let outcome: Result<(), BlobError> = async {
-        let request = tokio::time::timeout(REQUEST, serve::read_request(&mut recv)).await;
+        let request = tokio::time::timeout(REQUEST_TIMEOUT, serve::read_request(&mut recv)).await;
         let request = request.map_err(|_| StreamError::Timeout)??;
         let lane = connection.lane(options.priority, requested_len(&request));
         let _ = send.set_priority(lane.stream_priority());
         tokio::select! {
             biased;
-            outcome = answer(cx, peer, (options, &lane), &request, &mut send) => outcome,
-            // Nobody else is to wait for a peer that does not.
-            _ = left => Err(BlobError::Left),
+            outcome = respond(cx, peer, options, &lane, &request, &mut send) => outcome,
+            // A cancelled request must not hold permits that others wait for.
+            _ = cancelled => Err(BlobError::Left),
         }
     }
     .await;
     match &outcome {
         Ok(()) => {
             let _ = send.finish();
-            // So long the peer may take to read what is under way.
+            // Waits until the peer has read the data in flight.
             let _ = tokio::time::timeout(FRAME_TIMEOUT, send.stopped()).await;
         }
         Err(error) => {
@@ -146,7 +137,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
     outcome
 }
 
-/// An upper bound of the content that a request asks for.
+/// An upper bound of the requested bytes.
 fn requested_len(request: &BlobRequest) -> u64 {
     match request.ranges.boundaries() {
         [start, end] => (end.0 - start.0).saturating_mul(1024),
@@ -159,14 +150,16 @@ async fn send_status(send: &mut impl serve::SendStream, status: &[u8]) -> Result
     sending.await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(ServeError::Send)
 }
 
-/// Sends what a peer asks for, in its turn.
-async fn answer(
+/// Waits for a permit, and sends the requested ranges.
+async fn respond(
     cx: &Context,
     peer: PublicKey,
-    (RequestOptions { priority, is_chunked }, lane): (RequestOptions, &Lane),
+    options: RequestOptions,
+    lane: &Lane,
     request: &BlobRequest,
     send: &mut impl serve::SendStream,
 ) -> Result<(), BlobError> {
+    let RequestOptions { priority, is_chunked } = options;
     let is_user = priority == Priority::User;
     let mut share = Some(cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?);
     let (publication, location) = find(cx, &peer, &request.hash).await?;
@@ -202,8 +195,8 @@ async fn answer(
     }
     let bucket = location.bucket.name();
     let progress = cx.store.transfers.begin(Direction::Send, bucket, &location.key, location.size, Some(peer));
-    // Its room is taken as long as it is sent.
-    let (content, _room) = cx.store.fresh.get(&request.hash).unzip();
+    // The cache's capacity stays reserved while the content is sent.
+    let (content, _reservation) = cx.store.content_cache.get(&request.hash).unzip();
     let source = BlobLocation {
         bucket: Arc::clone(&location.bucket),
         key: location.key.clone(),
@@ -215,7 +208,7 @@ async fn answer(
     let encoding = if is_chunked { Encoding::Chunks(&effort) } else { Encoding::Plain };
     let sent = tokio::select! {
         biased;
-        () = struck_off(cx, &peer, &location) => return Err(BlobError::NotFound),
+        () = access_revoked(cx, &peer, &location) => return Err(BlobError::NotFound),
         sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.turn(bytes)) => sent,
     };
     let sent = match sent {
@@ -224,13 +217,14 @@ async fn answer(
     };
     progress.add(sent.content);
     progress.done();
-    // Further readers take it from those. Kept for them, it would hold up the reading of what comes next.
+    // Subscribers beyond `max_direct` fetch from replicas. Caching the content for them would delay the hashing of
+    // later objects.
     let readers = publication.map_or(1, |of| of.readership.list().len().min(of.max_direct() as usize));
     if !is_user {
-        cx.store.fresh.sent(&request.hash, sent.content, readers);
+        cx.store.content_cache.sent(&request.hash, sent.content, readers);
     }
     if let Some(publication) = publication {
-        publication.given(&location.key);
+        publication.clear_read_failure(&location.key);
     }
     Ok(())
 }
@@ -249,17 +243,17 @@ async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: 
     }
 }
 
-/// Waits until a node may not have any more what is in a bucket here. An object may take hours.
-async fn struck_off(cx: &Context, peer: &PublicKey, location: &Location) {
+/// Completes when the peer loses access to this object. A transfer may take hours.
+async fn access_revoked(cx: &Context, peer: &PublicKey, location: &Location) {
     let (bucket, key) = (location.bucket.name(), &location.key);
     let admits = |of: Arc<BucketPublication>| of.readership.admits(peer) && of.filter.admits(key.as_str());
     let is_reader = || cx.registry.publication(bucket).is_some_and(admits);
     while is_reader() || content::admits(cx, peer, location) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
     }
 }
 
-/// Finds content that a node may have: in a bucket of ours, or among others' objects that are here.
+/// Finds content that the peer may read: in a published bucket, or else among the replicas that this node may forward.
 pub(super) async fn find(
     cx: &Context,
     peer: &PublicKey,
@@ -268,9 +262,9 @@ pub(super) async fn find(
     let admitted: Vec<Arc<BucketPublication>> =
         cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(peer)).collect();
     recovered(cx, &admitted, hash).await;
-    let places = admitted.iter().filter_map(|p| Some((p, p.locate(hash)?)));
-    // One bucket may give what another one does not.
-    let best = places.min_by_key(|(publication, location)| publication.unserved.has(location.key.as_str()));
+    let locations = admitted.iter().filter_map(|p| Some((p, p.locate(hash)?)));
+    // Prefers an object without a recent read failure.
+    let best = locations.min_by_key(|(publication, location)| publication.unserved.has(location.key.as_str()));
     let Some((publication, location)) = best else {
         let location = content::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
         return Ok((None, location));
@@ -278,8 +272,9 @@ pub(super) async fn find(
     Ok((Some(Arc::clone(publication)), location))
 }
 
-/// Has the bucket looked at when an object is not what its catalog says, and says so when it can't be read. Returns what the
-/// peer is told.
+/// Handles a failure to read an object: schedules a rehash or a listing if it has changed, and reports it if it is
+/// unreadable. Returns the error for the peer.
+// rename: handle_read_error
 pub async fn broke(
     cx: &Context,
     publication: Option<&BucketPublication>,
@@ -315,7 +310,7 @@ pub async fn broke(
         return error;
     };
     let cause = match &error {
-        // It was read again, and is not what the catalog says either. No listing tells of that where the version is the same.
+        // A rehash has found other content. If the ETag is unchanged, no listing shows that.
         BlobError::Import(ImportError::Bucket(BucketError::Changed)) => None,
         error if is_damaged(error) => None,
         BlobError::Import(error) => Some(ErrorCode::from(error)),
@@ -325,41 +320,41 @@ pub async fn broke(
         _ => return error,
     };
     let Some(cause) = cause else {
-        publication.doubt(&location.key);
-        return if is_there(location).await == Some(false) { BlobError::Gone } else { error };
+        publication.request_rehash(&location.key);
+        return if version_exists(location).await == Some(false) { BlobError::Gone } else { error };
     };
-    match is_there(location).await {
+    match version_exists(location).await {
         Some(true) => {
             let diagnostic = Diagnostic::new(cause, format!("failed to read '{}': {error}", location.key));
-            publication.withheld(&location.key, &diagnostic);
+            publication.on_read_failed(&location.key, &diagnostic);
             BlobError::Unread(error.to_string())
         }
         Some(false) => {
-            // The bucket will tell what it holds by now.
+            // A listing finds the new version or the delete.
             publication.look();
             BlobError::Gone
         }
         None => {
-            publication.pass_over(&location.key);
+            publication.on_bucket_unavailable(&location.key);
             error
         }
     }
 }
 
-/// Whether the object or its outboard is not what the catalog says, although the bucket has the same version.
+/// Whether the object or its outboard does not match the hash, although the ETag is unchanged.
 fn is_damaged(error: &BlobError) -> bool {
     matches!(error, BlobError::Serve(ServeError::Outboard(_) | ServeError::Content { .. }))
 }
 
-/// Whether the bucket has the object as the catalog says. `None`: it is away itself, which its listings tell.
-async fn is_there(location: &Location) -> Option<bool> {
+/// Whether the bucket still has this version. `None` if the whole bucket is unavailable, which its listings report.
+async fn version_exists(location: &Location) -> Option<bool> {
     let bucket = &location.bucket;
-    let asking = async {
+    let checking = async {
         match bucket.head(&location.key).await {
-            Ok(there) => Some(there.is_some_and(|there| there.etag == location.etag)),
-            // Perhaps this object can't even be looked at.
+            Ok(object) => Some(object.is_some_and(|object| object.etag == location.etag)),
+            // The HEAD may fail for this object alone.
             Err(_) => bucket.check().await.is_ok().then_some(true),
         }
     };
-    tokio::time::timeout(RESPONSE_TIMEOUT, asking).await.ok().flatten()
+    tokio::time::timeout(RESPONSE_TIMEOUT, checking).await.ok().flatten()
 }

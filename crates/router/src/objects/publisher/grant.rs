@@ -1,7 +1,7 @@
-//! Writes the charter of a bucket: who may read it, until when others may forward it, and which catalog counts.
+//! Issues a bucket's forwarding grant: who may read it, until when replicas may serve it, and which catalog is current.
 //!
-//! A new epoch of a catalog says everything again. Until it has, the one before is what others can go by, so the charter
-//! names that one, unless it was written under another filter.
+//! A new epoch lists every object again. Until it is complete, replicas can only serve the previous one, so the grant
+//! names that, unless it was written under another filter.
 
 use std::sync::Arc;
 
@@ -13,12 +13,12 @@ use crate::objects::publication::BucketPublication;
 use crate::replication::grant_issuer::{GrantIssuer, Terms};
 use crate::runtime::supervisor::Job;
 
-/// Keeps the charter of a bucket up to date, until its publication is stopped.
+/// Keeps the grant up to date until the publication stops.
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> Job {
     Box::pin(async move {
         tokio::select! {
             () = publication.stop.cancelled() => {}
-            () = keep(&cx, &publication) => {}
+            () = maintain(&cx, &publication) => {}
         }
     })
 }
@@ -29,7 +29,7 @@ fn may_forward(publication: &BucketPublication, log: &LogTerms) -> bool {
         || publication.oldest_epoch.get().is_some_and(|oldest| log.epoch >= *oldest)
 }
 
-async fn keep(cx: &Context, publication: &BucketPublication) {
+async fn maintain(cx: &Context, publication: &BucketPublication) {
     cx.replication.grants.loaded().await;
     let offer = Offer::Bucket(publication.bucket.name().to_owned());
     let mut issuer = GrantIssuer::new(&cx.replication, offer.clone());
@@ -37,15 +37,15 @@ async fn keep(cx: &Context, publication: &BucketPublication) {
     loop {
         let epoch = views.borrow_and_update().as_ref().map(|view| view.descriptor.epoch);
         let readers = publication.readership.rule();
-        let stands = epoch.is_none() || !publication.is_complete();
-        let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| stands);
-        // While the catalog can't be written, what was said last stands, but for who may read.
-        let has_changed = |charter: &Arc<SignedGrant>| !charter.statement().admission.is_of(&readers);
-        let is_news = epoch.is_some() || before.as_ref().is_some_and(has_changed);
-        let before = before.map(|charter| charter.statement().logs.clone());
+        let keeps_logs = epoch.is_none() || !publication.is_complete();
+        let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| keeps_logs);
+        // While the catalog cannot be written, the grant is reissued only if its readers have changed.
+        let has_changed = |grant: &Arc<SignedGrant>| !grant.statement().admission.is_of(&readers);
+        let needs_issue = epoch.is_some() || before.as_ref().is_some_and(has_changed);
+        let before = before.map(|grant| grant.statement().logs.clone());
         let before = before.filter(|logs| !logs.is_empty() && logs.iter().all(|log| may_forward(publication, log)));
         let now = |epoch| vec![LogTerms { epoch, created: 0, closed: None, trimmed: RetainedRange::default() }];
-        if is_news {
+        if needs_issue {
             let logs = before.or_else(|| epoch.map(now)).unwrap_or_default();
             issuer.issue(&cx.replication, Terms { readers, logs });
         }

@@ -1,4 +1,4 @@
-//! Reads an object once, and makes its hash and its outboard.
+//! Reads an object once to compute its BLAKE3 hash and its outboard, and rebuilds outboards that are missing.
 
 use std::sync::Arc;
 
@@ -25,29 +25,27 @@ use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::store::{LARGE, ObjectStore};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// Pieces of content that wait to be hashed; of a large object few, because they are large.
-const AHEAD: (usize, usize) = (32, 2);
-/// Bytes of a piece of a large object, and how many are read at once.
-const PIECE: u64 = 4 << 20;
-const PIECES: usize = 4;
-/// Content up to this size is hashed where it is read.
-const INLINE: u64 = 256 * 1024;
+/// Pieces that wait for the hashing thread. Those of a large object are large, so it queues fewer.
+const SMALL_QUEUE_LEN: usize = 32;
+const LARGE_QUEUE_LEN: usize = 2;
+/// The size of a large object's range requests, and how many are in flight.
+const RANGE_SIZE: u64 = 4 << 20;
+const CONCURRENT_RANGES: usize = 4;
+/// Content up to this size is hashed without a blocking thread.
+const MAX_INLINE_SIZE: u64 = 256 * 1024;
 
 /// Why an object could not be read.
 #[derive(Debug, Error)]
 pub enum ImportError {
-    /// The bucket.
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    /// The folder for outboards.
     #[error("failed to access the hash tree in 'blobs_dir': {0}")]
     Outboard(#[from] std::io::Error),
-    /// The task ended.
     #[error("the hashing task ended unexpectedly")]
     Ended,
-    /// It was to be read again, by whoever began that.
+    /// The task that rebuilds the outboard has failed.
     #[error("{0}")]
-    Again(Diagnostic),
+    Rebuild(Diagnostic),
 }
 
 impl From<&ImportError> for ErrorCode {
@@ -56,39 +54,36 @@ impl From<&ImportError> for ErrorCode {
             ImportError::Bucket(error) => error.into(),
             ImportError::Outboard(_) => Self::BlobsDir,
             ImportError::Ended => Self::Internal,
-            ImportError::Again(diagnostic) => diagnostic.cause(),
+            ImportError::Rebuild(diagnostic) => diagnostic.cause(),
         }
     }
 }
 
-/// What became of reading an object.
+/// The result of reading an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Imported {
-    /// It was read.
+    /// It was hashed.
     Put(Put),
-    /// Another version is there than the one that was to be read; nothing was read.
+    /// The key has another version than the wanted one. Its content was not read.
     Other(Object),
     /// This version was fetched from another node, and is not to be published.
     Foreign(Object),
-    /// Nothing is there.
+    /// The key has no object.
     Gone,
 }
 
-/// Reads the object under a key, which is expected to have so many bytes, and says what the catalog is to say. `wanted`:
-/// only if it is this version. `owner`: only if it is this node's own; the response that has the content decides that, so
-/// that an object which is replaced after a HEAD is not misjudged.
-///
-/// # Errors
-/// When it can't be read, or changes meanwhile.
+/// Hashes the object under a key, and returns its catalog entry. `size` is the expected size. With `wanted`, only that
+/// version is read. With `owner`, only this node's own object is; the GET's response decides that, so that an object
+/// which is replaced after a HEAD is not misjudged.
 pub async fn import(
-    blobs: &ObjectStore,
+    store: &ObjectStore,
     bucket: &dyn Bucket,
     key: &ObjectKey,
     size: u64,
     wanted: Option<&ScannedObject>,
     owner: Option<&Owner>,
 ) -> Result<Imported, ImportError> {
-    // A large one is read in several pieces at once, so nothing is begun before it is known which it is.
+    // A large object is read in concurrent ranges, so its version has to be known first.
     let opened = match size {
         LARGE.. => describe(bucket, key).await?.0.map(|object| (object, None)),
         _ => bucket.open(key).await?.map(|(object, content)| (object, Some(content))),
@@ -105,7 +100,7 @@ pub async fn import(
     if wanted.is_some_and(|wanted| (wanted.size, wanted.modified, &wanted.etag) != version) {
         return Ok(Imported::Other(object));
     }
-    let progress = blobs.transfers.begin(Direction::Import, bucket.name(), key, object.size, None);
+    let progress = store.transfers.begin(Direction::Import, bucket.name(), key, object.size, None);
     if object.size >= LARGE {
         info!(
             code = "object_hashing",
@@ -115,8 +110,8 @@ pub async fn import(
             "reading and hashing a large object"
         );
     }
-    let Read { hashed, fits } = match read(blobs, bucket, (key, &object), content, &progress).await {
-        // Content breaks off when its object changes, which is no fault of the object's.
+    let Digests { hashed, md5_matches } = match read(store, bucket, key, &object, content, &progress).await {
+        // A read also fails if the object is replaced meanwhile, which is not a read error.
         Err(ImportError::Bucket(error @ (BucketError::Body(_) | BucketError::Changed))) => {
             return Err(match (has_changed(bucket, key, &object.etag).await, error) {
                 (true, _) => BucketError::Changed.into(),
@@ -132,9 +127,9 @@ pub async fn import(
         return Err(BucketError::Changed.into());
     }
     let version = format!("{key} {}", object.etag.0);
-    if !blobs.sums.believes((bucket.name(), &version), hashed.hash, fits, Instant::now()) {
-        let words = "the object's content does not match the MD5 in its ETag";
-        return Err(BucketError::Body(words.to_owned()).into());
+    if !store.checksums.accepts(bucket.name(), &version, hashed.hash, md5_matches, Instant::now()) {
+        let message = "the object's content does not match the MD5 in its ETag";
+        return Err(BucketError::Body(message.to_owned()).into());
     }
     if ownership.is_foreign(&hashed.hash) {
         if let Some(owner) = owner.filter(|_| matches!(ownership, Ownership::Unverified(_))) {
@@ -148,13 +143,10 @@ pub async fn import(
     Ok(Imported::Put(put(key, &object, hashed.hash)))
 }
 
-/// What is there under a key, and whether that is with all that travels with it.
-///
-/// # Errors
-/// When the bucket does not say.
+/// An object's metadata, and whether that includes its tags.
 pub(super) async fn describe(bucket: &dyn Bucket, key: &ObjectKey) -> Result<(Option<Object>, bool), BucketError> {
     match bucket.describe(key).await {
-        // Who may not read tags has never said any.
+        // Without the permission to read tags, none were ever published.
         Err(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
             Ok((bucket.head(key).await?, false))
         }
@@ -164,82 +156,82 @@ pub(super) async fn describe(bucket: &dyn Bucket, key: &ObjectKey) -> Result<(Op
 
 /// Reads and hashes an object, whose content may have been opened already.
 async fn read(
-    blobs: &ObjectStore,
+    store: &ObjectStore,
     bucket: &dyn Bucket,
-    (key, object): (&ObjectKey, &Object),
+    key: &ObjectKey,
+    object: &Object,
     content: Option<Content>,
     progress: &TransferMeter,
-) -> Result<Read, ImportError> {
-    // What is not kept in memory is read again to be sent, and compared with the hash then.
+) -> Result<Digests, ImportError> {
+    // Uncached content is read again when it is sent, and verified against the hash then.
     let Some(content) = content else {
-        return hash(Reading::new(blobs, None), object.size, pieces(bucket, key, object), progress).await;
+        return hash(ContentHasher::new(store, None), object.size, pieces(bucket, key, object), progress).await;
     };
-    let Some(room) = blobs.fresh.room(content.len).await else {
+    let Some(reservation) = store.content_cache.reserve(content.len).await else {
         let body = content.body.map_err(|error| BucketError::Body(error.0));
-        return hash(Reading::new(blobs, None), content.len, body, progress).await;
+        return hash(ContentHasher::new(store, None), content.len, body, progress).await;
     };
-    let named = (!object.is_encrypted).then_some(&object.etag);
-    let (read, content) = hash_whole(Reading::new(blobs, named), content, progress).await?;
-    blobs.fresh.keep(read.hashed.hash, content, room);
+    let etag = (!object.is_encrypted).then_some(&object.etag);
+    let (read, content) = hash_whole(ContentHasher::new(store, etag), content, progress).await?;
+    store.content_cache.insert(read.hashed.hash, content, reservation);
     Ok(read)
 }
 
-/// Content that is being read: its hash, and whether it fits the name of its version.
-struct Reading {
+/// Computes the hash and the outboard, and the MD5 if the ETag looks like one.
+struct ContentHasher {
     hasher: Hasher<OutboardDraft>,
-    named: Option<Named>,
+    md5: Option<Named>,
 }
 
-/// What reading has given.
-struct Read {
+struct Digests {
     hashed: Hashed<OutboardDraft>,
-    /// `None`: the version's name is no sum.
-    fits: Option<bool>,
+    /// `None` if the ETag is no MD5.
+    md5_matches: Option<bool>,
 }
 
-impl Reading {
-    /// `version`: a name that may be the sum of the content.
-    fn new(blobs: &ObjectStore, version: Option<&Etag>) -> Self {
-        let named = version.and_then(|version| Named::new(&version.0));
-        Self { hasher: Hasher::new(blobs.outboards.draft()), named }
+impl ContentHasher {
+    /// `version` is an ETag that may be the content's MD5.
+    fn new(store: &ObjectStore, version: Option<&Etag>) -> Self {
+        let md5 = version.and_then(|version| Named::new(&version.0));
+        Self { hasher: Hasher::new(store.outboards.draft()), md5 }
     }
 
     fn update(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        self.named.iter_mut().for_each(|named| named.update(bytes));
+        self.md5.iter_mut().for_each(|md5| md5.update(bytes));
         self.hasher.update(bytes)
     }
 
-    fn finish(self) -> std::io::Result<Read> {
-        Ok(Read { hashed: self.hasher.finish()?, fits: self.named.map(Named::holds) })
+    fn finish(self) -> std::io::Result<Digests> {
+        Ok(Digests { hashed: self.hasher.finish()?, md5_matches: self.md5.map(Named::holds) })
     }
 }
 
-/// Whether the bucket has another version under a key, or none. One that does not answer is not believed to.
+/// Whether the object was replaced or deleted. `false` if the HEAD fails.
 async fn has_changed(bucket: &dyn Bucket, key: &ObjectKey, version: &Etag) -> bool {
     bucket.head(key).await.is_ok_and(|now| now.is_none_or(|now| now.etag != *version))
 }
 
-/// The content of a large object, of which several pieces are read at once, each to its end: of an answer that nobody reads
-/// the system's buffers take a hundred KiB, so answers that wait for their turn would make one connection of four.
+/// Reads a large object with concurrent range requests. Each response is read to its end: socket buffers take only
+/// about 100 KiB of an unread one, so reading them in turn would use one connection at a time.
 fn pieces<'a>(
     bucket: &'a dyn Bucket,
     key: &'a ObjectKey,
     object: &'a Object,
 ) -> impl Stream<Item = Result<Bytes, BucketError>> + Unpin + 'a {
-    let starts = (0..object.size.div_ceil(PIECE)).map(|number| number * PIECE);
+    let starts = (0..object.size.div_ceil(RANGE_SIZE)).map(|number| number * RANGE_SIZE);
     let read = move |start: u64| async move {
-        let range = start..(start + PIECE).min(object.size);
+        let range = start..(start + RANGE_SIZE).min(object.size);
         bucket.read(key, &object.etag, range).await?.collect().await
     };
-    Box::pin(futures_util::stream::iter(starts).map(read).buffered(PIECES))
+    Box::pin(futures_util::stream::iter(starts).map(read).buffered(CONCURRENT_RANGES))
 }
 
-/// Takes content into memory, and hashes it there.
+/// Reads content into memory, and hashes it there.
 async fn hash_whole(
-    mut reading: Reading,
+    mut hasher: ContentHasher,
     content: Content,
     progress: &TransferMeter,
-) -> Result<(Read, Arc<InMemory>), ImportError> {
+) -> Result<(Digests, Arc<InMemory>), ImportError> {
     let Content { len, mut body } = content;
     let mut whole = InMemory::new(len);
     while let Some(bytes) = body.next().await {
@@ -252,17 +244,17 @@ async fn hash_whole(
     let whole = Arc::new(whole);
     let content = Arc::clone(&whole);
     let work = move || {
-        content.range(0..len).try_for_each(|piece| reading.update(&piece))?;
-        reading.finish()
+        content.range(0..len).try_for_each(|piece| hasher.update(&piece))?;
+        hasher.finish()
     };
     let read = match len {
-        ..=INLINE => work(),
+        ..=MAX_INLINE_SIZE => work(),
         _ => tokio::task::spawn_blocking(work).await.map_err(|_| ImportError::Ended)?,
     };
     Ok((read?, whole))
 }
 
-/// What the catalog says about an object.
+/// The catalog entry for an object.
 pub fn put(key: &ObjectKey, object: &Object, hash: BlobHash) -> Put {
     Put {
         key: key.clone(),
@@ -274,27 +266,27 @@ pub fn put(key: &ObjectKey, object: &Object, hash: BlobHash) -> Put {
     }
 }
 
-/// Hashes content as it comes.
+/// Hashes content while it streams.
 async fn hash(
-    mut reading: Reading,
+    mut hasher: ContentHasher,
     len: u64,
     mut body: impl Stream<Item = Result<Bytes, BucketError>> + Unpin,
     progress: &TransferMeter,
-) -> Result<Read, ImportError> {
-    if len <= INLINE {
+) -> Result<Digests, ImportError> {
+    if len <= MAX_INLINE_SIZE {
         while let Some(bytes) = body.next().await {
             let bytes = bytes?;
             progress.add(bytes.len() as u64);
-            reading.update(&bytes)?;
+            hasher.update(&bytes)?;
         }
-        return Ok(reading.finish()?);
+        return Ok(hasher.finish()?);
     }
-    let (sender, mut receiver) = mpsc::channel::<Bytes>(if len < LARGE { AHEAD.0 } else { AHEAD.1 });
+    let (sender, mut receiver) = mpsc::channel::<Bytes>(if len < LARGE { SMALL_QUEUE_LEN } else { LARGE_QUEUE_LEN });
     let hashing = tokio::task::spawn_blocking(move || {
         while let Some(bytes) = receiver.blocking_recv() {
-            reading.update(&bytes)?;
+            hasher.update(&bytes)?;
         }
-        reading.finish()
+        hasher.finish()
     });
     while let Some(bytes) = body.next().await {
         let bytes = bytes?;
@@ -307,47 +299,44 @@ async fn hash(
     Ok(hashing.await.map_err(|_| ImportError::Ended)??)
 }
 
-/// The outboard of an object that this node publishes. It is a cache: where it is missing the object is read again,
-/// which goes on when whoever asked has left.
-///
-/// # Errors
-/// When the object can't be read, or has other content by now.
-pub async fn outboard(blobs: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> Result<Outboard, ImportError> {
+/// The outboard of a local object. If it is not cached, a task rebuilds it, and continues if the caller is cancelled.
+/// Fails if the object cannot be read or has changed.
+pub async fn outboard(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> Result<Outboard, ImportError> {
     loop {
-        if let Some(outboard) = blobs.outboards.get(hash, location.size)? {
+        if let Some(outboard) = store.outboards.get(hash, location.size)? {
             return Ok(outboard);
         }
-        let mut done = rebuild(blobs, location, hash);
-        // The task ends; what it sends is why it has failed.
+        let mut done = rebuild(store, location, hash);
+        // The channel closes when the task ends, and carries its error.
         while done.changed().await.is_ok() {}
         if let Some(diagnostic) = done.borrow().clone() {
-            return Err(ImportError::Again(diagnostic));
+            return Err(ImportError::Rebuild(diagnostic));
         }
-        if blobs.outboards.get(hash, location.size)?.is_none() {
+        if store.outboards.get(hash, location.size)?.is_none() {
             return Err(BucketError::Changed.into());
         }
     }
 }
 
-fn rebuild(blobs: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> watch::Receiver<Option<Diagnostic>> {
-    let mut rebuilding = blobs.lock_rebuilding();
+fn rebuild(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> watch::Receiver<Option<Diagnostic>> {
+    let mut rebuilding = store.lock_rebuilding();
     if let Some(done) = rebuilding.get(&hash) {
         return done.clone();
     }
     let (running, done) = watch::channel(None);
     rebuilding.insert(hash, done.clone());
-    let (blobs, location) = (Arc::clone(blobs), location.clone());
+    let (store, location) = (Arc::clone(store), location.clone());
     // A large object takes minutes, which must not delay a shutdown.
-    blobs.tasks.clone().spawn(blobs.stop.clone().run_until_cancelled_owned(async move {
+    store.tasks.clone().spawn(store.stop.clone().run_until_cancelled_owned(async move {
         debug!(key = %location.key, "hash tree is missing; hashing the object again");
-        if let Ok(_permit) = blobs.may_import(location.size).await {
-            match import(&blobs, &*location.bucket, &location.key, location.size, None, None).await {
+        if let Ok(_permit) = store.import_permit(location.size).await {
+            match import(&store, &*location.bucket, &location.key, location.size, None, None).await {
                 Ok(Imported::Put(put)) if put.hash == hash => {}
                 Ok(_) | Err(ImportError::Bucket(BucketError::Changed)) => {
                     debug!(key = %location.key, "object content has changed");
                 }
                 Err(error) => {
-                    // Whoever waits for it tells.
+                    // A waiting request reports the error itself.
                     if running.receiver_count() == 1 {
                         warn!(
                             code = "object_rehash_failed",
@@ -362,7 +351,7 @@ fn rebuild(blobs: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> wat
                 }
             }
         }
-        blobs.lock_rebuilding().remove(&hash);
+        store.lock_rebuilding().remove(&hash);
         drop(running);
     }));
     done

@@ -1,7 +1,7 @@
-//! Hears what the S3 server tells of changes over NATS, in the shape that MinIO sends.
+//! Receives bucket notifications over NATS, in MinIO's format.
 //!
-//! A notification only makes rhio look at once. Whatever it misses or gets wrong, the next listing finds, but for changes of
-//! tags alone: of these nothing else tells.
+//! A notification only triggers an early listing or check. The next periodic listing finds whatever notifications miss
+//! or get wrong, except changes of tags alone, which no listing shows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use tracing::{debug, warn};
 use crate::objects::context::Context;
 use crate::runtime::supervisor::Job;
 
-/// Longest notification that is read; one about one object has about 1 KiB.
+/// The size limit in bytes. A notification about one object has about 1 KiB.
 const MAX_LEN: usize = 256 * 1024;
-/// Waits before it is subscribed again.
-const RETRY: Duration = Duration::from_secs(5);
+/// The delay before subscribing again, and the interval of checks for a reconnect.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Deserialize)]
 struct Notification {
@@ -51,9 +51,9 @@ struct Key {
     key: String,
 }
 
-/// What a server tells of a bucket.
+/// A change that a notification reports.
 #[derive(Debug, PartialEq, Eq)]
-struct Told {
+struct Change {
     bucket: String,
     /// The object's key, if there is one. Some servers encode it and some do not, so it may be one of two.
     keys: Vec<String>,
@@ -61,7 +61,7 @@ struct Told {
     is_tagging: bool,
 }
 
-impl From<Record> for Told {
+impl From<Record> for Change {
     fn from(record: Record) -> Self {
         let key = record.s3.object.map(|object| object.key);
         let mut keys: Vec<String> = key.iter().filter_map(|key| decoded(key)).chain(key.clone()).collect();
@@ -71,21 +71,20 @@ impl From<Record> for Told {
     }
 }
 
-/// A key that is encoded as forms are.
+/// Decodes a form-encoded key.
 fn decoded(key: &str) -> Option<String> {
     let key = key.replace('+', " ");
     percent_decode_str(&key).decode_utf8().ok().map(|key| key.into_owned())
 }
 
-/// What a notification tells.
-fn read(payload: &[u8]) -> Result<Vec<Told>, String> {
+fn parse(payload: &[u8]) -> Result<Vec<Change>, String> {
     if payload.len() > MAX_LEN {
         return Err(format!("the notification exceeds {MAX_LEN} bytes"));
     }
     let notification: Notification = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
-    let mut told: Vec<Told> = notification.records.into_iter().map(Told::from).collect();
-    told.dedup();
-    Ok(told)
+    let mut changes: Vec<Change> = notification.records.into_iter().map(Change::from).collect();
+    changes.dedup();
+    Ok(changes)
 }
 
 /// Listens until stopped.
@@ -99,12 +98,12 @@ pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> Job {
             };
             match subscribed {
                 Ok(mut messages) => {
-                    let mut tick = tokio::time::interval(RETRY);
+                    let mut tick = tokio::time::interval(RETRY_INTERVAL);
                     loop {
                         tokio::select! {
                             () = stop.cancelled() => return,
                             message = messages.next() => match message {
-                                Some(message) => hear(&cx, &message.payload),
+                                Some(message) => handle(&cx, &message.payload),
                                 None => break,
                             },
                             _ = tick.tick() => {
@@ -127,18 +126,18 @@ pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> Job {
             }
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = tokio::time::sleep(RETRY) => {}
+                () = tokio::time::sleep(RETRY_INTERVAL) => {}
             }
         }
     })
 }
 
-fn hear(cx: &Context, payload: &[u8]) {
-    let told = match read(payload) {
-        Ok(told) => told,
+fn handle(cx: &Context, payload: &[u8]) {
+    let changes = match parse(payload) {
+        Ok(changes) => changes,
         Err(error) => return debug!(%error, "ignoring an invalid bucket notification"),
     };
-    for Told { bucket, keys, is_tagging } in told {
+    for Change { bucket, keys, is_tagging } in changes {
         let Some(publication) = cx.registry.publication(&bucket) else { continue };
         if is_tagging && !keys.is_empty() {
             publication.hint(keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect());
@@ -152,7 +151,7 @@ fn hear(cx: &Context, payload: &[u8]) {
 mod tests {
     use super::*;
 
-    /// As MinIO sends it.
+    /// A notification in MinIO's format.
     fn event(name: &str) -> String {
         let start = format!(r#"{{"EventName": "{name}", "Key": "out/a/b c.txt", "Records": [{{"eventVersion": "2.0","#);
         let about = r#"{"s3SchemaVersion": "1.0", "bucket": {"name": "out", "arn": "arn:aws:s3:::out"},
@@ -160,19 +159,19 @@ mod tests {
         format!(r#"{start} "eventSource": "minio:s3", "eventName": "{name}", "s3": {about}}}]}}"#)
     }
 
-    fn told(keys: &[&str], is_tagging: bool) -> Result<Vec<Told>, String> {
+    fn expected(keys: &[&str], is_tagging: bool) -> Result<Vec<Change>, String> {
         let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-        Ok(vec![Told { bucket: "out".to_owned(), keys, is_tagging }])
+        Ok(vec![Change { bucket: "out".to_owned(), keys, is_tagging }])
     }
 
     #[test]
-    fn a_notification_names_its_bucket_and_what_was_tagged() {
+    fn a_notification_yields_its_bucket_keys_and_whether_tags_changed() {
         let either = ["a/b c.txt", "a%2Fb+c.txt"];
-        assert_eq!(read(event("s3:ObjectCreated:Put").as_bytes()), told(&either, false));
-        assert_eq!(read(event("s3:ObjectCreated:PutTagging").as_bytes()), told(&either, true));
-        assert_eq!(read(event("ObjectTagging:Delete").as_bytes()), told(&either, true));
+        assert_eq!(parse(event("s3:ObjectCreated:Put").as_bytes()), expected(&either, false));
+        assert_eq!(parse(event("s3:ObjectCreated:PutTagging").as_bytes()), expected(&either, true));
+        assert_eq!(parse(event("ObjectTagging:Delete").as_bytes()), expected(&either, true));
         let plain = event("s3:ObjectTagging:Put").replace("a%2Fb+c.txt", "a/b");
-        assert_eq!(read(plain.as_bytes()), told(&["a/b"], true));
-        assert!(read(b"hello").is_err());
+        assert_eq!(parse(plain.as_bytes()), expected(&["a/b"], true));
+        assert!(parse(b"hello").is_err());
     }
 }

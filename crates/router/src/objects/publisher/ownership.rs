@@ -16,7 +16,7 @@ use rhio_nats::state::StateStore;
 
 use crate::objects::bucket::verified::VerifiedVersion;
 
-/// Whose an object is, by its metadata.
+/// An object's origin according to its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ownership {
     Own,

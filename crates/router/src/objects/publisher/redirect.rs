@@ -11,8 +11,8 @@ use crate::objects::publication::BucketPublication;
 use crate::replication::redirect::candidates;
 use crate::runtime::clock::now_millis;
 
-/// What the policy needs to know; `None` while there is no catalog.
-fn facts(
+/// The input of the redirect policy; `None` while there is no catalog.
+fn policy_input(
     cx: &Context,
     publication: &BucketPublication,
     reader: PublicKey,
@@ -30,17 +30,17 @@ fn facts(
 
 /// The replicas that this reader is to fetch objects from, best first.
 pub fn replicas(cx: &Context, publication: &BucketPublication, reader: PublicKey) -> Vec<PublicKey> {
-    let Some((request, readers)) = facts(cx, publication, reader) else { return Vec::new() };
+    let Some((request, readers)) = policy_input(cx, publication, reader) else { return Vec::new() };
     publication.redirects.with(|policy, now| policy.replicas(request, readers, now))
 }
 
 /// Whether to refuse a request for content because replicas serve it.
 pub fn refuses(cx: &Context, publication: &BucketPublication, peer: PublicKey, (hash, size): (BlobHash, u64)) -> bool {
     // Small objects are many, and never refused.
-    let facts = (size >= LARGE_CONTENT).then(|| facts(cx, publication, peer));
-    let Some((request, readers)) = facts.flatten() else { return false };
-    let answer = publication.redirects.with(|policy, now| policy.content(request, (hash, size), readers, now));
-    match answer {
+    let input = (size >= LARGE_CONTENT).then(|| policy_input(cx, publication, peer));
+    let Some((request, readers)) = input.flatten() else { return false };
+    let decision = publication.redirects.with(|policy, now| policy.content(request, (hash, size), readers, now));
+    match decision {
         Content::Redirect if cx.replication.log_throttle.should_log(peer, "object redirected") => info!(
             parent: publication.status.span(),
             code = "object_redirected",
@@ -55,7 +55,7 @@ pub fn refuses(cx: &Context, publication: &BucketPublication, peer: PublicKey, (
         ),
         _ => {}
     }
-    answer == Content::Redirect
+    decision == Content::Redirect
 }
 
 /// Handles a reader's `Seek` for this node's own bucket, by which it reports that no named replica serves it.

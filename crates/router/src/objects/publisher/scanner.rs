@@ -35,7 +35,7 @@ mod metadata_rescan;
 mod requests;
 mod table_listing;
 
-/// The longest sleep. The census counts wall-clock time, which may jump.
+/// The longest sleep. The scheduler counts wall-clock time, which may jump.
 const MAX_SLEEP_MS: u64 = 1_000;
 /// The most skipped entries that a listing reports. It leaves space among the failures for objects.
 const MAX_SKIPPED: usize = 9_000;
@@ -54,7 +54,7 @@ struct Skipped {
 pub struct Scanner<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
-    pub census: ScanScheduler,
+    pub scheduler: ScanScheduler,
     listings: Listings,
     table: Option<TableListing>,
     /// Requests that wait for a slot.
@@ -75,21 +75,20 @@ pub struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    pub fn new(cx: &'a Context, publication: &'a BucketPublication, mut census: ScanScheduler) -> Self {
-        census.set_markers(commit_markers(publication.commit_markers.as_ref()));
+    pub fn new(cx: &'a Context, publication: &'a BucketPublication, mut scheduler: ScanScheduler) -> Self {
+        scheduler.set_markers(commit_markers(publication.commit_markers.as_ref()));
         let listings = Listings::new(cx.poll_interval).with_notifications(cx.has_notifications);
-        let (lanes, requests, rescan, skipped) = Default::default();
         Self {
             cx,
             publication,
-            census,
+            scheduler,
             listings,
             table: None,
-            lanes,
-            requests,
-            rescan,
+            lanes: Default::default(),
+            requests: Default::default(),
+            rescan: Default::default(),
             side_files: Arc::new(SideFiles::new(&cx.store, publication.bucket.name(), &publication.filter.prefix)),
-            skipped,
+            skipped: Default::default(),
             volumes: None,
             unreplicable: 0,
             uncached: BTreeSet::new(),
@@ -99,7 +98,7 @@ impl<'a> Scanner<'a> {
 
     /// The changes that are not in the catalog yet. `None` until the first listing is complete.
     pub fn pending(&self) -> Option<u64> {
-        self.census.pending().map(|pending| pending + self.unreplicable)
+        self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
     pub fn list_now(&mut self) {
@@ -109,9 +108,11 @@ impl<'a> Scanner<'a> {
     /// These objects may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
-            if self.publication.filter.admits(key.as_str()) && !self.publication.is_held(&key) && !self.is_backup(&key)
+            if self.publication.filter.admits(key.as_str())
+                && !self.publication.is_importing(&key)
+                && !self.is_backup(&key)
             {
-                self.census.hint(key);
+                self.scheduler.hint(key);
             }
         }
     }
@@ -139,7 +140,7 @@ impl<'a> Scanner<'a> {
     /// Starts the object requests that are due and have a slot.
     pub fn start_reads(&mut self) {
         let now = now_millis();
-        while let Some(request) = self.census.next(&self.publication.inventory(), now) {
+        while let Some(request) = self.scheduler.next(&self.publication.inventory(), now) {
             self.lanes.add(request);
         }
         while let Some((request, slot)) = self.lanes.next() {
@@ -149,13 +150,14 @@ impl<'a> Scanner<'a> {
             let side_files = Arc::clone(&self.side_files);
             // A commit marker is withdrawn after a `Glance`.
             let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
-                && (self.publication.inventory().holds(request.key()) || self.census.remembered().holds(request.key()));
+                && (self.publication.inventory().holds(request.key())
+                    || self.scheduler.remembered().holds(request.key()));
             let folder = Arc::clone(&self.publication.folder);
             let authors = Arc::clone(&self.publication.foreign_authors);
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
-                    ScanRequest::Read { seen, .. } => Some(store.may_import(seen.size).await),
+                    ScanRequest::Read { seen, .. } => Some(store.import_permit(seen.size).await),
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
@@ -171,7 +173,7 @@ impl<'a> Scanner<'a> {
 
     /// Requests the next listing page, if it is due and the lanes have capacity.
     pub async fn start_listing(&mut self) {
-        if self.census.pending().is_some_and(|pending| pending > 0) {
+        if self.scheduler.pending().is_some_and(|pending| pending > 0) {
             self.listings.on_change();
         }
         self.start_table_listing();
@@ -199,7 +201,7 @@ impl<'a> Scanner<'a> {
     /// Starts the listing that held commit markers and deletes wait for.
     fn start_table_listing(&mut self) {
         let BucketPublication { bucket, filter, .. } = self.publication;
-        let Some(table) = self.census.begin_table_listing(&self.publication.inventory()) else { return };
+        let Some(table) = self.scheduler.begin_table_listing(&self.publication.inventory()) else { return };
         let narrowed = (table.len() > filter.prefix.len()).then(|| self.cx.store.bucket_in(bucket.name(), &table));
         self.table = Some(TableListing::new(narrowed.flatten().unwrap_or_else(|| Arc::clone(bucket))));
     }
@@ -214,20 +216,20 @@ impl<'a> Scanner<'a> {
             }
         };
         for listed in page.objects {
-            if publication.is_held(&listed.key) || self.is_backup(&listed.key) {
+            if publication.is_importing(&listed.key) || self.is_backup(&listed.key) {
                 continue;
             }
-            self.census.see_in_table(&mut publication.inventory_mut(), requests::listed(listed), now_millis());
+            self.scheduler.see_in_table(&mut publication.inventory_mut(), requests::listed(listed), now_millis());
         }
         if page.next.is_none() {
             self.table = None;
-            self.census.end_table_listing();
+            self.scheduler.end_table_listing();
         }
     }
 
     /// Handles the next response, or returns when something is due. Cancel-safe.
     pub async fn advance(&mut self) {
-        let delay = self.census.next_due().map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
+        let delay = self.scheduler.next_due().map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
         let has_capacity = self.lanes.has_capacity();
         tokio::select! {
             biased;
@@ -250,13 +252,13 @@ impl<'a> Scanner<'a> {
         let page = match page {
             Ok(page) => page,
             Err(error) => {
-                self.census.end_listing(&mut publication.inventory_mut(), false, now);
+                self.scheduler.end_listing(&mut publication.inventory_mut(), false, now);
                 return publication.status.waiting((&error).into());
             }
         };
         if let Some(listed) = filter::witness(&publication.filter, &page) {
             // Counted as held, so that it is never read or announced.
-            self.census.see(&mut publication.inventory_mut(), requests::listed(listed), true, now);
+            self.scheduler.see(&mut publication.inventory_mut(), requests::listed(listed), true, now);
         }
         self.skipped.has_side_files |= filter::has_side_files(&page);
         if publication.filter.prefix.is_empty() && (self.skipped.has_side_files || page.next.is_none()) {
@@ -274,10 +276,10 @@ impl<'a> Scanner<'a> {
         for listed in page.objects {
             // What was published before `backup_prefix` was set stays so, or subscribers would delete it.
             let is_backup = self.is_backup(&listed.key) && !inventory.holds(&listed.key);
-            let is_held = is_backup || publication.is_held(&listed.key);
-            self.census.see(&mut inventory, requests::listed(listed), is_held, now);
+            let is_held = is_backup || publication.is_importing(&listed.key);
+            self.scheduler.see(&mut inventory, requests::listed(listed), is_held, now);
         }
-        page.hidden.iter().for_each(|name| self.census.hide(&mut inventory, name));
+        page.hidden.iter().for_each(|name| self.scheduler.hide(&mut inventory, name));
         drop(inventory);
         if page.next.is_none() {
             self.finish_listing();
@@ -288,7 +290,7 @@ impl<'a> Scanner<'a> {
         let BucketPublication { status, failures, unserved, .. } = self.publication;
         let volumes = self.volumes.take();
         let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
-        let ended = self.census.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
+        let ended = self.scheduler.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
         if !is_complete {
             return self.report_replaced();
         }
@@ -304,8 +306,8 @@ impl<'a> Scanner<'a> {
         if let (Some(volumes), ListingOutcome::Gone(gone)) = (volumes, &ended) {
             self.publication.folder.on_listed(volumes, |prefix| {
                 // A new epoch repeats the entries of held deletes, and what is logged during a listing counts as listed.
-                let held = self.census.unread().filter(|(_, reason)| *reason == REASON_REPLACED).map(|(key, _)| key);
-                let mut lacking = gone.iter().chain(self.census.remembered().keys()).chain(held);
+                let held = self.scheduler.unread().filter(|(_, reason)| *reason == REASON_REPLACED).map(|(key, _)| key);
+                let mut lacking = gone.iter().chain(self.scheduler.remembered().keys()).chain(held);
                 lacking.any(|key| key.as_str().starts_with(prefix))
             });
         }
@@ -313,12 +315,12 @@ impl<'a> Scanner<'a> {
         self.unreplicable = missing;
         // In a watched folder, every change of metadata makes a new version.
         self.rescan.is_due = !self.listings.is_watched();
-        if let Some((key, count)) = self.census.version_mismatches() {
+        if let Some((key, count)) = self.scheduler.version_mismatches() {
             let more = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
             let message = format!("listing and GET report different versions of '{key}'{more}; not reading it again");
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectChanging, message));
         }
-        for (key, reason) in self.census.unread().filter(|(_, reason)| *reason != REASON_REPLACED) {
+        for (key, reason) in self.scheduler.unread().filter(|(_, reason)| *reason != REASON_REPLACED) {
             let diagnostic = if self.uncached.contains(key) {
                 Diagnostic::new(ErrorCode::BlobsDir, format!("cannot publish '{key}': {reason}"))
             } else {
@@ -339,7 +341,7 @@ impl<'a> Scanner<'a> {
         unserved.sweep(Instant::now());
         failures.retain(|name| reasons.contains_key(name) || unserved.has(name));
         for (name, diagnostic) in &reasons {
-            if failures.meet(name, diagnostic) {
+            if failures.record(name, diagnostic) {
                 status.diagnostic(diagnostic);
             }
         }
@@ -393,6 +395,6 @@ impl<'a> Scanner<'a> {
             debug!(parent: self.publication.status.span(), %key, %error, "failed to read an object");
             ScanResult::Failed(error.to_string())
         });
-        self.census.on_result(&mut self.publication.inventory_mut(), request, result, (started, now_millis()));
+        self.scheduler.on_result(&mut self.publication.inventory_mut(), request, result, (started, now_millis()));
     }
 }

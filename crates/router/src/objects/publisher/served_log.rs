@@ -1,4 +1,4 @@
-//! Where what a subscriber gets of a bucket's log comes from: the log itself, for its operations say everything.
+//! Serves this node's own catalog to a subscriber. Its operations have no separate payloads.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, ServedLog, bare};
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
 
-/// One subscriber's way through a bucket's log.
+/// One subscriber's view of the catalog.
 pub struct ServedCatalog {
     publication: Arc<BucketPublication>,
     log: LogId,
@@ -27,7 +27,6 @@ pub struct ServedCatalog {
 }
 
 impl ServedCatalog {
-    /// The log with this name.
     pub fn of(cx: &Context, publication: Arc<BucketPublication>, log: LogId) -> Self {
         Self { publication, log, subject: cx.state.own(log) }
     }
@@ -36,7 +35,7 @@ impl ServedCatalog {
 impl ServedLog for ServedCatalog {
     type Watch = watch::Receiver<Option<View>>;
     type PayloadReader = ();
-    /// Catalogs are small, and tell what there is to do: they go with live messages.
+    /// Catalogs are small and precede all transfers, so they have the priority of live messages.
     const PRIORITY: i32 = LIVE_PRIORITY;
     const IS_PRUNED: bool = false;
 
@@ -52,7 +51,7 @@ impl ServedLog for ServedCatalog {
         &self.subject
     }
 
-    /// Whatever it is that this node forgot: a new epoch says everything again.
+    /// A new epoch lists every object again, so no mismatch is permanent.
     fn refuse(&self, _: Mismatch) -> CloseCode {
         CloseCode::Unavailable
     }
@@ -66,11 +65,11 @@ impl ServedLog for ServedCatalog {
     }
 
     fn state_lost(&self) {
-        // It was durable, so the state stream is another one now, or has forgotten it: nothing else would tell as long as
-        // the bucket does not change.
+        // The operation was durable, so the state stream was replaced or has lost it. Nothing else detects that until
+        // the bucket changes.
         if self.publication.view().borrow().as_ref().is_some_and(|now| now.log == self.log) {
             debug!(parent: self.publication.status.span(), "state stream lost the latest catalog entries");
-            self.publication.doubted.notify_one();
+            self.publication.log_lost.notify_one();
         }
     }
 

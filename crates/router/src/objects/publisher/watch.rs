@@ -27,16 +27,13 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(25);
 const REFERRAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves a watch of a bucket until the subscriber leaves.
-///
-/// # Errors
-/// When the stream breaks, or the subscriber does not read.
 pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
     let publication = cx.registry.publication(bucket);
     let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
-        for charter in cx.replication.grants.ended(&Interest::Bucket(bucket.to_owned()), &peer) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(charter.raw().clone())))
+        for grant in cx.replication.grants.ended(&Interest::Bucket(bucket.to_owned()), &peer) {
+            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;
         }
         refuse(cx, &mut incoming.writer, peer, bucket).await?;
@@ -62,33 +59,35 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
             return Ok(());
         }
         grants.borrow_and_update();
-        let charter = cx.replication.grants.get(cx.me, offer.clone());
-        if let Some(charter) = charter.filter(|charter| sent_grant.as_ref() != Some(charter)) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(charter.raw().clone())))
+        let grant = cx.replication.grants.get(cx.me, offer.clone());
+        if let Some(grant) = grant.filter(|grant| sent_grant.as_ref() != Some(grant)) {
+            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;
-            sent_grant = Some(charter);
+            sent_grant = Some(grant);
         }
         if Instant::now() >= next_referral {
             next_referral = Instant::now() + REFERRAL_INTERVAL;
-            let mut named = redirect::replicas(cx, &publication, peer);
-            named.truncate(MAX_REFERRED);
-            introduce(&cx.replication, &mut incoming, &publication.readership, &named, &mut introduced).await?;
-            if named != referred {
+            let mut replicas = redirect::replicas(cx, &publication, peer);
+            replicas.truncate(MAX_REFERRED);
+            introduce(&cx.replication, &mut incoming, &publication.readership, &replicas, &mut introduced).await?;
+            if replicas != referred {
                 if referred.is_empty() {
                     info!(
                         parent: publication.status.span(),
                         code = "subscriber_redirected",
                         peer = %peer,
-                        replicas = named.len(),
+                        replicas = replicas.len(),
                         "publication is at 'max_direct'; redirected a subscriber to replicas"
                     );
                 }
-                within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Referral(named.clone()))).await?;
+                within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Referral(replicas.clone())))
+                    .await?;
                 // A referral takes effect with the next list of logs.
-                (referred, sent_logs) = (named, None);
+                referred = replicas;
+                sent_logs = None;
             }
         }
-        // None while the log can't be written.
+        // Empty while the catalog cannot be written.
         let states: Vec<LogState> = views.borrow_and_update().iter().map(View::state).collect();
         if sent_logs.as_ref() != Some(&states) {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(states.clone()))).await?;
@@ -123,7 +122,7 @@ async fn refuse(cx: &Context, writer: &mut FrameWriter, peer: PublicKey, bucket:
              allow it, publish the bucket and add the peer's public key to 'nodes' or to the publication's 'allow'"
         );
     }
-    // Whether there is such a bucket is nobody's business who may not read it.
+    // The refusal does not disclose whether the bucket exists.
     let reason = format!(
         "bucket '{bucket}' is not published for {peer}; the author must publish it and add this key to 'nodes' or \
          'allow'"

@@ -43,38 +43,38 @@ impl Worker for BucketPublisher {
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
         let (cx, publication) = (&*self.cx, &*self.publication);
-        let (mut catalog, census) = CatalogWriter::recover(cx, publication, self.recovery).await?;
+        let (mut catalog, scheduler) = CatalogWriter::recover(cx, publication, self.recovery).await?;
         if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
             let folder = folder.with_prefix(&publication.filter.prefix);
             publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), catalog.oldest_epoch()).await?;
         }
         cx.validation.catalog_loaded();
-        let mut scanner = Scanner::new(cx, publication, census);
+        let mut scanner = Scanner::new(cx, publication, scheduler);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             publication.folder.save(&cx.state, &publication.status).await?;
-            catalog.show(scanner.pending());
+            catalog.update_view(scanner.pending());
             scanner.start_reads();
-            catalog.flush(&mut scanner.census);
+            catalog.flush(&mut scanner.scheduler);
             scanner.start_listing().await;
             tokio::select! {
                 biased;
-                appended = catalog.appended() => catalog.commit(appended, &mut scanner.census).await?,
-                () = publication.doubted.notified() => {
-                    return Err(PublishError::Doubt("a subscriber has catalog entries that this node has lost"));
+                appended = catalog.appended() => catalog.commit(appended, &mut scanner.scheduler).await?,
+                () = publication.log_lost.notified() => {
+                    return Err(PublishError::LogUncertain("a subscriber has catalog entries that this node has lost"));
                 }
                 () = publication.hinted.notified() => scanner.hint(publication.take_hints()),
                 Some(request) = self.requests.recv() => match request {
-                    Request::Announce(put, done) => catalog.announce(&mut scanner.census, put, done),
-                    Request::Look => scanner.list_now(),
+                    Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
+                    Request::List => scanner.list_now(),
                     Request::Check(keys) => scanner.hint(keys),
-                    Request::Doubt(key) => scanner.census.rehash(&publication.inventory(), &key),
+                    Request::Rehash(key) => scanner.scheduler.rehash(&publication.inventory(), &key),
                 },
                 () = scanner.advance() => {}
                 _ = tick.tick() => {
                     catalog.check_server()?;
-                    cx.store.fresh.sweep();
+                    cx.store.content_cache.sweep();
                     scanner.rescan_metadata();
                     scanner.check_returned();
                 }
@@ -83,13 +83,13 @@ impl Worker for BucketPublisher {
     }
 
     fn suspend(&self) {
-        self.publication.hide();
+        self.publication.clear_view();
     }
 
     fn classify_error(&mut self, failure: &PublishError) -> RetryAction {
         self.recovery = Recovery::Resume;
         match failure {
-            PublishError::Doubt(reason) => {
+            PublishError::LogUncertain(reason) => {
                 info!(
                     parent: self.publication.status.span(),
                     code = "catalog_restarting",

@@ -132,7 +132,8 @@ impl Buffer {
     }
 
     /// Removes a reader, and cancels what no other reader needs.
-    pub fn leave(&mut self, ReaderId(id, reader): &ReaderId) {
+    pub fn leave(&mut self, reader: &ReaderId) {
+        let ReaderId(id, reader) = reader;
         let Some(Content { segments, readers, download, .. }) = self.contents.get_mut(id) else { return };
         if readers.remove(reader).is_some_and(|cursor| cursor.left.is_empty()) {
             download.completed();
@@ -157,11 +158,12 @@ impl Buffer {
         let len = piece.as_ref().map_or(0, |piece| piece.len() as u64);
         cursor.left.start += len;
         cursor.window.consumed(len, now);
-        (cursor.ahead, cursor.polled) = (cursor.window.bytes().min(MAX_AHEAD / (others as u64 + 1)), now);
+        cursor.ahead = cursor.window.bytes().min(MAX_AHEAD / (others as u64 + 1));
+        cursor.polled = now;
 
         let mut is_full = false;
         while let Some((range, need)) = self.contents.get(&id.0).and_then(|content| content.missing(id.1)) {
-            if !self.make_room(cost(&range), need, now) {
+            if !self.evict_for(cost(&range), need, now) {
                 is_full = need == Need::Now;
                 break;
             }
@@ -175,7 +177,7 @@ impl Buffer {
     }
 
     /// Evicts segments that are needed less than `need`, oldest first, until `bytes` fit. Returns whether they do.
-    fn make_room(&mut self, bytes: u64, need: Need, now: Instant) -> bool {
+    fn evict_for(&mut self, bytes: u64, need: Need, now: Instant) -> bool {
         loop {
             let all = || self.contents.iter().flat_map(|(id, of)| of.segments.values().map(move |one| (id, of, one)));
             if all().map(|(.., segment)| cost(&segment.range)).sum::<u64>() + bytes <= MAX_BYTES {

@@ -72,8 +72,15 @@ struct Ranking {
 
 impl SharedDownload {
     pub fn new(cx: Arc<Context>, wanted: Wanted, len: u64) -> Self {
-        let (location, ranking, meter, changed) = Default::default();
-        Self { cx, wanted, len, location, ranking, meter, changed }
+        Self {
+            cx,
+            wanted,
+            len,
+            location: Default::default(),
+            ranking: Default::default(),
+            meter: Default::default(),
+            changed: Default::default(),
+        }
     }
 
     pub fn wanted(&self) -> &Wanted {
@@ -131,7 +138,7 @@ impl SharedDownload {
         subscriptions
     }
 
-    /// Whether the author refuses this node. Replicas may not know that yet, so they are not asked.
+    /// Whether the author refuses this node. Replicas may not know that yet, so they are not used either.
     pub fn is_denied(&self) -> bool {
         let (links, author) = (&self.cx.replication.links, &self.wanted.author);
         let is_refused = |one: &Arc<BucketSubscription>| one.status.is_denied();
@@ -144,9 +151,10 @@ impl SharedDownload {
         let (links, subscriptions) = (&cx.replication.links, self.subscriptions());
         let mut peers = if self.is_denied() { BTreeSet::new() } else { possible_replicas(&cx.replication, *author) };
         peers.extend((*author != cx.me).then_some(*author));
-        let mut holders =
+        let mut replicas =
             cx.replication.gossip.advertiser().map(|advertiser| advertiser.replicas(author)).unwrap_or_default();
-        holders.extend(subscriptions.iter().filter_map(|one| one.shard()).flat_map(|shard| shard.owners(key.as_str())));
+        replicas
+            .extend(subscriptions.iter().filter_map(|one| one.shard()).flat_map(|shard| shard.owners(key.as_str())));
 
         let ranking = self.ranking.lock();
         let rank = |provider: &Provider| {
@@ -160,7 +168,7 @@ impl SharedDownload {
                 Some(peer) if peer == author => 3,
                 Some(_) => 4,
             };
-            let tie = provider.map(|peer| (!holders.contains(&peer), distance(&cx.me, &peer)));
+            let tie = provider.map(|peer| (!replicas.contains(&peer), distance(&cx.me, &peer)));
             (ranking.failed.contains(provider), order, tie)
         };
         let all = is_local.then_some(None).into_iter().chain(peers.into_iter().map(Some));
@@ -205,7 +213,7 @@ impl SharedDownload {
             let reason = format!("access denied: {} does not publish bucket '{bucket}' to this node", name(author));
             return CommandError::new(ErrorKind::Forbidden, reason);
         }
-        summarize((key.as_str(), *author), failures, name)
+        summarize(key.as_str(), *author, failures, name)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Why a source did not deliver, and what the user is told once none does.
+//! Why a source did not deliver a range, and the error that the user gets once all have failed.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::fetch::FetchError;
@@ -63,7 +63,8 @@ impl From<WriteError> for Failure {
 
 /// The error for an object that every source has failed to deliver. `None` stands for the local bucket.
 pub fn summarize(
-    (key, author): (&str, PublicKey),
+    key: &str,
+    author: PublicKey,
     failures: &[(Option<PublicKey>, Failure)],
     name: impl Fn(&PublicKey) -> String,
 ) -> CommandError {

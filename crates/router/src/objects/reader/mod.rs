@@ -2,7 +2,7 @@
 //!
 //! Content is fetched in segments, each by a task that drains its source into the shared [`buffer`]. So a slow client never
 //! holds a stream, a flow-control window or a provider's permit, and readers of the same content share its segments.
-//! Reads that ask for it also use the [`cache`], which outlives them.
+//! A read can also use the [`cache`], which outlives it.
 
 use std::ops::Range;
 use std::sync::Arc;

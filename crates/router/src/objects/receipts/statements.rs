@@ -1,4 +1,5 @@
-//! Posts what a bucket subscription stores, for signing, and runs its audits.
+//! Reports which catalog entries a subscription has stored, so that the node signs receipts for them, and runs the
+//! subscription's audits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tracing::debug;
 use super::audit;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::subscription::queries::Held;
+use crate::objects::subscription::queries::StoredEntries;
 use crate::objects::writer::same_bucket;
 use crate::replication::audit_queue::respond;
 use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};
@@ -23,7 +24,8 @@ use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE
 /// The pause after a scan of the changed objects, as a multiple of its duration. Replication waits during a scan.
 const SCAN_PAUSE: u32 = 20;
 /// The pause after a round of audits equals its duration, within these bounds.
-const AUDIT_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+const MIN_AUDIT_PAUSE: Duration = Duration::from_millis(100);
+const MAX_AUDIT_PAUSE: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How many lost keys the record names. Their content is checked after a restart.
 const MAX_RECORDED: usize = 100;
@@ -96,7 +98,7 @@ impl Task<'_> {
         let (posting, subscription) = (self.posting.lock().await, self.subscription);
         let held = timeout(RECOVERY_GRACE, subscription.queries.held(Arc::clone(&subscription.losses))).await;
         let is_copy = !same_bucket::is_detected(subscription);
-        let statement = |Held { log, head, entries }| Statement {
+        let statement = |StoredEntries { log, head, entries }| Statement {
             log,
             head: Some(head),
             scope: Scope::Objects,
@@ -145,7 +147,7 @@ impl Task<'_> {
                 respond(requesters, &outcome);
             }
             let is_done = self.record(&mut recorded).await && losses.keys().suspects.is_empty();
-            sleep(started.elapsed().clamp(AUDIT_PAUSE.0, AUDIT_PAUSE.1)).await;
+            sleep(started.elapsed().clamp(MIN_AUDIT_PAUSE, MAX_AUDIT_PAUSE)).await;
             if is_done {
                 losses.changed.notified().await;
             } else {

@@ -1,4 +1,4 @@
-//! Compares the objects of a published bucket with its readers' receipts.
+//! `rhio wait` for buckets: compares the objects under a prefix with the subscribers' receipts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,19 +99,18 @@ impl BucketWait {
         let position = publication.inventory().position();
         let seeded = position.filter(|position| cursor.as_ref().is_some_and(|cursor| cursor.log == position.log));
         let source = cx.store.buckets().find_in(bucket, prefix).map_err(|error| anyhow!("{error}"))?;
-        let (barrier, unknown, chain, memory) = Default::default();
         let now = Instant::now();
         let mut wait = Self {
             bucket: bucket.to_owned(),
-            barrier,
-            unknown,
+            barrier: Default::default(),
+            unknown: Default::default(),
             cursor,
             seeded,
             has_requested_listing: false,
-            chain,
+            chain: Default::default(),
             listed_at: now,
             probed_at: now,
-            memory,
+            memory: Default::default(),
         };
         let mut token = None;
         loop {
@@ -283,7 +282,7 @@ impl BucketWait {
         Ok(())
     }
 
-    /// Finds out about objects that the catalog still lacks: they may be other authors', replaced or deleted.
+    /// Resolves the objects that the catalog still lacks: they may be other authors', replaced or deleted.
     async fn resolve(&mut self, publication: &BucketPublication) -> Result<()> {
         self.unknown.retain(|object| self.barrier.is_unresolved(&object.key));
         if publication.inventory().foreign_count() > 0 {

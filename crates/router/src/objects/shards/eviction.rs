@@ -1,4 +1,4 @@
-//! Deletes one copy that its owners have confirmed.
+//! Deletes a shard member's surplus copy of an object, once the object's owners have confirmed theirs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,10 +109,10 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) 
     if !round.may_delete(generation(subscription)) {
         return Err(WriteError::Superseded);
     }
-    deleting.may_land = true;
+    deleting.may_apply = true;
     let deleted = timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::Cause::Handover, stop)).await;
     let deleted = deleted.map_err(|_| WriteError::Retry("timeout"))?;
-    deleting.may_land = matches!(deleted, Err(WriteError::Bucket(BucketError::Unavailable { .. })));
+    deleting.may_apply = matches!(deleted, Err(WriteError::Bucket(BucketError::Unavailable { .. })));
     // A copy that is still there has to stay available to its owners. A new configuration may have found it in between.
     for current in cx.registry.subscriptions() {
         let is_same = current.bucket.name() == subscription.bucket.name()

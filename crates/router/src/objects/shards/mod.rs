@@ -1,7 +1,7 @@
 //! Hands over the copies that a shard member stores but does not own. [`rhio_core::objects::shard::handover`] decides.
 //!
-//! The [`worker`] finds them, asks their [`owners`], and has each confirmed one [evicted](eviction). The [`server`] is the
-//! owner's side.
+//! The [`worker`] finds them, has their [`owners`] verify theirs, and [evicts](eviction) each confirmed one. The
+//! [`server`] is the owner's side.
 
 mod eviction;
 mod owners;

@@ -55,11 +55,11 @@ fn max_tracked() -> usize {
     failpoint::setting("RHIO_TEST_TRACKED_COPIES").map_or(MAX_TRACKED, |max| max as usize)
 }
 
-/// When a new subscription may list its bucket. To be called while the registry still has the one that it replaces, whose
-/// last writes may land after it has stopped.
+/// When a new subscription may list its bucket. Call it while the registry still has the subscription that it replaces,
+/// whose last writes may take effect after it has stopped.
 pub fn start_time(cx: &Context, subscription: &BucketSubscription) -> Instant {
     let was_writing = |old: &Arc<BucketSubscription>| {
-        old.stop.is_cancelled() && old.bucket.name() == subscription.bucket.name() && old.lack.borrow().objects > 0
+        old.stop.is_cancelled() && old.bucket.name() == subscription.bucket.name() && old.backlog.borrow().objects > 0
     };
     Instant::now() + if cx.registry.subscriptions().iter().any(was_writing) { DRAIN_TIMEOUT } else { Duration::ZERO }
 }
@@ -126,18 +126,17 @@ struct Handover<'a> {
 
 impl<'a> Handover<'a> {
     fn new(destination: &'a Arc<Destination>, shard: Shard, generation: u64) -> Self {
-        let (pass, untracked, unlisted, has_unlisted, awaits_catalog, probed) = Default::default();
         let last_progress = Instant::now();
         Self {
             destination,
             shard,
             generation,
-            pass,
-            untracked,
-            unlisted,
-            has_unlisted,
-            awaits_catalog,
-            probed,
+            pass: Default::default(),
+            untracked: Default::default(),
+            unlisted: Default::default(),
+            has_unlisted: false,
+            awaits_catalog: false,
+            probed: Default::default(),
             last_progress,
         }
     }
@@ -152,8 +151,8 @@ impl<'a> Handover<'a> {
                 caught_up.borrow_and_update();
                 list_at = match self.list().await {
                     Ok(()) => (!self.untracked.0.is_empty()).then(|| Instant::now() + MAX_BUCKET_BACKOFF),
-                    Err(obstacle) => {
-                        self.pass.reasons.add(&obstacle, 0);
+                    Err(reason) => {
+                        self.pass.reasons.add(&reason, 0);
                         Some(Instant::now())
                     }
                 };
@@ -234,7 +233,11 @@ impl<'a> Handover<'a> {
         let failure = |error: BucketError| {
             Diagnostic::from(&error).with_message(format!("failed to find the copies to hand over: {error}"))
         };
-        (self.untracked, self.unlisted, self.has_unlisted, self.awaits_catalog, self.probed) = Default::default();
+        self.untracked = Reasons::default();
+        self.unlisted = Unlisted::default();
+        self.has_unlisted = false;
+        self.awaits_catalog = false;
+        self.probed.clear();
         self.pass.is_partial = true;
         let mut token = None;
         loop {
@@ -286,18 +289,18 @@ impl<'a> Handover<'a> {
         found.iter().flatten().for_each(|key| self.unlisted.add(key));
     }
 
-    /// Asks the owners, and deletes the copies that all of them confirm.
+    /// Requests the owners' verdicts, and deletes the copies that all of them confirm.
     async fn hand_over(&mut self, mut attempts: Vec<Attempt>) {
         let destination = self.destination;
         owners::ask(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), false).await;
         let mut ready: Vec<_> = attempts.iter_mut().filter(|attempt| attempt.round.is_ready()).collect();
-        if let Err(obstacle) = self.verify(&mut ready).await {
-            ready.iter_mut().for_each(|attempt| attempt.block(obstacle.clone()));
+        if let Err(reason) = self.verify(&mut ready).await {
+            ready.iter_mut().for_each(|attempt| attempt.block(reason.clone()));
         }
         let evict = |Attempt { key, round, obstacle, .. }| async move {
             let was_ready = round.is_ready();
             let outcome = match obstacle {
-                Some(obstacle) => Err(obstacle),
+                Some(reason) => Err(reason),
                 None => eviction::evict(Arc::clone(destination), key.clone(), round).await,
             };
             (key, was_ready, outcome)
@@ -306,14 +309,17 @@ impl<'a> Handover<'a> {
         for (key, was_ready, outcome) in outcomes {
             match outcome {
                 Ok(false) => {}
-                Ok(true) => (self.pass.deleted, self.last_progress) = (self.pass.deleted + 1, Instant::now()),
-                Err(obstacle) => {
-                    self.pass.is_costly |= match obstacle.cause() {
+                Ok(true) => {
+                    self.pass.deleted += 1;
+                    self.last_progress = Instant::now();
+                }
+                Err(reason) => {
+                    self.pass.is_costly |= match reason.cause() {
                         ErrorCode::ShardCopyLost | ErrorCode::ShardSameBucket => true,
                         ErrorCode::ShardUnreachable | ErrorCode::ShardPaused | ErrorCode::PeerUnavailable => false,
                         _ => was_ready,
                     };
-                    self.postpone(key, &obstacle);
+                    self.postpone(key, &reason);
                 }
             }
         }
@@ -322,9 +328,9 @@ impl<'a> Handover<'a> {
     /// Starts the rounds. A key that the catalog lacks is left alone: the owners cannot fetch it, so this may be its last copy.
     async fn begin(&mut self, keys: Vec<ObjectKey>) -> Vec<Attempt> {
         let Destination { cx, subscription, .. } = &**self.destination;
-        let asked = keys.clone();
+        let queried = keys.clone();
         let current = move |plan: &TransferPlan| {
-            let hashes: Vec<_> = asked.iter().map(|key| Some(plan.live_object(key)?.known?.hash())).collect();
+            let hashes: Vec<_> = queried.iter().map(|key| Some(plan.live_object(key)?.known?.hash())).collect();
             (hashes, plan.is_complete())
         };
         let Ok(Some((hashes, is_complete))) = timeout(RESPONSE_TIMEOUT, subscription.queries.read(current)).await

@@ -31,10 +31,7 @@ pub struct BucketUse {
 }
 
 impl Buckets {
-    /// Prepares the client without sending a request.
-    ///
-    /// # Errors
-    /// As [`server`].
+    /// Creates the client without sending a request. Fails as [`server`] does.
     pub fn open(s3: Option<&router::S3>) -> Result<Self> {
         let backend = |s3: &router::S3| match &s3.endpoint {
             router::S3Endpoint::Folder(path) => Ok(Backend::Folder(FolderRoot::open(path))),
@@ -43,7 +40,6 @@ impl Buckets {
         s3.map(backend).transpose().map(Self)
     }
 
-    /// Whether the buckets are folders.
     pub(crate) fn are_folders(&self) -> bool {
         matches!(self.0, Some(Backend::Folder(_)))
     }
@@ -56,18 +52,12 @@ impl Buckets {
         }
     }
 
-    /// A bucket, which need not exist.
-    ///
-    /// # Errors
-    /// When the configuration has no `s3`, or the name is invalid.
+    /// A bucket, which need not exist. Fails if the configuration has no `s3`, or the name is invalid.
     pub fn find(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         self.find_in(name, "")
     }
 
-    /// A bucket whose listings, checks and probes stay below a prefix.
-    ///
-    /// # Errors
-    /// As [`Buckets::find`].
+    /// Like [`find`](Self::find), with listings, checks and probes limited to a prefix.
     pub fn find_in(&self, name: &str, prefix: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         let invalid = |error: &dyn std::error::Error| Diagnostic::new(ErrorCode::BucketName, error.to_string());
         Ok(match &self.0 {
@@ -83,10 +73,7 @@ impl Buckets {
     }
 
     /// Checks that a bucket can be listed, and a folder written, as its uses need. An S3 bucket that was listed within
-    /// `max_age` costs no request; with `None`, earlier results count for nothing.
-    ///
-    /// # Errors
-    /// The first failure.
+    /// `max_age` costs no request; `None` ignores earlier results.
     pub async fn check(&self, name: &str, uses: &[BucketUse], max_age: Option<Duration>) -> Result<(), Diagnostic> {
         let count = match self.listing_age(name).zip(max_age) {
             Some((age, max_age)) if age < max_age => 0,
@@ -141,10 +128,8 @@ impl super::ObjectStore {
     }
 }
 
-/// The S3 server at an endpoint, with everything else as configured. Nothing is asked of it yet.
-///
-/// # Errors
-/// When a file that the configuration names can't be read, or the endpoint makes no sense.
+/// Creates the client for an endpoint, with the other settings from `s3`, and sends no request. Fails if `s3.ca` cannot
+/// be read, or the endpoint is invalid.
 pub fn server(s3: &router::S3, endpoint: &str) -> Result<S3Server> {
     let ca_pem = s3
         .ca

@@ -1,9 +1,8 @@
-//! Whether an object was read as its bucket has it. Most servers name a version by the MD5 of its content. What a server, a
-//! disk or a proxy gives wrongly for a moment would be signed otherwise, and then everybody would have it, verified.
+//! Detects a corrupt read by comparing the content's MD5 with its ETag. Otherwise a transient fault of a server, disk
+//! or proxy would be signed, and replicated as verified content.
 //!
-//! Some name a version by another sum that looks the same, all of them or those of some objects (encrypted ones, say). So a
-//! name that does not fit says something only in a bucket where another did; and content that is the same a minute later is
-//! what the bucket has.
+//! Some ETags look like an MD5 and are not, on some servers or for encrypted objects. So a mismatch counts only in a
+//! bucket where another ETag has matched, and content that is unchanged a minute later is accepted.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,55 +11,56 @@ use parking_lot::Mutex;
 use rhio_core::id::BlobHash;
 use tokio::time::Instant;
 
-/// How long content must stay the same before it is taken against the name of its version.
-const SURE: Duration = Duration::from_secs(60);
-/// Objects of one bucket that are doubted; any further one is believed.
-const MAX_DOUBTED: usize = 1000;
+/// How long content must be unchanged to be accepted despite a mismatch.
+const STABLE_PERIOD: Duration = Duration::from_secs(60);
+/// The most mismatches that are tracked per bucket. Further ones are accepted.
+const MAX_MISMATCHES: usize = 1000;
 
-/// What is known of each bucket.
+/// By bucket name.
 #[derive(Debug, Default)]
-pub struct Checksums(Mutex<HashMap<String, Known>>);
+pub struct Checksums(Mutex<HashMap<String, BucketState>>);
 
 #[derive(Debug, Default)]
-struct Known {
-    /// A name was the sum of its content.
-    has_fitted: bool,
-    /// Versions whose names do not fit: their content, and when it was read first.
-    doubted: HashMap<String, (BlobHash, Instant)>,
+struct BucketState {
+    /// An ETag of this bucket has been the MD5 of its content.
+    has_md5_etags: bool,
+    /// The versions whose ETags do not match, each with its content hash and the time of its first read.
+    mismatches: HashMap<String, (BlobHash, Instant)>,
 }
 
 impl Checksums {
-    /// Whether content is to be believed. `version` names key and version; `fits`: whether that is the content's sum, where it
-    /// looks like one.
-    pub fn believes(
+    /// Whether to accept a read. `version` identifies the key and the ETag. `md5_matches` is `None` if the ETag is no
+    /// MD5.
+    pub fn accepts(
         &self,
-        (bucket, version): (&str, &str),
+        bucket: &str,
+        version: &str,
         content: BlobHash,
-        fits: Option<bool>,
+        md5_matches: Option<bool>,
         now: Instant,
     ) -> bool {
-        let Some(fits) = fits else { return true };
+        let Some(md5_matches) = md5_matches else { return true };
         let mut all = self.0.lock();
-        let known = all.entry(bucket.to_owned()).or_default();
-        if fits {
-            known.has_fitted = true;
-            known.doubted.remove(version);
+        let state = all.entry(bucket.to_owned()).or_default();
+        if md5_matches {
+            state.has_md5_etags = true;
+            state.mismatches.remove(version);
             return true;
         }
-        if !known.has_fitted {
+        if !state.has_md5_etags {
             return true;
         }
-        match known.doubted.get(version) {
+        match state.mismatches.get(version) {
             Some((before, since)) if *before == content => {
-                let is_sure = now.saturating_duration_since(*since) >= SURE;
-                if is_sure {
-                    known.doubted.remove(version);
+                let is_stable = now.saturating_duration_since(*since) >= STABLE_PERIOD;
+                if is_stable {
+                    state.mismatches.remove(version);
                 }
-                is_sure
+                is_stable
             }
-            None if known.doubted.len() >= MAX_DOUBTED => true,
+            None if state.mismatches.len() >= MAX_MISMATCHES => true,
             _ => {
-                known.doubted.insert(version.to_owned(), (content, now));
+                state.mismatches.insert(version.to_owned(), (content, now));
                 false
             }
         }
@@ -72,19 +72,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn content_that_does_not_fit_its_name_is_believed_when_it_stays_the_same() {
-        let (sums, begun) = (Checksums::default(), Instant::now());
-        let believes = |seconds: u64, version, fill, fits| {
-            let now = begun + Duration::from_secs(seconds);
-            sums.believes(("b", version), BlobHash::from_bytes([fill; 32]), fits, now)
+    fn an_etag_mismatch_is_accepted_once_the_content_is_stable() {
+        let (checksums, start) = (Checksums::default(), Instant::now());
+        let accepts = |seconds: u64, version, fill, md5_matches| {
+            let now = start + Duration::from_secs(seconds);
+            checksums.accepts("b", version, BlobHash::from_bytes([fill; 32]), md5_matches, now)
         };
-        assert!(believes(0, "a 1", 1, None));
-        assert!(believes(0, "a 1", 1, Some(false)), "its names may never be sums");
-        assert!(believes(0, "a 2", 2, Some(true)));
-        assert!(!believes(0, "a 3", 3, Some(false)));
-        assert!(!believes(50, "a 3", 4, Some(false)), "another each time");
-        assert!(!believes(100, "a 3", 4, Some(false)));
-        assert!(believes(110, "a 3", 4, Some(false)));
-        assert!(sums.believes(("other", "a 3"), BlobHash::from_bytes([3; 32]), Some(false), begun));
+        assert!(accepts(0, "a 1", 1, None));
+        assert!(accepts(0, "a 1", 1, Some(false)), "its ETags may not be MD5s");
+        assert!(accepts(0, "a 2", 2, Some(true)));
+        assert!(!accepts(0, "a 3", 3, Some(false)));
+        assert!(!accepts(50, "a 3", 4, Some(false)), "the content differs between reads");
+        assert!(!accepts(100, "a 3", 4, Some(false)));
+        assert!(accepts(110, "a 3", 4, Some(false)));
+        assert!(checksums.accepts("other", "a 3", BlobHash::from_bytes([3; 32]), Some(false), start));
     }
 }

@@ -1,7 +1,7 @@
-//! Content that was just hashed and stays in memory until it is sent: a new object is read once.
+//! Keeps content in memory between hashing and sending, so that a new object is read from its bucket only once.
 //!
-//! It is bounded. Where it is full, reading waits a moment for somebody to fetch, and then as long as they do; without them it
-//! goes on, and what is read then is read again when somebody wants it.
+//! A full cache applies backpressure to hashing for as long as subscribers are fetching. If none is, hashing bypasses
+//! the cache, and the object is read again when it is requested.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,138 +14,136 @@ use rhio_core::id::BlobHash;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// KiB of content that are kept.
-const ROOM_KIB: usize = 64 * 1024;
-/// KiB that an object counts for at least. Small ones are read faster than they are written: of more than a thousand, the last
-/// would be gone again before their turn came.
-const LEAST_KIB: u32 = 64;
-/// Objects up to this size are kept.
-pub const LARGEST: u64 = 24 << 20;
-/// How long content is kept that nobody fetches. Whoever fetches slowly holds up reading by no more than that for all that
-/// is kept.
-const KEPT: Duration = Duration::from_secs(5);
-/// The same when one reader has had it and there is no room: a slow one must not hold up a fast one.
-const KEPT_FOR_OTHERS: Duration = Duration::from_secs(1);
-/// How long reading waits for room while nothing is kept or fetched. Readers hear of an object when its hash is durable, and
-/// one of 20 MiB may take half a second on its way.
-const STANDSTILL: Duration = Duration::from_secs(1);
+const CAPACITY_KIB: usize = 64 * 1024;
+/// The minimum charge for an object. Small objects are read faster than they are written, so with over a thousand
+/// entries the last would expire before they are requested.
+const MIN_ENTRY_KIB: u32 = 64;
+/// Larger objects bypass the cache.
+pub const MAX_OBJECT_SIZE: u64 = 24 << 20;
+/// How long an entry stays. It bounds how long a slow subscriber delays the hashing of one full cache.
+const TTL: Duration = Duration::from_secs(5);
+/// The same if the cache is full and one subscriber has the content: a slow subscriber must not delay a fast one.
+const SENT_TTL: Duration = Duration::from_secs(1);
+/// How long hashing waits for capacity without any cache activity. Subscribers learn of an object once its hash is
+/// durable, and sending 20 MiB may take half a second.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Room for content. It is free again when the last one who has the content lets go of it.
+/// Capacity for one object. It is released when the entry and all transfers of it are gone.
 #[derive(Debug)]
-pub struct Room {
+pub struct Reservation {
     _permit: OwnedSemaphorePermit,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct Entry {
     content: Arc<InMemory>,
     since: Instant,
-    /// Bytes that were sent of it.
+    /// Bytes sent, summed over all subscribers.
     sent: u64,
-    room: Arc<Room>,
+    reservation: Arc<Reservation>,
 }
 
-/// All that is kept.
 #[derive(Debug)]
 pub struct ContentCache {
-    room: Arc<Semaphore>,
-    kept: Mutex<HashMap<BlobHash, Kept>>,
-    /// When something was taken in or fetched last.
-    moved: Mutex<Option<Instant>>,
-    /// Nobody has fetched what was kept before, nor anything else since.
+    capacity: Arc<Semaphore>,
+    entries: Mutex<HashMap<BlobHash, Entry>>,
+    /// The time of the last insert or fetch.
+    last_activity: Mutex<Option<Instant>>,
+    /// Entries have expired without a fetch, and no content has been requested since.
     is_idle: AtomicBool,
 }
 
 impl Default for ContentCache {
     fn default() -> Self {
         Self {
-            room: Arc::new(Semaphore::new(ROOM_KIB)),
-            kept: Mutex::default(),
-            moved: Mutex::default(),
+            capacity: Arc::new(Semaphore::new(CAPACITY_KIB)),
+            entries: Mutex::default(),
+            last_activity: Mutex::default(),
             is_idle: AtomicBool::new(false),
         }
     }
 }
 
 impl ContentCache {
-    fn moves(&self) {
-        *self.moved.lock() = Some(Instant::now());
+    fn touch(&self) {
+        *self.last_activity.lock() = Some(Instant::now());
     }
 
-    /// How long reading may still wait for something to move.
-    fn patience(&self) -> Duration {
-        let moved = *self.moved.lock();
-        moved.map_or(Duration::ZERO, |at| STANDSTILL.saturating_sub(at.elapsed()))
+    /// How much longer hashing may wait without cache activity.
+    fn remaining_wait(&self) -> Duration {
+        let last_activity = *self.last_activity.lock();
+        last_activity.map_or(Duration::ZERO, |at| IDLE_TIMEOUT.saturating_sub(at.elapsed()))
     }
 
-    /// Room for an object of this size. Waits as long as others make room; `None` when there is none, or nobody fetches.
-    pub async fn room(&self, size: u64) -> Option<Room> {
-        if size == 0 || size > LARGEST || self.is_idle.load(Ordering::Relaxed) {
+    /// Reserves capacity, and waits for it while the cache is active. `None` if the object has to bypass the cache.
+    pub async fn reserve(&self, size: u64) -> Option<Reservation> {
+        if size == 0 || size > MAX_OBJECT_SIZE || self.is_idle.load(Ordering::Relaxed) {
             return None;
         }
-        let kib = u32::try_from(size.div_ceil(1024)).ok()?.max(LEAST_KIB);
+        let kib = u32::try_from(size.div_ceil(1024)).ok()?.max(MIN_ENTRY_KIB);
         loop {
-            let acquiring = Arc::clone(&self.room).acquire_many_owned(kib);
-            let permit = match tokio::time::timeout(self.patience(), acquiring).await {
+            let acquiring = Arc::clone(&self.capacity).acquire_many_owned(kib);
+            let permit = match tokio::time::timeout(self.remaining_wait(), acquiring).await {
                 Ok(permit) => permit.ok(),
-                // A node that only hands on what others publish sweeps nowhere else.
-                Err(_) if self.patience().is_zero() => {
+                // On a node that only forwards, nothing else sweeps.
+                Err(_) if self.remaining_wait().is_zero() => {
                     self.sweep();
-                    Arc::clone(&self.room).try_acquire_many_owned(kib).ok()
+                    Arc::clone(&self.capacity).try_acquire_many_owned(kib).ok()
                 }
-                // What nobody fetches goes in time, so that this ends.
+                // Entries expire, so this loop ends.
                 Err(_) => {
                     self.sweep();
                     continue;
                 }
             };
             return permit.map(|permit| {
-                self.moves();
-                Room { _permit: permit }
+                self.touch();
+                Reservation { _permit: permit }
             });
         }
     }
 
-    /// Keeps content.
-    pub fn keep(&self, hash: BlobHash, content: Arc<InMemory>, room: Room) {
-        self.moves();
-        self.kept.lock().insert(hash, Kept { content, since: Instant::now(), sent: 0, room: Arc::new(room) });
+    pub fn insert(&self, hash: BlobHash, content: Arc<InMemory>, reservation: Reservation) {
+        self.touch();
+        self.entries
+            .lock()
+            .insert(hash, Entry { content, since: Instant::now(), sent: 0, reservation: Arc::new(reservation) });
     }
 
-    /// Content that somebody fetches, if it is kept, with its room.
-    pub fn get(&self, hash: &BlobHash) -> Option<(Arc<InMemory>, Arc<Room>)> {
+    /// The cached content for a request. The caller holds the reservation while it sends.
+    pub fn get(&self, hash: &BlobHash) -> Option<(Arc<InMemory>, Arc<Reservation>)> {
         self.is_idle.store(false, Ordering::Relaxed);
-        let found = self.kept.lock().get(hash).map(|kept| (kept.content.clone(), Arc::clone(&kept.room)));
+        let found = self.entries.lock().get(hash).map(|entry| (entry.content.clone(), Arc::clone(&entry.reservation)));
         if found.is_some() {
-            self.moves();
+            self.touch();
         }
         found
     }
 
-    /// So many bytes of it were sent. It goes when each of so many readers has had all of it.
+    /// Counts sent bytes. The entry is removed once `readers` subscribers have all of it.
     pub fn sent(&self, hash: &BlobHash, bytes: u64, readers: usize) {
-        let mut all = self.kept.lock();
-        let Some(kept) = all.get_mut(hash) else { return };
-        self.moves();
-        kept.sent = kept.sent.saturating_add(bytes);
-        if kept.sent >= kept.content.size().saturating_mul(readers.max(1) as u64) {
+        let mut all = self.entries.lock();
+        let Some(entry) = all.get_mut(hash) else { return };
+        self.touch();
+        entry.sent = entry.sent.saturating_add(bytes);
+        if entry.sent >= entry.content.size().saturating_mul(readers.max(1) as u64) {
             all.remove(hash);
         }
     }
 
-    /// Lets go what nobody has fetched for long.
+    /// Removes the expired entries.
     pub fn sweep(&self) {
-        self.forget(KEPT);
+        self.expire(TTL);
     }
 
-    fn forget(&self, age: Duration) {
-        let mut all = self.kept.lock();
+    fn expire(&self, age: Duration) {
+        let mut all = self.entries.lock();
         let (before, mut fetched) = (all.len(), false);
-        let is_full = self.room.available_permits() < LEAST_KIB as usize;
-        all.retain(|_, kept| {
-            let age = if is_full && kept.sent >= kept.content.size() { age.min(KEPT_FOR_OTHERS) } else { age };
-            let stays = kept.since.elapsed() < age;
-            fetched |= !stays && (kept.sent > 0 || Arc::strong_count(&kept.room) > 1);
+        let is_full = self.capacity.available_permits() < MIN_ENTRY_KIB as usize;
+        all.retain(|_, entry| {
+            let age = if is_full && entry.sent >= entry.content.size() { age.min(SENT_TTL) } else { age };
+            let stays = entry.since.elapsed() < age;
+            fetched |= !stays && (entry.sent > 0 || Arc::strong_count(&entry.reservation) > 1);
             stays
         });
         if all.len() < before && !fetched {
@@ -162,67 +160,69 @@ mod tests {
         BlobHash::from_bytes([n; 32])
     }
 
-    /// Everything that there is room for.
     async fn filled() -> ContentCache {
-        let fresh = ContentCache::default();
+        let cache = ContentCache::default();
         for n in 0..4 {
-            let room = fresh.room(16 << 20).await.expect("there is room");
-            fresh.keep(hash(n), Arc::new(InMemory::new(16)), room);
+            let reservation = cache.reserve(16 << 20).await.expect("the cache has capacity");
+            cache.insert(hash(n), Arc::new(InMemory::new(16)), reservation);
         }
-        fresh
+        cache
     }
 
     #[tokio::test]
-    async fn content_is_kept_until_everybody_has_it_and_never_too_much() {
-        let fresh = filled().await;
-        let begun = Instant::now();
-        assert!(fresh.room(1).await.is_none() && begun.elapsed() >= STANDSTILL / 2, "somebody may be about to fetch");
-        assert!(fresh.room(0).await.is_none() && fresh.room(LARGEST + 1).await.is_none());
-        // One of two readers has it all, the other half.
-        let (_, held) = fresh.get(&hash(0)).expect("it is kept");
-        fresh.sent(&hash(0), 16, 2);
-        fresh.sent(&hash(0), 8, 2);
-        assert!(fresh.get(&hash(0)).is_some());
-        // Reading waits for the other, and until that one lets go of it.
-        let (room, ()) = tokio::join!(fresh.room(1), async {
-            tokio::time::sleep(STANDSTILL / 2).await;
-            fresh.sent(&hash(0), 8, 2);
-            assert!(fresh.get(&hash(0)).is_none() && fresh.room.available_permits() == 0);
-            tokio::time::sleep(STANDSTILL / 2).await;
+    async fn content_stays_until_every_subscriber_has_it_within_the_capacity() {
+        let cache = filled().await;
+        let start = Instant::now();
+        assert!(cache.reserve(1).await.is_none() && start.elapsed() >= IDLE_TIMEOUT / 2, "it waits for a fetch");
+        assert!(cache.reserve(0).await.is_none() && cache.reserve(MAX_OBJECT_SIZE + 1).await.is_none());
+        // One of two subscribers has all of it, the other half.
+        let (_, held) = cache.get(&hash(0)).expect("it is cached");
+        cache.sent(&hash(0), 16, 2);
+        cache.sent(&hash(0), 8, 2);
+        assert!(cache.get(&hash(0)).is_some());
+        // The reservation waits for the second subscriber, until its transfer releases the content.
+        let (reservation, ()) = tokio::join!(cache.reserve(1), async {
+            tokio::time::sleep(IDLE_TIMEOUT / 2).await;
+            cache.sent(&hash(0), 8, 2);
+            assert!(cache.get(&hash(0)).is_none() && cache.capacity.available_permits() == 0);
+            tokio::time::sleep(IDLE_TIMEOUT / 2).await;
             drop(held);
         });
-        assert!(room.is_some());
+        assert!(reservation.is_some());
     }
 
     #[tokio::test]
-    async fn small_objects_are_read_no_further_ahead_than_the_fastest_reader_soon_is() {
-        let fresh = ContentCache::default();
-        let mut rooms = Vec::new();
-        while let Some(room) = fresh.room(16).await {
-            rooms.push(room);
+    async fn small_objects_are_limited_in_number_and_evicted_for_the_fastest_subscriber() {
+        let cache = ContentCache::default();
+        let mut reservations = Vec::new();
+        while let Some(reservation) = cache.reserve(16).await {
+            reservations.push(reservation);
         }
-        assert_eq!(rooms.len(), 1024);
+        assert_eq!(reservations.len(), 1024);
         for n in 0..2 {
-            fresh.keep(hash(n), Arc::new(InMemory::new(16)), rooms.pop().unwrap());
+            cache.insert(hash(n), Arc::new(InMemory::new(16)), reservations.pop().unwrap());
         }
-        fresh.sent(&hash(0), 16, 2);
-        assert!(fresh.room(16).await.is_some(), "the other reader is not waited for");
-        assert!(fresh.get(&hash(0)).is_none());
+        cache.sent(&hash(0), 16, 2);
+        assert!(cache.reserve(16).await.is_some(), "the other reader is not waited for");
+        assert!(cache.get(&hash(0)).is_none());
     }
 
     #[tokio::test]
-    async fn nothing_more_is_kept_when_nobody_fetches_until_somebody_does() {
-        let fresh = filled().await;
-        fresh.forget(Duration::ZERO);
-        assert!(fresh.room(1).await.is_none());
-        assert!(fresh.get(&hash(1)).is_none() && fresh.room(LARGEST).await.is_some(), "now somebody has asked");
-        let fresh = filled().await;
-        fresh.sent(&hash(1), 1, 1);
-        fresh.forget(Duration::ZERO);
-        assert!(fresh.room(LARGEST).await.is_some(), "one was fetched in part");
-        // Without anybody who sweeps.
-        let fresh = filled().await;
-        fresh.kept.lock().values_mut().for_each(|kept| kept.since = Instant::now().checked_sub(KEPT).unwrap());
-        assert!(fresh.room(LARGEST).await.is_some());
+    async fn an_idle_cache_is_bypassed_until_the_next_request() {
+        let cache = filled().await;
+        cache.expire(Duration::ZERO);
+        assert!(cache.reserve(1).await.is_none());
+        assert!(
+            cache.get(&hash(1)).is_none() && cache.reserve(MAX_OBJECT_SIZE).await.is_some(),
+            "a request ends the bypass"
+        );
+        let cache = filled().await;
+        cache.sent(&hash(1), 1, 1);
+        cache.expire(Duration::ZERO);
+        assert!(cache.reserve(MAX_OBJECT_SIZE).await.is_some(), "one was fetched in part");
+        // Without a periodic sweep.
+        let cache = filled().await;
+        cache.entries.lock().values_mut().for_each(|entry| entry.since = Instant::now().checked_sub(TTL).unwrap());
+        assert!(cache.reserve(MAX_OBJECT_SIZE).await.is_some());
     }
 }

@@ -9,7 +9,7 @@ use crate::runtime::quotas::{Quotas, Share};
 const MAX_SHARED: (usize, usize) = (128, 32);
 /// Further requests for live objects.
 const MAX_LIVE: (usize, usize) = (16, 8);
-/// Users' requests.
+/// Reads on demand, in total and per peer.
 const MAX_USER: (usize, usize) = (32, 16);
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! What goes on between buckets, for whoever looks: kept in memory only.
+//! Tracks the progress of object transfers, for the status and the metrics. Nothing here is persisted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::status::metrics::Metrics;
 
-/// Which way content goes.
+/// The direction of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From a local bucket or file into the catalog.
@@ -25,7 +25,7 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Its name, as metrics have it.
+    /// The metric label.
     pub fn name(self) -> &'static str {
         match self {
             Self::Import => "import",
@@ -35,24 +35,22 @@ impl Direction {
     }
 }
 
-/// One of them.
+/// A snapshot of a transfer in progress.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    /// Which way.
     pub direction: Direction,
     /// The local bucket.
     pub bucket: String,
-    /// The object.
     pub key: ObjectKey,
-    /// Its bytes.
+    /// In bytes.
     pub size: u64,
-    /// Bytes that are done; for a transfer that was resumed, with what had been there.
+    /// Bytes transferred, including those of an earlier attempt that it resumes.
     pub done: u64,
-    /// Bytes per second since it began, of what was moved since then.
+    /// Bytes per second of this attempt.
     pub rate: f64,
     /// The other node.
     pub peer: Option<PublicKey>,
-    /// When it began here.
+    /// When this attempt started.
     pub begun: SystemTime,
 }
 
@@ -65,13 +63,12 @@ struct Running {
     peer: Option<PublicKey>,
     begun: SystemTime,
     since: Instant,
-    moved: AtomicU64,
-    /// The part of `moved` that came from a local copy.
+    transferred: AtomicU64,
+    /// The part of `transferred` that came from a local copy.
     reused: AtomicU64,
-    before: AtomicU64,
+    resumed: AtomicU64,
 }
 
-/// All of them.
 #[derive(Debug)]
 pub struct Transfers {
     running: Arc<Mutex<BTreeMap<u64, Arc<Running>>>>,
@@ -80,12 +77,11 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// None yet. What becomes of them is counted in `metrics`.
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self { running: Arc::default(), next: AtomicU64::new(0), metrics }
     }
 
-    /// Notes that one begins. It ends when what is returned goes.
+    /// Registers a transfer until the meter is dropped.
     pub fn begin(
         &self,
         direction: Direction,
@@ -102,9 +98,9 @@ impl Transfers {
             peer,
             begun: SystemTime::now(),
             since: Instant::now(),
-            moved: AtomicU64::new(0),
+            transferred: AtomicU64::new(0),
             reused: AtomicU64::new(0),
-            before: AtomicU64::new(0),
+            resumed: AtomicU64::new(0),
         });
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.running.lock().insert(number, Arc::clone(&running));
@@ -118,7 +114,7 @@ impl Transfers {
         self.metrics.object_repairs.inc();
     }
 
-    /// What goes on now, oldest first.
+    /// The transfers in progress, oldest first.
     pub fn list(&self) -> Vec<Transfer> {
         let running: Vec<_> = self.running.lock().values().cloned().collect();
         running.iter().map(|running| running.report()).collect()
@@ -127,22 +123,22 @@ impl Transfers {
 
 impl Running {
     fn report(&self) -> Transfer {
-        let moved = self.moved.load(Ordering::Relaxed);
+        let transferred = self.transferred.load(Ordering::Relaxed);
         let seconds = self.since.elapsed().as_secs_f64().max(0.001);
         Transfer {
             direction: self.direction,
             bucket: self.bucket.clone(),
             key: self.key.clone(),
             size: self.size,
-            done: (moved + self.before.load(Ordering::Relaxed)).min(self.size),
-            rate: moved as f64 / seconds,
+            done: (transferred + self.resumed.load(Ordering::Relaxed)).min(self.size),
+            rate: transferred as f64 / seconds,
             peer: self.peer,
             begun: self.begun,
         }
     }
 }
 
-/// A transfer that goes on.
+/// Measures one transfer.
 #[derive(Debug)]
 pub struct TransferMeter {
     number: u64,
@@ -154,19 +150,18 @@ pub struct TransferMeter {
 }
 
 impl TransferMeter {
-    /// What counts for it where its owner can't go.
+    /// A handle for counting from another task or a stream.
     pub fn counter(&self) -> Counter {
         Counter { running: Arc::clone(&self.running), bytes: self.bytes.clone() }
     }
 
-    /// So many bytes more are done.
     pub fn add(&self, bytes: u64) {
         self.counter().add(bytes);
     }
 
-    /// So many bytes had been there before.
+    /// Sets the bytes that an earlier attempt has transferred.
     pub fn resume(&self, bytes: u64) {
-        self.running.before.store(bytes, Ordering::Relaxed);
+        self.running.resumed.store(bytes, Ordering::Relaxed);
     }
 
     /// Bytes that came from a local copy.
@@ -174,18 +169,17 @@ impl TransferMeter {
         self.running.reused.load(Ordering::Relaxed)
     }
 
-    /// It came to its end; one that goes without this has failed.
+    /// Marks the transfer as successful. Otherwise it counts as failed when the meter is dropped.
     pub fn done(&self) {
         self.done.store(true, Ordering::Relaxed);
     }
 
-    /// How it stands.
     pub fn report(&self) -> Transfer {
         self.running.report()
     }
 }
 
-/// Counts for a transfer.
+/// Counts the bytes of one transfer.
 #[derive(Clone, Debug)]
 pub struct Counter {
     running: Arc<Running>,
@@ -193,15 +187,14 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// So many bytes more are done.
     pub fn add(&self, bytes: u64) {
-        self.running.moved.fetch_add(bytes, Ordering::Relaxed);
+        self.running.transferred.fetch_add(bytes, Ordering::Relaxed);
         self.bytes.inc_by(bytes);
     }
 
     /// Counts bytes from a local copy: they are progress, but not traffic.
     pub fn reuse(&self, bytes: u64) {
-        self.running.moved.fetch_add(bytes, Ordering::Relaxed);
+        self.running.transferred.fetch_add(bytes, Ordering::Relaxed);
         self.running.reused.fetch_add(bytes, Ordering::Relaxed);
     }
 }
@@ -223,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_is_listed_while_it_goes_on() {
+    fn a_transfer_is_listed_while_it_is_in_progress() {
         let metrics = Arc::new(Metrics::new().unwrap());
         let ended = |outcome| metrics.transfers.with_label_values(&["receive", outcome]).get();
         let transfers = Transfers::new(Arc::clone(&metrics));
@@ -232,8 +225,8 @@ mod tests {
         progress.resume(30);
         progress.add(20);
         let [transfer] = &transfers.list()[..] else { panic!("one transfer") };
-        let moved = metrics.transfer_bytes.with_label_values(&["receive"]).get();
-        assert_eq!((transfer.done, transfer.size, moved), (50, 100, 20));
+        let transferred = metrics.transfer_bytes.with_label_values(&["receive"]).get();
+        assert_eq!((transfer.done, transfer.size, transferred), (50, 100, 20));
         drop(progress);
         assert!(transfers.list().is_empty());
         transfers.begin(Direction::Receive, "b", &key, 100, None).done();

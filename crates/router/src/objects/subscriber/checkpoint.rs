@@ -42,7 +42,7 @@ pub(crate) struct StoredCatalogs<'a> {
     fence: Option<&'a Fence>,
 }
 
-/// Shows the fence each operation that it reads.
+/// Passes each operation that it reads to the fence.
 pub(crate) struct ObservedCommits<'a>(CommitReader<'a>, Option<&'a Fence>);
 
 impl Commits for ObservedCommits<'_> {
@@ -136,7 +136,7 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     match prefixes.get_mut(slot) {
         Some(prefix) if *prefix == keys.prefix => return Ok(false),
         Some(prefix) => {
-            // Only the previous scope can tell that the bucket was re-created since the checkpoint.
+            // Only the previous scope can detect that the bucket was re-created since the checkpoint.
             let previous = scope(&std::mem::replace(prefix, keys.prefix.clone()));
             if let Some(previous) = cx.store.bucket_in(bucket, &previous)
                 && previous.is_anew().await
@@ -212,8 +212,8 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
 }
 
 /// Publishes the subscription's progress and the catalog's end.
-pub fn show(subscription: &BucketSubscription, catalog: &mut FollowedBucket) {
-    subscription.show_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
+pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut FollowedBucket) {
+    subscription.publish_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
     let Some(copy) = catalog.copy() else { return };
     let (head, total) = (copy.chain.head(), copy.chain.total());
     let total = Count { messages: total.items, bytes: total.bytes };

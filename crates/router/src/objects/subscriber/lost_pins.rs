@@ -57,7 +57,7 @@ async fn check(destination: &Destination) -> Result<(), WriteError> {
     {
         let message = format!("the pins are lost: replicated objects such as '{key}' no longer follow the author");
         let diagnostic = Diagnostic::new(ErrorCode::PinsLost, message);
-        subscription.notices.meet(NOTICE, &diagnostic);
+        subscription.notices.record(NOTICE, &diagnostic);
         subscription.status.diagnostic(&diagnostic);
         return Ok(());
     }

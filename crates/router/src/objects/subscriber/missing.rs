@@ -23,7 +23,7 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most held markers that are listed, and the most missed objects.
 const MAX_NOTICES: usize = 100;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a missed object is listed. Nothing brings it back, so only time clears it.
+/// How long a missed object is listed. It can never be replicated, so only time clears it.
 const MISSED_WINDOW: Duration = Duration::from_secs(15 * 60);
 /// A race is reported after this many failures, which take about 30 s.
 const QUIET_RETRIES: u32 = 5;
@@ -41,10 +41,10 @@ impl Notices {
         let BucketSubscription { failures, status, .. } = subscription;
         if self.updated.is_none_or(|updated| updated.elapsed() >= NOTICE_INTERVAL) {
             self.updated = Some(Instant::now());
-            self.missed = failures.retain_of(ErrorCode::ObjectMissed, |_, age| age < MISSED_WINDOW);
+            self.missed = failures.retain_with_cause(ErrorCode::ObjectMissed, |_, age| age < MISSED_WINDOW);
             let held: BTreeMap<_, _> =
                 plan.held_markers().take(MAX_NOTICES).map(|(marker, data)| (marker.as_str(), data)).collect();
-            failures.retain_of(ErrorCode::MarkerHeld, |name, _| held.contains_key(name));
+            failures.retain_with_cause(ErrorCode::MarkerHeld, |name, _| held.contains_key(name));
             for (marker, data) in held {
                 let (what, why) = match plan.is_removing(data) {
                     true => {
@@ -53,7 +53,7 @@ impl Notices {
                     false => ("", ""),
                 };
                 let message = format!("commit marker '{marker}' is waiting for {what}'{data}'{why}");
-                failures.meet(marker, &Diagnostic::new(ErrorCode::MarkerHeld, message));
+                failures.record(marker, &Diagnostic::new(ErrorCode::MarkerHeld, message));
             }
         }
         for key in plan.take_missed() {
@@ -64,7 +64,7 @@ impl Notices {
             }
             self.missed += 1;
             let message = format!("'{key}' expired or was deleted at the author before it was replicated");
-            failures.meet(key.as_str(), &Diagnostic::new(ErrorCode::ObjectMissed, message));
+            failures.record(key.as_str(), &Diagnostic::new(ErrorCode::ObjectMissed, message));
             info!(
                 parent: status.span(),
                 code = "object_missed",
@@ -93,7 +93,7 @@ impl AuthorBacklog {
             let objects = if fewest == 1 { "object" } else { "objects" };
             let message =
                 format!("the author has not been able to read {fewest} {objects} yet; run 'rhio status' on the author");
-            failures.meet(AT_AUTHOR, &Diagnostic::new(ErrorCode::ObjectUnread, message));
+            failures.record(AT_AUTHOR, &Diagnostic::new(ErrorCode::ObjectUnread, message));
         }
     }
 }
@@ -111,11 +111,11 @@ pub fn check_prefix(subscription: &BucketSubscription, plan: &TransferPlan) {
         return notices.clear(NAME);
     }
     let message = format!("no object in the author's bucket '{remote}' has the prefix '{}'", keys.prefix);
-    notices.meet(NAME, &Diagnostic::new(ErrorCode::PrefixUnmatched, message));
+    notices.record(NAME, &Diagnostic::new(ErrorCode::PrefixUnmatched, message));
 }
 
 fn report(subscription: &BucketSubscription, key: &ObjectKey, diagnostic: &Diagnostic) {
-    if subscription.failures.meet(key.as_str(), diagnostic) {
+    if subscription.failures.record(key.as_str(), diagnostic) {
         subscription.status.diagnostic(diagnostic);
     } else {
         debug!(parent: subscription.status.span(), %key, error = %diagnostic, "object is still blocked");
@@ -163,7 +163,7 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Wr
     } else if error.is_violation() {
         // The download has logged it, with the peer.
         let diagnostic = Diagnostic::from(error).with_message(format!("rejected the content of '{key}': {error}"));
-        subscription.failures.meet(key.as_str(), &diagnostic);
+        subscription.failures.record(key.as_str(), &diagnostic);
     } else if is_expected(error, failures) {
         debug!(parent: subscription.status.span(), %key, %error, "object not replicated yet");
     } else {

@@ -29,7 +29,7 @@ const MAX_WATCHED: usize = 8;
 /// A backlog of this many objects is large.
 const LARGE_BACKLOG: u64 = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a peer that has nothing is left alone.
+/// The delay before a peer without the catalog is watched again.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// How long the search for replicas continues after the backlog is gone.
 const LINGER: Duration = Duration::from_secs(30);
@@ -39,9 +39,9 @@ fn is_large(lag: &Lag) -> bool {
 }
 
 /// Watches replicas for one session, and falls back to the author if none that it names can serve.
-pub(super) async fn keep(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> Infallible {
+pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> Infallible {
     let sources = &subscription.sources;
-    let mut lack = subscription.lack.subscribe();
+    let mut backlog = subscription.backlog.subscribe();
     let (mut watches, mut fallbacks) = (FuturesUnordered::new(), FuturesUnordered::new());
     let mut watched: BTreeSet<PublicKey> = BTreeSet::new();
     let mut failed_at: BTreeMap<PublicKey, Instant> = BTreeMap::new();
@@ -51,7 +51,7 @@ pub(super) async fn keep(cx: &Context, subscription: &BucketSubscription, provid
     let shard = subscription.shard();
     let mut needed: BTreeSet<PublicKey> = shard.iter().flat_map(|shard| shard.members()).copied().collect();
     loop {
-        let lag = *lack.borrow_and_update();
+        let lag = *backlog.borrow_and_update();
         backlog_at.take_if(|at| at.elapsed() > LINGER);
         if provider.is_replica() || is_large(&lag) || (backlog_at.is_some() && lag.objects > 0) {
             backlog_at = Some(Instant::now());
@@ -64,7 +64,7 @@ pub(super) async fn keep(cx: &Context, subscription: &BucketSubscription, provid
         failed_at.retain(|peer, at| at.elapsed() < delay(peer) && !is_newly_named(peer));
         for peer in candidates(cx, subscription, &referred, backlog_at.is_some()) {
             let max = if referred.contains(&peer) { 2 * MAX_WATCHED } else { MAX_WATCHED };
-            let is_usable = peer != provider.peer && !failed_at.contains_key(&peer) && !sources.has_lied(&peer);
+            let is_usable = peer != provider.peer && !failed_at.contains_key(&peer) && !sources.is_banned(&peer);
             if is_usable && (watched.len() < max + needed.len() || needed.contains(&peer)) && watched.insert(peer) {
                 watches.push(watch(cx, subscription, peer));
             }
@@ -80,17 +80,17 @@ pub(super) async fn keep(cx: &Context, subscription: &BucketSubscription, provid
             }
             Some(()) = fallbacks.next() => {}
             () = sources.referral_changed() => {}
-            () = async { drop(lack.wait_for(is_large).await) }, if backlog_at.is_none() => {}
+            () = async { drop(backlog.wait_for(is_large).await) }, if backlog_at.is_none() => {}
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-/// Asks the author to serve this reader, by seeking the bucket there.
+/// Requests that the author serve this subscriber directly, with a `Seek` for the bucket.
 async fn fall_back(cx: &Context, subscription: &BucketSubscription, author: &Provider) {
     debug!(parent: subscription.status.span(), "no replica can serve the bucket; falling back to the author");
     let interest = Interest::Bucket(subscription.remote.clone());
-    // The answer is empty. An author that misses the request, or predates it, falls back after its own timeout.
+    // The response is empty. An author that misses the request, or predates it, falls back after its own timeout.
     let _ = LogWatch::listen::<SubscribeError>(&cx.replication, &author.connection, author.peer, interest).await;
 }
 
@@ -129,7 +129,7 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
     match &failure {
         SubscribeError::Stream(error) if error.is_violation() => {
             reject(&subscription.status, peer, &connection, error);
-            subscription.sources.lied(peer);
+            subscription.sources.ban(peer);
         }
         _ => {
             debug!(parent: subscription.status.span(), peer = %peer, error = %failure, "replica stopped serving the bucket")

@@ -88,29 +88,27 @@ pub struct Scheduler<'a> {
     notices: Notices,
     transfers: JoinSet<Completed>,
     repairs: Repairs<'a>,
-    /// The concurrency limit.
-    depth: ConcurrencyLimit,
+    concurrency: ConcurrencyLimit,
     started: Instant,
 }
 
 impl<'a> Scheduler<'a> {
     pub fn new(destination: &'a Arc<Destination>, connection: &'a Connection) -> Self {
         let state = destination.subscription.control.permit().map_or(State::Paused, State::Running);
-        let (in_flight, gated, churn, notices, transfers, depth) = Default::default();
         Self {
             destination,
             connection,
             state,
-            in_flight,
-            gated,
+            in_flight: Default::default(),
+            gated: Default::default(),
             live: LiveQueue::default(),
             expedited: HashSet::new(),
             history: None,
-            churn,
-            notices,
-            transfers,
+            churn: Default::default(),
+            notices: Default::default(),
+            transfers: Default::default(),
             repairs: Repairs::new(destination),
-            depth,
+            concurrency: Default::default(),
             started: Instant::now(),
         }
     }
@@ -198,7 +196,7 @@ impl<'a> Scheduler<'a> {
 
     /// The plan's next task within the limit, or else a live object that would wait behind history.
     fn next_task(&mut self, plan: &mut TransferPlan) -> Option<(Task, Priority)> {
-        if self.in_flight.len() < self.depth.limit() + self.gated.len() + self.expedited.len()
+        if self.in_flight.len() < self.concurrency.limit() + self.gated.len() + self.expedited.len()
             && let Some(task) = plan.next(now_millis())
         {
             let priority = if self.live.take(task.entry()) { Priority::Live } else { Priority::History };
@@ -295,7 +293,7 @@ impl<'a> Scheduler<'a> {
                 self.recheck(catalog);
                 false
             }
-            Event::Command => self.obey(&catalog.plan).await?,
+            Event::Command => self.apply_command(&catalog.plan).await?,
             Event::DrainTimeout => {
                 // A multipart upload keeps its checkpoint, as after a crash.
                 self.transfers.abort_all();
@@ -317,7 +315,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Follows a pause or resume command. Returns whether it is running.
-    async fn obey(&mut self, plan: &TransferPlan) -> Result<bool, SubscribeError> {
+    async fn apply_command(&mut self, plan: &TransferPlan) -> Result<bool, SubscribeError> {
         let permit = self.destination.subscription.control.permit();
         self.state = match (std::mem::replace(&mut self.state, State::Paused), permit) {
             (State::Paused, Some(permit)) => {
@@ -351,7 +349,7 @@ impl<'a> Scheduler<'a> {
                     missing::report_progress(subscription, &task);
                 }
                 if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= MAX_SMALL_OBJECT_SIZE) {
-                    self.depth.on_stored(self.connection.round_trip(), self.started.elapsed());
+                    self.concurrency.on_stored(self.connection.round_trip(), self.started.elapsed());
                 }
                 if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
                     self.destination.cx.validation.report(std::iter::once_with(|| subscription.candidate(put, true)));

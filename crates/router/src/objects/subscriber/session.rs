@@ -20,7 +20,7 @@ use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::checkpoint::{FollowedBucket, StoredCatalogs, show};
+use super::checkpoint::{FollowedBucket, StoredCatalogs, publish_progress};
 use super::error::{STALL_TIMEOUT, SubscribeError};
 use super::missing::{self, AuthorBacklog};
 use super::scheduler::Scheduler;
@@ -164,12 +164,12 @@ impl<'a> Session<'a> {
                         self.last_progress = Instant::now();
                         subscription.queries.notify();
                     }
-                    self.show_lag();
+                    self.update_lag();
                 }
                 event = self.resync.next() => {
                     self.resync.handle(event, &mut self.catalog);
                     subscription.queries.notify();
-                    self.show_lag();
+                    self.update_lag();
                 }
                 event = self.screening.next() => self.screening.handle(event, &mut self.catalog.plan),
                 () = subscription.confirmed.notified() => self.confirm_deletes(),
@@ -223,8 +223,8 @@ impl<'a> Session<'a> {
             }
         }
         let stored = StoredCatalogs::new(self.cx, subscription);
-        let outlook = self.catalog.on_log_state(&stored, state, provider.is_replica()).await?;
-        match outlook {
+        let action = self.catalog.on_log_state(&stored, state, provider.is_replica()).await?;
+        match action {
             CatalogAction::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
             CatalogAction::Older => return Err(violation("an outdated catalog epoch")),
             CatalogAction::Nothing | CatalogAction::More => {}
@@ -233,8 +233,8 @@ impl<'a> Session<'a> {
             debug!(parent: subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
             stored.advertise(copy);
         }
-        self.show_lag();
-        Ok(outlook == CatalogAction::More)
+        self.update_lag();
+        Ok(action == CatalogAction::More)
     }
 
     async fn open_feed(&mut self) -> Result<(), SubscribeError> {
@@ -299,7 +299,7 @@ impl<'a> Session<'a> {
         }
         self.subscription.queries.notify();
         self.scheduler.cancel_superseded(&self.catalog.plan);
-        self.show_lag();
+        self.update_lag();
         if let Feed::Open { acks, .. } = &mut self.feed {
             client::acknowledge::<SubscribeError>(acks, last.head()).await?;
         }
@@ -337,7 +337,7 @@ impl<'a> Session<'a> {
     /// Updates the status, and fails if the provider has stalled or cannot be trusted.
     fn check_health(&mut self) -> Result<(), SubscribeError> {
         let (subscription, provider) = (self.subscription, self.provider);
-        if provider.is_replica() && subscription.sources.has_lied(&provider.peer) {
+        if provider.is_replica() && subscription.sources.is_banned(&provider.peer) {
             let message = "object content that does not match the author's signed hash".to_owned();
             return Err(SubscribeError::Violation(Rejection::Digest, message));
         }
@@ -368,7 +368,7 @@ impl<'a> Session<'a> {
             );
             subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
-        self.show_lag();
+        self.update_lag();
         if let Some(listed) = self.catalog.listed().filter(|_| !self.catalog.lacks_operations()) {
             let is_complete = !provider.is_replica() && listed.pending == Some(0);
             subscription.handover.set_caught_up(listed.descriptor.id(), is_complete);
@@ -403,9 +403,9 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn show_lag(&mut self) {
+    fn update_lag(&mut self) {
         let BucketSubscription { status, failures, .. } = self.subscription;
-        show(self.subscription, &mut self.catalog);
+        publish_progress(self.subscription, &mut self.catalog);
         if self.provider.is_replica() || self.catalog.listed().is_some() {
             self.author_listing.update(failures, self.catalog.listed().filter(|_| !self.provider.is_replica()));
         }
@@ -419,7 +419,8 @@ impl<'a> Session<'a> {
         let Some(pending) = listed.pending else { return status.set_lag(Lag::default()) };
         // An invalid object is not expected to arrive.
         let screened = self.catalog.plan.screened();
-        (lag.items, lag.bytes) = (lag.items - screened.denied, lag.bytes.saturating_sub(screened.denied_bytes));
+        lag.items -= screened.denied;
+        lag.bytes = lag.bytes.saturating_sub(screened.denied_bytes);
         status.set_lag(Lag::new(lag.items, lag.bytes, Some(pending)));
         self.author_backlog.update(failures, pending);
         let objects = lag.items + pending;

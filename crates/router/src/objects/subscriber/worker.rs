@@ -14,7 +14,7 @@ use rhio_core::objects::publisher::polling;
 use rhio_core::settings::router::Fetch;
 use rhio_core::wire::{CloseCode, Interest};
 
-use super::checkpoint::{FollowedBucket, bind_generation, load, reset, show};
+use super::checkpoint::{FollowedBucket, bind_generation, load, publish_progress, reset};
 use super::error::SubscribeError;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
@@ -78,6 +78,13 @@ async fn fence(destination: &Destination, opened: Option<Opened>) -> SubscribeEr
     fence.run(opened).await.map_or_else(SubscribeError::State, |()| SubscribeError::Reload)
 }
 
+/// The state that a session starts from.
+struct Recovered {
+    catalog: FollowedBucket,
+    /// `None` without a fence.
+    opened: Option<Opened>,
+}
+
 struct BucketSubscriber {
     subscription: Arc<BucketSubscription>,
     destination: Arc<Destination>,
@@ -107,7 +114,7 @@ impl BucketSubscriber {
 
 impl LogConsumer for BucketSubscriber {
     type Failure = SubscribeError;
-    type Recovered = (FollowedBucket, Option<Opened>);
+    type Recovered = Recovered;
 
     fn entry(&self) -> &dyn Supervised {
         &*self.subscription
@@ -148,9 +155,9 @@ impl LogConsumer for BucketSubscriber {
             subscription.failures.retain(|name| subscription.selects(name));
         }
         catalog.plan.unread().for_each(|(key, reason)| missing::report_unreadable(subscription, key, reason));
-        show(subscription, &mut catalog);
+        publish_progress(subscription, &mut catalog);
         destination.cx.validation.catalog_loaded();
-        Ok((catalog, opened))
+        Ok(Recovered { catalog, opened })
     }
 
     async fn idle(&self, recovered: &mut Self::Recovered) -> Infallible {
@@ -159,10 +166,10 @@ impl LogConsumer for BucketSubscriber {
         pins.mark_changed();
         loop {
             tokio::select! {
-                Some(query) = queries.recv() => query(&mut recovered.0),
+                Some(query) = queries.recv() => query(&mut recovered.catalog),
                 Ok(()) = pins.changed() => {
                     // After a failure, the next session applies the pins.
-                    if subscription.is_outdated(&recovered.0.plan) {
+                    if subscription.is_outdated(&recovered.catalog.plan) {
                         match self.prepare().await {
                             Ok(reloaded) => *recovered = reloaded,
                             Err(error) => subscription.status.diagnostic(&Diagnostic::from(&error)),
@@ -173,17 +180,18 @@ impl LogConsumer for BucketSubscriber {
         }
     }
 
-    fn abandon(&self, (catalog, _): Self::Recovered) {
-        self.subscription.queries.park(Some(catalog));
+    fn abandon(&self, recovered: Recovered) {
+        self.subscription.queries.park(Some(recovered.catalog));
     }
 
     async fn follow(
         &self,
-        (catalog, opened): Self::Recovered,
+        recovered: Recovered,
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, SubscribeError> {
         let (cx, subscription) = (&self.destination.cx, &self.subscription);
+        let Recovered { catalog, opened } = recovered;
         subscription.status.set_denied(false);
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
             true => None,
@@ -200,7 +208,7 @@ impl LogConsumer for BucketSubscriber {
         let outcome = tokio::select! {
             outcome = session.run(watch) => outcome,
             error = fence(&self.destination, opened) => Err(error),
-            never = replicas::keep(cx, subscription, provider) => match never {},
+            never = replicas::run(cx, subscription, provider) => match never {},
             never = rechecking => match never {},
             error = deleted(cx, &*subscription.bucket, generation) => Err(error.into()),
         };

@@ -1,4 +1,4 @@
-//! What a sharded subscription's handover shares with other tasks.
+//! The status of a shard handover, in which a member deletes the copies that other members now own.
 
 use parking_lot::Mutex;
 use rhio_core::id::LogId;

@@ -47,8 +47,7 @@ impl KeyMap {
         (path(remote, &self.prefix), self.destination(local))
     }
 
-    /// # Errors
-    /// When the local key would be too long, or a backup's.
+    /// The local key for one of the author's. Fails if it would be too long, or is reserved for backups.
     pub fn local(&self, key: &ObjectKey) -> Result<ObjectKey, BucketError> {
         let too_long = |_| BucketError::Unsuitable(format!("with 'local_prefix', its key exceeds {MAX_KEY_LEN} bytes"));
         let local = format!("{}{key}", self.local_prefix);

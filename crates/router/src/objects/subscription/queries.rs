@@ -43,7 +43,7 @@ impl From<LiveObject<'_>> for Entry {
 
 /// What a subscription has durably stored of a catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct StoredEntries {
     pub log: LogId,
     pub head: Head,
     /// The numbers of the live, selected put entries whose objects are stored.
@@ -83,7 +83,7 @@ impl QueryHandle {
         }
     }
 
-    async fn ask<T: Send + 'static>(
+    async fn query_replica<T: Send + 'static>(
         &self,
         query: impl FnOnce(&mut CatalogReplica<Note>) -> T + Send + 'static,
     ) -> Option<T> {
@@ -101,7 +101,7 @@ impl QueryHandle {
 
     /// Reads the plan. Replication waits meanwhile.
     pub async fn read<T: Send + 'static>(&self, read: impl FnOnce(&TransferPlan) -> T + Send + 'static) -> Option<T> {
-        self.ask(|catalog| read(&catalog.plan)).await
+        self.query_replica(|catalog| read(&catalog.plan)).await
     }
 
     /// Like [`read`](Self::read), for the whole replica.
@@ -109,7 +109,7 @@ impl QueryHandle {
         &self,
         read: impl FnOnce(&CatalogReplica<Note>) -> T + Send + 'static,
     ) -> Option<T> {
-        self.ask(|catalog| read(&*catalog)).await
+        self.query_replica(|catalog| read(&*catalog)).await
     }
 
     /// One [`TransferPlan::page`].
@@ -123,7 +123,7 @@ impl QueryHandle {
     }
 
     /// `None` before the catalog's first operation. It drops the losses that the author has replaced or deleted.
-    pub async fn held(&self, losses: Arc<Losses>) -> Option<Held> {
+    pub async fn held(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
         let held = move |catalog: &mut CatalogReplica<Note>| {
             let (plan, lost) = (&catalog.plan, &mut losses.keys().lost);
             let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
@@ -131,9 +131,9 @@ impl QueryHandle {
                 lost.retain(|key, lost| plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)));
             }
             let entries = catalog.plan.stored_entries(lost);
-            Some(Held { log: catalog.copy()?.log(), head: catalog.stored_head()?, entries })
+            Some(StoredEntries { log: catalog.copy()?.log(), head: catalog.stored_head()?, entries })
         };
-        self.ask(held).await?
+        self.query_replica(held).await?
     }
 
     /// The object with this content leaves the bucket. If its key is selected, it is fetched again.
@@ -142,7 +142,7 @@ impl QueryHandle {
             catalog.plan.evict(&key, &hash);
             catalog.mark_dirty();
         };
-        self.ask(evict).await;
+        self.query_replica(evict).await;
         self.notify();
     }
 

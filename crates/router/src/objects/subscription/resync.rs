@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Requests are numbered from 1. A result also answers all earlier requests.
+/// Requests are numbered from 1. A result also completes all earlier requests.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counters {
     requested: u64,
@@ -18,6 +18,7 @@ pub struct Resync(watch::Sender<Counters>);
 
 impl Resync {
     /// Requests a resync and returns how many objects are missing. After a timeout the request stays queued.
+    // rename: request
     pub async fn ask(&self, timeout: Duration) -> Option<u64> {
         let (mut results, mut id) = (self.0.subscribe(), 0);
         self.0.send_modify(|counters| {
@@ -36,7 +37,7 @@ impl Resync {
     }
 
     pub fn complete(&self, id: u64, missing: u64) {
-        self.0.send_modify(|counters| (counters.completed, counters.missing) = (id, missing));
+        self.0.send_modify(|counters| *counters = Counters { completed: id, missing, ..*counters });
     }
 }
 

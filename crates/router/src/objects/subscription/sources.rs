@@ -23,15 +23,15 @@ const DEFER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The content sources of one subscription.
 #[derive(Debug, Default)]
 pub struct Sources {
-    open: Mutex<State>,
+    state: Mutex<State>,
     referral_changed: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    spread: Balancer,
+    balancer: Balancer,
     referral: Referral,
-    stocks: BTreeMap<PublicKey, Availability>,
+    availability: BTreeMap<PublicKey, Availability>,
     connections: BTreeMap<PublicKey, Connection>,
     /// Each replica's catalog head.
     heads: BTreeMap<PublicKey, (LogId, OpSeq)>,
@@ -40,80 +40,83 @@ struct State {
 }
 
 /// The entries that a replica reports as complete.
-fn stock(state: &LogState) -> Availability {
+fn availability_of(state: &LogState) -> Availability {
     Availability::Of(state.descriptor.id(), state.settled.clone().unwrap_or_default())
 }
 
 impl Sources {
     /// Starts a session, with its provider as the only source.
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
-        let mut open = self.open.lock();
+        let mut inner = self.state.lock();
         // A replica has nothing until it reports.
-        let stock = if is_author {
+        let available = if is_author {
             Availability::All
         } else {
             Availability::Of(LogId::from_bytes([0; 32]), Progress::default())
         };
-        (open.stocks, open.connections) = (BTreeMap::from([(peer, stock)]), BTreeMap::from([(peer, connection)]));
-        (open.heads, open.provider) = (BTreeMap::new(), Some(peer));
+        inner.availability = BTreeMap::from([(peer, available)]);
+        inner.connections = BTreeMap::from([(peer, connection)]);
+        inner.heads = BTreeMap::new();
+        inner.provider = Some(peer);
     }
 
     /// Ends the session.
     pub fn end(&self) {
-        let open = &mut *self.open.lock();
-        (open.provider, open.heads) = (None, BTreeMap::new());
-        open.referral = Referral::default();
-        open.connections.clear();
-        open.stocks.clear();
-        open.spread.prune(&open.stocks, monotonic_millis());
+        let inner = &mut *self.state.lock();
+        inner.provider = None;
+        inner.heads = BTreeMap::new();
+        inner.referral = Referral::default();
+        inner.connections.clear();
+        inner.availability.clear();
+        inner.balancer.prune(&inner.availability, monotonic_millis());
     }
 
     /// The peer that serves the catalog.
     pub fn provider(&self) -> Option<PublicKey> {
-        self.open.lock().provider
+        self.state.lock().provider
     }
 
     /// Adds or updates a replica.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
-        let mut open = self.open.lock();
-        open.stocks.insert(peer, stock(state));
-        open.connections.insert(peer, connection.clone());
+        let mut inner = self.state.lock();
+        inner.availability.insert(peer, availability_of(state));
+        inner.connections.insert(peer, connection.clone());
         match state.head {
-            Some(head) => open.heads.insert(peer, (state.descriptor.id(), head.seq)),
-            None => open.heads.remove(&peer),
+            Some(head) => inner.heads.insert(peer, (state.descriptor.id(), head.seq)),
+            None => inner.heads.remove(&peer),
         };
     }
 
     /// Removes a replica, unless it is the provider.
     pub fn leave(&self, peer: &PublicKey) {
-        let mut open = self.open.lock();
-        if open.provider.as_ref() != Some(peer) {
-            open.stocks.remove(peer);
-            open.connections.remove(peer);
-            open.heads.remove(peer);
+        let mut inner = self.state.lock();
+        if inner.provider.as_ref() != Some(peer) {
+            inner.availability.remove(peer);
+            inner.connections.remove(peer);
+            inner.heads.remove(peer);
         }
     }
 
     /// The highest head of this catalog among the replicas.
     pub fn furthest(&self, log: LogId) -> Option<OpSeq> {
-        self.open.lock().heads.values().filter(|(of, _)| *of == log).map(|(_, seq)| *seq).max()
+        self.state.lock().heads.values().filter(|(of, _)| *of == log).map(|(_, seq)| *seq).max()
     }
 
-    /// The author names the replicas to fetch objects from.
+    /// Sets the replicas that the author has redirected this node to.
     pub fn refer(&self, replicas: &[PublicKey]) {
-        if self.open.lock().referral.set(replicas, monotonic_millis()) {
+        if self.state.lock().referral.set(replicas, monotonic_millis()) {
             self.referral_changed.notify_one();
         }
     }
 
-    /// The replicas that it has named.
+    /// The replicas that the author has redirected this node to.
     pub fn referred(&self) -> Vec<PublicKey> {
-        self.open.lock().referral.replicas().to_vec()
+        self.state.lock().referral.replicas().to_vec()
     }
 
     /// The author refused an object, and so did every replica that advertises it.
     pub fn undelivered(&self) {
-        self.open.lock().referral.undelivered();
+        self.state.lock().referral.undelivered();
         self.referral_changed.notify_one();
     }
 
@@ -123,25 +126,25 @@ impl Sources {
 
     /// See [`Referral::falls_back`].
     pub fn falls_back(&self, dialled: &BTreeSet<PublicKey>) -> bool {
-        let open = &mut *self.open.lock();
-        open.referral.falls_back(&open.stocks, dialled, monotonic_millis())
+        let inner = &mut *self.state.lock();
+        inner.referral.falls_back(&inner.availability, dialled, monotonic_millis())
     }
 
     /// Whether a connected replica advertises this content.
     pub fn is_advertised(&self, wanted: WantedContent) -> bool {
-        Referral::is_advertised(&self.open.lock().stocks, wanted)
+        Referral::is_advertised(&self.state.lock().availability, wanted)
     }
 
     /// See [`Referral::deadline`].
     pub fn spares_until(&self, entry: u64, received: u64) -> Option<u64> {
-        self.open.lock().referral.deadline(entry, received, monotonic_millis())
+        self.state.lock().referral.deadline(entry, received, monotonic_millis())
     }
 
     /// Waits for a replica to have content of `len` bytes, while [that is worthwhile](Referral::defers) and until `deadline`.
     pub async fn defer(&self, wanted: WantedContent, len: u64, deadline: u64) {
         let defers = || {
-            let (open, now) = (&mut *self.open.lock(), monotonic_millis());
-            now < deadline && open.referral.defers(&open.stocks, wanted, len, now)
+            let (inner, now) = (&mut *self.state.lock(), monotonic_millis());
+            now < deadline && inner.referral.defers(&inner.availability, wanted, len, now)
         };
         while defers() {
             tokio::time::sleep(DEFER_POLL_INTERVAL).await;
@@ -149,38 +152,39 @@ impl Sources {
     }
 
     /// Selects a source for `len` bytes, other than those `tried`.
+    // rename: select
     pub fn ask(
         self: &Arc<Self>,
         tried: &BTreeSet<PublicKey>,
         wanted: WantedContent,
         len: u64,
     ) -> Option<ContentSource> {
-        let (now, open) = (monotonic_millis(), &mut *self.open.lock());
-        let peer = open.spread.choose(&open.stocks, tried, (wanted, len), now)?;
-        let connection = open.connections.get(&peer)?.clone();
-        let request = open.spread.ask(peer, len, now);
+        let (now, inner) = (monotonic_millis(), &mut *self.state.lock());
+        let peer = inner.balancer.choose(&inner.availability, tried, (wanted, len), now)?;
+        let connection = inner.connections.get(&peer)?.clone();
+        let request = inner.balancer.ask(peer, len, now);
         Some(ContentSource { sources: Arc::clone(self), peer, connection, place: None, request })
     }
 
     /// Whether another source would deliver the rest much sooner.
     pub fn has_faster(&self, source: &ContentSource, tried: &BTreeSet<PublicKey>, wanted: WantedContent) -> bool {
-        let open = self.open.lock();
-        open.spread.has_faster(&open.stocks, tried, (&source.request, wanted), monotonic_millis())
+        let inner = self.state.lock();
+        inner.balancer.has_faster(&inner.availability, tried, (&source.request, wanted), monotonic_millis())
     }
 
     /// Backs off from a peer that did not deliver.
     pub fn failed(&self, peer: PublicKey) {
-        self.open.lock().spread.failed(peer, monotonic_millis());
+        self.state.lock().balancer.failed(peer, monotonic_millis());
     }
 
     /// Bans a peer that sent invalid data.
-    pub fn lied(&self, peer: PublicKey) {
-        self.open.lock().spread.ban(peer, monotonic_millis());
+    pub fn ban(&self, peer: PublicKey) {
+        self.state.lock().balancer.ban(peer, monotonic_millis());
     }
 
     /// Whether the peer is banned.
-    pub fn has_lied(&self, peer: &PublicKey) -> bool {
-        self.open.lock().spread.is_banned(peer, monotonic_millis())
+    pub fn is_banned(&self, peer: &PublicKey) -> bool {
+        self.state.lock().balancer.is_banned(peer, monotonic_millis())
     }
 }
 
@@ -196,13 +200,13 @@ pub struct ContentSource {
 
 impl ContentSource {
     /// Records received bytes.
-    pub fn came(&mut self, bytes: u64) {
-        self.sources.open.lock().spread.received(&mut self.request, bytes, monotonic_millis());
+    pub fn record_received(&mut self, bytes: u64) {
+        self.sources.state.lock().balancer.received(&mut self.request, bytes, monotonic_millis());
     }
 }
 
 impl Drop for ContentSource {
     fn drop(&mut self) {
-        self.sources.open.lock().spread.end(&mut self.request, monotonic_millis());
+        self.sources.state.lock().balancer.end(&mut self.request, monotonic_millis());
     }
 }

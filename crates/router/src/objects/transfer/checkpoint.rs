@@ -38,9 +38,8 @@ pub struct MultipartCheckpoint {
     pub bucket: String,
     /// The local key.
     pub key: String,
-    /// The content.
     pub hash: BlobHash,
-    /// Its bytes.
+    /// In bytes.
     pub size: u64,
     /// The source's modification time: another version may have other attributes.
     pub modified: u64,
@@ -62,7 +61,7 @@ const VERSION: u8 = 1;
 
 impl MultipartCheckpoint {
     /// The record of an upload that is about to be created.
-    fn new(bucket: &dyn Bucket, key: &ObjectKey, (hash, size, modified): (BlobHash, u64, u64)) -> Self {
+    fn new(bucket: &dyn Bucket, key: &ObjectKey, hash: BlobHash, size: u64, modified: u64) -> Self {
         Self {
             version: VERSION,
             bucket: bucket.name().to_owned(),
@@ -138,7 +137,7 @@ impl CheckpointedUpload {
                 _ => abandon(bucket, &record).await?,
             }
         }
-        let record = MultipartCheckpoint::new(bucket, &put.key, (put.hash, put.size, put.modified));
+        let record = MultipartCheckpoint::new(bucket, &put.key, put.hash, put.size, put.modified);
         let upload = Self::begin(cx, bucket, slot, record, labels).await?;
         failpoint::hit("upload-noted");
         Ok(upload)
@@ -154,7 +153,7 @@ impl CheckpointedUpload {
     ) -> Result<Self, WriteError> {
         abort(cx, bucket, key).await?;
         let (slot, _) = cx.state.upload(&name(bucket.name(), key)).await?;
-        let record = MultipartCheckpoint::new(bucket, key, (BlobHash::from_bytes([0; 32]), size, 0));
+        let record = MultipartCheckpoint::new(bucket, key, BlobHash::from_bytes([0; 32]), size, 0);
         let upload = Self::begin(cx, bucket, slot, record, labels).await?;
         failpoint::hit("import-begun");
         Ok(upload)
@@ -309,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_part_that_was_confirmed_and_is_the_same_counts() {
+    fn a_part_is_reused_only_with_its_confirmed_etag() {
         let part = |number, etag: &str| Part { number, size: 1, etag: Etag(etag.into()) };
         let text =
             r#"{"version":1,"bucket":"b","key":"k","hash":"HASH","size":9,"modified":0,"part":4,"id":"i","begun":0}"#;

@@ -16,12 +16,12 @@ use rhio_net::protocol::content;
 use rhio_net::savings::{Method, Savings};
 use rhio_net::stream::{self, FrameReader};
 
-use super::error::{WriteError, stall};
+use super::error::{WriteError, stall_timeout};
 use crate::runtime::timeouts::{IdleTimeout, within};
 
 /// How often a request is checked for a stall.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A request times out after this many [`stall`] periods, even if the connection carries other data.
+/// A request times out after this many [`stall_timeout`] periods, even if the connection carries other data.
 const MAX_STALLS: u32 = 10;
 
 /// The receiving half of a content stream.
@@ -62,7 +62,7 @@ pub(crate) async fn open(
         let savings = is_chunked.then(|| connection.savings().clone());
         Ok((writer.into_stream()?, Response { frames, savings }))
     };
-    within(stall(), opening).await
+    within(stall_timeout(), opening).await
 }
 
 /// Opens a stream for a range of a blob. The request is sent when the result is first polled.
@@ -78,7 +78,7 @@ pub(crate) async fn fetch_range(
 }
 
 pub(crate) fn idle_timeout() -> IdleTimeout {
-    IdleTimeout::new(stall(), stall() * MAX_STALLS)
+    IdleTimeout::new(stall_timeout(), stall_timeout() * MAX_STALLS)
 }
 
 /// Waits for a response until the connection is idle for too long.

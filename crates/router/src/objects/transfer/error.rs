@@ -1,4 +1,4 @@
-//! Why a write or a delete failed.
+//! Why the download, write or deletion of an object failed.
 
 use std::time::Duration;
 
@@ -17,12 +17,13 @@ use rhio_nats::state::StateError;
 /// of a large object; the rebuild continues, and the retry finds it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The stall timeout, which tests may override.
-pub(crate) fn stall() -> Duration {
+/// [`STALL_TIMEOUT`], unless a test overrides it.
+pub(crate) fn stall_timeout() -> Duration {
     failpoint::setting("RHIO_TEST_STALL_SECONDS").map_or(STALL_TIMEOUT, Duration::from_secs)
 }
 
 #[derive(Debug, Error)]
+// rename: TransferError
 pub enum WriteError {
     #[error("{0}")]
     Bucket(#[from] BucketError),
@@ -42,8 +43,8 @@ pub enum WriteError {
     #[error("{0}")]
     Refused(Diagnostic),
     #[error("no reachable peer has the object's content")]
-    Nowhere,
-    #[error("timeout: no object data received for {} s", stall().as_secs())]
+    NoSource,
+    #[error("timeout: no object data received for {} s", stall_timeout().as_secs())]
     Stalled,
     /// A race that a retry resolves.
     #[error("{0}")]
@@ -70,7 +71,7 @@ impl From<&WriteError> for ErrorCode {
             },
             WriteError::Refused(diagnostic) => diagnostic.cause(),
             WriteError::Unread => Self::ObjectUnread,
-            WriteError::Nowhere => Self::HeldByNobody,
+            WriteError::NoSource => Self::HeldByNobody,
             WriteError::Stalled => Self::NoProgress,
             WriteError::Retry(_) | WriteError::Superseded => Self::ObjectChanging,
             WriteError::Stopped => Self::Internal,
@@ -109,7 +110,7 @@ impl WriteError {
     /// Whether no peer can send the content now.
     pub fn is_unavailable(&self) -> bool {
         match self {
-            Self::Nowhere | Self::Unread => true,
+            Self::NoSource | Self::Unread => true,
             Self::Fetch(FetchError::Reset { code }) => {
                 matches!(CloseCode::from_code(*code), CloseCode::Unavailable | CloseCode::Refused)
             }

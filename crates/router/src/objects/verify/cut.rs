@@ -65,7 +65,8 @@ pub async fn await_transfers(subscription: &BucketSubscription, cut: u64, progre
             break;
         }
         if outstanding.is_transferring || outstanding.objects < fewest {
-            (fewest, last_progress) = (fewest.min(outstanding.objects), Instant::now());
+            fewest = fewest.min(outstanding.objects);
+            last_progress = Instant::now();
         }
         let total: u64 = *initial.get_or_insert(outstanding.objects);
         progress.phase("waiting for transfers", Some(total));

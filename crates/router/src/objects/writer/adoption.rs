@@ -1,10 +1,12 @@
-//! Records of adopted objects that carry no origin mark, in the state stream.
+//! Records of adopted objects that carry no origin mark, in the state stream. An object is adopted if it was in the
+//! destination already, with the source's content.
 //!
-//! Marking an object copies it onto itself. That adds a version in a versioned bucket, resets the storage class, and is impossible
-//! above 5 GiB. Such an object stays untouched, and a record stands in for its mark until it is replaced or deleted.
+//! Marking an object copies it onto itself. That adds a version in a versioned bucket, resets the storage class, and is
+//! impossible above 5 GiB. Such an object stays untouched, and a record stands in for its mark until it is replaced or
+//! deleted.
 //!
-//! A multipart upload to an archive gets a record too, once checksums have verified it. Its mark is written before its content,
-//! and it cannot be read, so nothing else tells it from an upload that failed verification.
+//! A multipart upload to an archive gets a record too, once checksums have verified it. Its mark is written before its
+//! content, and it cannot be read, so nothing else distinguishes it from an upload that failed verification.
 
 use rhio_blobs::bucket::{Bucket, Etag, Object, Origin};
 use rhio_core::object::ObjectKey;
@@ -55,7 +57,7 @@ pub async fn record(
     cx.state.write_record(note, &Record { etag, size, modified, hash, author, attributes }).await
 }
 
-/// Gives an adopted object its recorded origin. Returns whether it is one.
+/// Sets an adopted object's origin from its record. Returns whether it has one.
 pub async fn resolve(
     cx: &Context,
     bucket: &dyn Bucket,
@@ -78,7 +80,8 @@ pub async fn resolve(
     }
     let Record { hash, author, attributes, .. } = record;
     object.origin = Some(Origin { hash, author, attributes });
-    (object.is_elsewhere, object.is_as_written) = (false, Some(true));
+    object.is_elsewhere = false;
+    object.is_as_written = Some(true);
     Ok(true)
 }
 

@@ -1,4 +1,5 @@
-//! A destination bucket, and what its writers remember about it. It outlives connections to the author.
+//! A subscription's destination bucket, with the caches and memory reserves of its writers. It outlives connections to
+//! the author.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
 use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
-use crate::objects::store::RESERVED_LANDINGS;
+use crate::objects::store::RESERVED_WRITES;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::WriteError;
 
@@ -47,8 +48,7 @@ pub struct Destination {
 
 impl Destination {
     pub fn new(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Self {
-        let [reserved, reserved_live] = [RESERVED_LANDINGS; 2].map(|all| all.map(|max| Arc::new(Semaphore::new(max))));
-        let (hashes, quota, put_probe, missing_at) = Default::default();
+        let [reserved, reserved_live] = [RESERVED_WRITES; 2].map(|all| all.map(|max| Arc::new(Semaphore::new(max))));
         let fence = (cx.lease.term() > 0 && subscription.has_bucket())
             .then(|| Fence::new(Arc::clone(&cx.state), cx.lease.clone(), subscription.keys.local_prefix.clone()));
         let journal = fence.as_ref().map(|fence| Arc::clone(&fence.journal));
@@ -67,13 +67,13 @@ impl Destination {
             backups,
             fence,
             freshness: Freshness::default(),
-            hashes,
+            hashes: Default::default(),
             side_files,
-            quota,
-            put_probe,
+            quota: Default::default(),
+            put_probe: Default::default(),
             reserved,
             reserved_live,
-            missing_at,
+            missing_at: Default::default(),
         }
     }
 

@@ -101,7 +101,7 @@ impl Sources for BalancedSources {
             let Some((source, body)) = &mut self.current else { return Ok(Event::Failover) };
             match tokio::time::timeout(POLL_INTERVAL, body.next()).await {
                 Ok(Some(Ok(piece))) => {
-                    source.came(piece.len() as u64);
+                    source.record_received(piece.len() as u64);
                     return Ok(Event::Piece(piece));
                 }
                 Ok(None) => return Ok(Event::End),
@@ -137,7 +137,7 @@ impl BalancedSources {
     }
 
     fn take_failure(&mut self) -> WriteError {
-        self.failure.take().unwrap_or(WriteError::Nowhere)
+        self.failure.take().unwrap_or(WriteError::NoSource)
     }
 
     fn record_failure(&mut self, peer: PublicKey, error: WriteError) {
@@ -164,8 +164,8 @@ impl BalancedSources {
             _ if is_gone => WriteError::Retry("the author has deleted or replaced this version"),
             error if is_author => error,
             // A replica's lost connection does not end the session.
-            error if error.is_connection() && subscription.provider() != Some(peer) => WriteError::Nowhere,
-            error if error.is_unavailable() => WriteError::Nowhere,
+            error if error.is_connection() && subscription.provider() != Some(peer) => WriteError::NoSource,
+            error if error.is_unavailable() => WriteError::NoSource,
             error => error,
         };
         if is_author || self.failure.is_none() {
@@ -195,5 +195,5 @@ pub(super) fn reject_content(subscription: &BucketSubscription, peer: PublicKey,
             "rejected object content that failed verification"
         );
     }
-    subscription.sources.lied(peer);
+    subscription.sources.ban(peer);
 }

@@ -115,7 +115,7 @@ impl Fetcher<'_> {
         let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
         let reserved =
             if self.priority == Priority::History { &destination.reserved } else { &destination.reserved_live };
-        let memory = self.stop.run_until_cancelled(destination.cx.store.may_land(reserved, cost));
+        let memory = self.stop.run_until_cancelled(destination.cx.store.reserve_memory(reserved, cost));
         let _memory = memory.await.ok_or(WriteError::Superseded)?.ok_or(WriteError::Stopped)?;
 
         self.is_requested.store(true, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! Runs the checks that [`rhio_core::objects::writer::bucket`] needs to decide about an existing object.
+//! Inspects an existing object in the destination, so that [`rhio_core::objects::writer::bucket`] can decide whether to
+//! keep, adopt, overwrite or delete it.
 
 use futures_util::StreamExt;
 use rhio_blobs::bucket::{Bucket, BucketError, Object};

@@ -1,7 +1,8 @@
 //! Confirms the delete of an object that a new epoch omits.
 //!
-//! After a loss of its state, an author cannot tell an incomplete listing from a delete, because only subscribers know the key.
-//! So a subscriber asks the author first. Replicas relay the request for a subscriber that cannot reach it.
+//! After a loss of its state, an author cannot distinguish an incomplete listing from a delete, because only
+//! subscribers know the key. So a subscriber queries the author first. Replicas relay the request for a subscriber that
+//! cannot reach it.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
@@ -50,9 +51,9 @@ pub async fn confirm(
     }
 }
 
-/// Asks the author, or else the replica that provides its catalog. `None` without an answer.
+/// Queries the author, or else the replica that provides its catalog. `None` without a response.
 ///
-/// A peer of a release that cannot be asked leaves the decision to the catalog.
+/// If the peer's release lacks this query, the catalog alone decides.
 async fn is_deleted(
     cx: &Context,
     subscription: &BucketSubscription,
@@ -100,7 +101,7 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
     let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok()? {
         Some(is_deleted) => is_deleted,
         None if cx.replication.links.get(&author).is_some() => return None,
-        // It was confirmed before the author went away, if this replica has deleted it.
+        // If this replica has deleted it, the author confirmed that before it became unreachable.
         None => Box::pin(lacks(cx, &subscription, &key)).await.filter(|lacks| *lacks)?,
     };
     serde_json::to_vec(&Response { is_deleted }).ok().map(Bytes::from)

@@ -1,7 +1,7 @@
 //! Stores one object in the destination bucket.
 //!
-//! An object becomes visible whole or not at all, and only verified bytes are sent. Its metadata records hash and author, which
-//! tells a replica from an application's object, also after a crash.
+//! An object becomes visible whole or not at all, and only verified bytes are sent. Its origin mark, metadata with the
+//! hash and the author, distinguishes a replica from an application's object, also after a crash.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -332,9 +332,7 @@ impl<'a> ObjectWriter<'a> {
         let send = |content| destination.bucket().put(&put.key, content, &self.labels, sent);
         let send_checked = |content| async move {
             match expected {
-                Some(expected) => {
-                    verify::before_commit(&subscription.bucket, (&put.key, expected), content, send).await
-                }
+                Some(expected) => verify::before_commit(&subscription.bucket, &put.key, expected, content, send).await,
                 None => send(content).await,
             }
         };

@@ -1,8 +1,8 @@
 //! Detects a destination that is the author's own bucket, where a receipt would vouch for the only copy.
 //!
-//! Endpoints and paths have many spellings, so they are not compared. The subscriber writes an empty object and asks the author
-//! whether its bucket has it. It does so only if an object cannot be told from the source's, or if the buckets have one name and
-//! there is a `local_prefix`.
+//! Endpoints and paths have many spellings, so they are not compared. The subscriber writes an empty probe object, and
+//! queries the author for it. It does so only if an object is indistinguishable from the source's, or if the buckets
+//! have one name and there is a `local_prefix`.
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Labels, Listed, Object};
@@ -133,14 +133,15 @@ impl Probe<'_> {
             subscription.remote
         );
         let diagnostic = Diagnostic::new(ErrorCode::SameBucket, message);
-        if subscription.notices.meet(NOTICE, &diagnostic) {
+        if subscription.notices.record(NOTICE, &diagnostic) {
             subscription.status.diagnostic(&diagnostic);
             subscription.queries.notify();
         }
         Err(WriteError::Refused(diagnostic))
     }
 
-    /// `None` if the author cannot be asked. A site that only reaches replicas must replicate too, and is never audited.
+    /// `None` if the author cannot be queried. A site that only reaches replicas must replicate too, and is never
+    /// audited.
     async fn run(&self, cx: &Context, subscription: &BucketSubscription) -> Result<Option<bool>, WriteError> {
         let Some(author) = cx.replication.links.get(&subscription.author) else {
             return if subscription.provider() == Some(subscription.author) { Err(NO_RESPONSE) } else { Ok(None) };

@@ -24,9 +24,7 @@ pub async fn unless_checksummed(
     if written.checked { Ok(written.what) } else { by_head(destination, put, written).await }
 }
 
-/// Verifies an acknowledged write with a HEAD, and by reading it back if no checksum proves it.
-///
-/// # Errors
+/// Verifies an acknowledged write with a HEAD, and by reading it back if no checksum proves it. Fails with
 /// [`BucketError::NotKept`] if the object is missing or corrupt.
 pub async fn by_head(destination: &Destination, put: &Put, written: Written<Etag>) -> Result<Etag, WriteError> {
     let Some(object) = destination.bucket().head(&put.key).await? else {
@@ -44,10 +42,7 @@ pub async fn by_head(destination: &Destination, put: &Put, written: Written<Etag
     }
 }
 
-/// Reads a replica back. A corrupt one is deleted, where that is allowed.
-///
-/// # Errors
-/// [`BucketError::NotKept`] if it is corrupt.
+/// Reads a replica back. A corrupt one is deleted where that is allowed, and fails with [`BucketError::NotKept`].
 pub async fn by_reading(destination: &Destination, put: &Put, object: Object) -> Result<Etag, WriteError> {
     let bucket = destination.bucket();
     if has_content(bucket, &put.key, &object, (&put.hash, put.size)).await? {
@@ -69,9 +64,7 @@ pub async fn by_reading(destination: &Destination, put: &Put, object: Object) ->
     Err(BucketError::NotKept(reason).into())
 }
 
-/// Checks a precondition with a HEAD, because some servers ignore it on a copy or a multipart completion.
-///
-/// # Errors
+/// Checks a precondition with a HEAD, because some servers ignore it on a copy or a multipart completion. Fails with
 /// [`BucketError::Conflict`] if it does not hold.
 pub async fn precondition(bucket: &dyn Bucket, key: &ObjectKey, condition: &Condition) -> Result<(), BucketError> {
     let holds = match condition {
@@ -86,7 +79,8 @@ pub async fn precondition(bucket: &dyn Bucket, key: &ObjectKey, condition: &Cond
 /// commits nothing before its body has ended without an error.
 pub async fn before_commit<T, F: Future<Output = Result<T, BucketError>>>(
     bucket: &Arc<dyn Bucket>,
-    (key, condition): (&ObjectKey, &Condition),
+    key: &ObjectKey,
+    condition: &Condition,
     content: Content,
     put: impl FnOnce(Content) -> F,
 ) -> Result<T, BucketError> {

@@ -1,4 +1,5 @@
-//! Turns the census's output into a filtered catalog: see [`rhio_core::log::catalog::scope`].
+//! Adds the marks that begin and end a filtered catalog's snapshot, and repeats the deletes of earlier epochs. See
+//! [`rhio_core::log::catalog::scope`].
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -44,11 +45,11 @@ impl Tombstones {
     }
 }
 
-/// The entries that a filtered catalog has besides those of the census.
+/// The entries that a filtered catalog has besides the scanner's.
 pub(super) struct ScopeMarks {
     scope: String,
     tombstones: Tombstones,
-    /// The census has completed the epoch, and the end mark is not queued yet.
+    /// The scan has completed the epoch, and the end mark is not queued yet.
     is_ending: bool,
     queue: VecDeque<CatalogEntry>,
 }
@@ -60,7 +61,7 @@ impl ScopeMarks {
         Self { scope, tombstones, is_ending: false, queue }
     }
 
-    /// Removes [`CatalogEntry::Complete`] from the census's changes, and returns the rest.
+    /// Removes [`CatalogEntry::Complete`] from the scanner's changes, and returns the rest.
     pub fn intercept(&mut self, changes: Catalog) -> Option<Catalog> {
         if !changes.entries().contains(&CatalogEntry::Complete) {
             return Some(changes);

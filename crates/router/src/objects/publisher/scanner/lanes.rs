@@ -1,5 +1,6 @@
-//! Limits a scan's concurrent requests. A HEAD takes milliseconds and reading a large object may take hours, so each kind has its
-//! own lane. The census issues one request per key at a time, so none overtakes another of the same key.
+//! Limits a scan's concurrent requests. A HEAD takes milliseconds and reading a large object may take hours, so each
+//! kind has its own lane. The scheduler issues one request per key at a time, so none overtakes another of the same
+//! key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ mod tests {
         }
         lanes.add(read("small", LARGE - 1));
         lanes.add(ScanRequest::Find(key("gone")));
-        assert!(lanes.has_capacity(), "the listing goes on");
+        assert!(lanes.has_capacity(), "the listing continues");
         let mut taken: VecDeque<_> = std::iter::from_fn(|| lanes.next()).collect();
         let keys: Vec<_> = taken.iter().map(|(request, _)| request.key().as_str()).collect();
         assert_eq!(keys, ["gone", "small", "large-0", "large-1"]);

@@ -13,12 +13,18 @@ use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
-/// The delay between listings of a watched bucket: a multiple of the listing's duration, and a maximum. A watch misses what
-/// other hosts do on a network drive.
-const WATCHED_DELAY: (u32, Duration) = (20, Duration::from_secs(600));
+/// The delay between listings of a watched bucket. A watch misses what other hosts do on a network drive.
+const WATCHED_DELAY: Delay = Delay { factor: 20, max: Duration::from_secs(600) };
 /// The same after a change that only a listing explains.
-const EXPEDITED_DELAY: (u32, Duration) = (3, Duration::from_secs(30));
+const EXPEDITED_DELAY: Delay = Delay { factor: 3, max: Duration::from_secs(30) };
 const WATCH_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A multiple of the last listing's duration, up to a maximum.
+#[derive(Clone, Copy)]
+struct Delay {
+    factor: u32,
+    max: Duration,
+}
 
 type PageRequest = BoxFuture<'static, Result<Page, BucketError>>;
 
@@ -92,7 +98,8 @@ impl Listings {
 
     /// Makes a listing due at once, or right after the running one, which may have passed the change.
     pub fn list_now(&mut self) {
-        (self.next, self.is_notified) = (Instant::now(), true);
+        self.next = Instant::now();
+        self.is_notified = true;
     }
 
     /// The bucket is changing, so the backoff is reset.
@@ -136,8 +143,10 @@ impl Listings {
         let token = match std::mem::replace(&mut self.state, State::Idle) {
             State::Continuing(token) => Some(token),
             State::Idle | State::Requesting(..) => {
-                (self.cost, self.pages) = (Duration::ZERO, 0);
-                (self.is_expedited, self.is_notified) = (false, false);
+                self.cost = Duration::ZERO;
+                self.pages = 0;
+                self.is_expedited = false;
+                self.is_notified = false;
                 None
             }
         };
@@ -185,7 +194,9 @@ impl Listings {
         if self.is_running() {
             return;
         }
-        (self.has_failed, self.interruptions, self.ended) = (false, 0, Instant::now());
+        self.has_failed = false;
+        self.interruptions = 0;
+        self.ended = Instant::now();
         let delay = if self.is_notified {
             Duration::ZERO
         } else if self.is_watched() {
@@ -203,7 +214,8 @@ impl Listings {
 
     /// The next listing starts from the first page, so only one that fails after some pages is costly and backs off.
     fn on_failure(&mut self) {
-        (self.state, self.has_failed) = (State::Idle, true);
+        self.state = State::Idle;
+        self.has_failed = true;
         let mut delay = self.polling.min_delay().max(MIN_BACKOFF);
         if !self.cost.is_zero() {
             delay = delay.max(Backoff::new(delay, MAX_BACKOFF).delay(self.interruptions));
@@ -225,8 +237,8 @@ impl Listings {
         }
     }
 
-    fn delay(&self, (factor, max): (u32, Duration)) -> Duration {
-        self.cost.saturating_mul(factor).min(max)
+    fn delay(&self, delay: Delay) -> Duration {
+        self.cost.saturating_mul(delay.factor).min(delay.max)
     }
 }
 

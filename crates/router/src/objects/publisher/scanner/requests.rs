@@ -1,4 +1,4 @@
-//! Runs the object requests that [`ScanScheduler`](rhio_core::objects::publisher::scan::ScanScheduler) asks for.
+//! Runs the scanner's HEAD and GET requests, and turns the responses into results for its scheduler.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
@@ -28,12 +28,12 @@ fn foreign(object: Object, authors: &ForeignAuthors) -> ScanResult {
     ScanResult::Foreign(object.etag.0)
 }
 
-/// Whether the catalog says that an object has tags.
+/// Whether the object has tags according to the catalog.
 pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
     inventory.get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some())
 }
 
-/// Runs a request. `tagged`: the catalog says that the object has tags.
+/// Runs a request. `tagged`: the object has tags according to the catalog.
 pub(super) async fn run(
     store: &ObjectStore,
     owner: &Owner,

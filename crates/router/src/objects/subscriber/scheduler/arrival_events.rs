@@ -10,10 +10,9 @@ use crate::objects::events;
 use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
 
-/// The subject.
 pub const SUBJECT: &str = "rhio.events.object";
 
-/// The message. Fields may be added.
+/// The event's payload. Fields may be added.
 #[derive(Debug, Serialize)]
 struct Arrival<'a> {
     bucket: &'a str,
@@ -48,5 +47,5 @@ pub(crate) async fn publish(destination: &Destination, put: &Put, wanted: Wanted
     };
     let missing_at = destination.missing_at.load(Ordering::Relaxed);
     let id = format!("{} {} {} {missing_at}", subscription.destination(), wanted.log, wanted.entry);
-    Ok(events::tell(&destination.cx, SUBJECT, &id, &arrival).await?)
+    Ok(events::publish(&destination.cx, SUBJECT, &id, &arrival).await?)
 }

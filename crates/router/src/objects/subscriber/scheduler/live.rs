@@ -1,4 +1,5 @@
-//! Tells the objects that the author has just written from the history that a subscription catches up on.
+//! Tracks the objects that the author has just written, so that they can overtake the history that a subscription is
+//! catching up on.
 
 use std::collections::VecDeque;
 use std::time::Duration;

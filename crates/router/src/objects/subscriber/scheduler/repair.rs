@@ -88,7 +88,8 @@ impl<'a> Repairs<'a> {
     }
 
     /// Records a result.
-    pub fn complete(&mut self, Checked(check, outcome): Checked) -> Result<(), SubscribeError> {
+    pub fn complete(&mut self, checked: Checked) -> Result<(), SubscribeError> {
+        let Checked(check, outcome) = checked;
         let (Destination { cx, subscription, fence, .. }, key) = (&**self.destination, &check.expected.key);
         let is_superseded = self.running.remove(key).is_some_and(|running| running.stop.is_cancelled());
         let Some(fence) = fence else { return Ok(()) };
@@ -132,7 +133,7 @@ fn task(expected: &Expected) -> Task {
     let (key, entry) = (expected.key.clone(), expected.entry);
     match expected.put.clone() {
         Some(put) => Task::Land { key, entry, put, before: PriorState::Other },
-        // A delete goes by the object's author, not by its hash.
+        // A delete checks the object's author, not its hash.
         None => Task::Remove { key, entry, hash: BlobHash::from_bytes([0; 32]) },
     }
 }

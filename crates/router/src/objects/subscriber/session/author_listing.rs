@@ -41,7 +41,7 @@ impl AuthorListing {
         if since.elapsed() > timeout {
             let message =
                 "the author has not been able to list its whole bucket, or it lists as empty, so the lag is unknown";
-            failures.meet(NAME, &Diagnostic::new(ErrorCode::PeerUnavailable, message));
+            failures.record(NAME, &Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
     }
 }

@@ -120,10 +120,10 @@ impl<'a> Screening<'a> {
         let notice = |(key, hash, admission)| (ObjectKey::as_str(key), notice(key, hash, admission));
         let held: BTreeMap<_, _> = plan.unadmitted().take(MAX_NOTICES).map(notice).collect();
         for cause in [ErrorCode::ObjectInvalid, ErrorCode::AwaitingVerdict] {
-            self.subscription.failures.retain_of(cause, |name, _| held.contains_key(name));
+            self.subscription.failures.retain_with_cause(cause, |name, _| held.contains_key(name));
         }
         for (name, diagnostic) in &held {
-            self.subscription.failures.meet(name, diagnostic);
+            self.subscription.failures.record(name, diagnostic);
         }
     }
 }

@@ -89,7 +89,7 @@ impl Copier<'_> {
     async fn read(&self, range: Range<u64>) -> Result<(Content, Taken), WriteError> {
         let Destination { cx, reserved, .. } = self.destination;
         let cost = (range.end - range.start).min(self.bucket.limits().held);
-        let memory = cx.store.may_land(reserved, cost).await.ok_or(WriteError::Stopped)?;
+        let memory = cx.store.reserve_memory(reserved, cost).await.ok_or(WriteError::Stopped)?;
         Ok((self.bucket.read(self.from, &self.object.etag, range).await?, memory))
     }
 }

@@ -68,7 +68,7 @@ fn marked_hash(object: &Object) -> Option<BlobHash> {
 }
 
 /// Whether another name may work. A lifecycle rule may have archived or locked an earlier backup.
-fn is_about_name(error: &WriteError) -> bool {
+fn is_name_unusable(error: &WriteError) -> bool {
     matches!(
         error,
         WriteError::Bucket(BucketError::Unsuitable(_) | BucketError::Archived(_) | BucketError::Retained(_))
@@ -106,7 +106,7 @@ impl Backups<'_> {
     async fn store(&self, version: Version<'_>) -> Result<Outcome, WriteError> {
         if let Some(name) = self.names.latest() {
             match self.store_latest(version, &name).await {
-                Err(error) if is_about_name(&error) => {}
+                Err(error) if is_name_unusable(&error) => {}
                 result => return result,
             }
         }
@@ -142,7 +142,7 @@ impl Backups<'_> {
         let mut failure = WriteError::Bucket(BucketError::Unsuitable("'backup_prefix' is too long".to_owned()));
         for name in self.names.versioned(&version.hash) {
             match self.store_at(version, &name).await {
-                Err(error) if is_about_name(&error) => failure = error,
+                Err(error) if is_name_unusable(&error) => failure = error,
                 result => return result,
             }
         }

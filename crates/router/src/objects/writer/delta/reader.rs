@@ -132,7 +132,7 @@ impl DeltaReader {
     }
 }
 
-/// The channel has room for the whole range, so a download never holds the provider's permit while it waits for another.
+/// The channel can buffer the whole range, so a download never holds the provider's permit while it waits for another.
 fn buffer(remote: Remote, range: Range<u64>) -> Piece {
     let (sender, chunks) = mpsc::channel((range.end - range.start) as usize / GROUP + 2);
     let task = tokio::spawn(async move {
