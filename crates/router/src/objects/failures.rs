@@ -29,49 +29,41 @@ pub struct ObjectFailure {
 pub struct ObjectFailures(Mutex<BTreeMap<String, (Diagnostic, SystemTime)>>);
 
 impl ObjectFailures {
-    fn with<T>(&self, change: impl FnOnce(&mut BTreeMap<String, (Diagnostic, SystemTime)>) -> T) -> T {
-        change(&mut self.0.lock())
-    }
-
     /// Records a failure. Returns whether it should be logged: it is new, or its cause has changed.
     pub fn record(&self, name: &str, diagnostic: &Diagnostic) -> bool {
-        self.with(|all| {
-            if let Some((before, _)) = all.get_mut(name) {
-                let new = before.cause() != diagnostic.cause();
-                *before = diagnostic.clone();
-                return new;
-            }
-            if all.len() < MAX_FAILURES {
-                all.insert(name.to_owned(), (diagnostic.clone(), SystemTime::now()));
-            }
-            true
-        })
+        let mut all = self.0.lock();
+        if let Some((before, _)) = all.get_mut(name) {
+            return std::mem::replace(before, diagnostic.clone()).cause() != diagnostic.cause();
+        }
+        if all.len() < MAX_FAILURES {
+            all.insert(name.to_owned(), (diagnostic.clone(), SystemTime::now()));
+        }
+        true
     }
 
     pub fn clear(&self, name: &str) {
-        self.with(|all| drop(all.remove(name)));
+        self.0.lock().remove(name);
     }
 
     pub fn retain(&self, keep: impl Fn(&str) -> bool) {
-        self.with(|all| all.retain(|name, _| keep(name)));
+        self.0.lock().retain(|name, _| keep(name));
     }
 
     /// Filters the failures with one cause by name and age. Returns how many of them are left.
     pub fn retain_with_cause(&self, cause: ErrorCode, keep: impl Fn(&str, Duration) -> bool) -> usize {
-        self.with(|all| {
-            all.retain(|name, (diagnostic, since)| {
-                diagnostic.cause() != cause || keep(name, since.elapsed().unwrap_or_default())
-            });
-            all.values().filter(|(diagnostic, _)| diagnostic.cause() == cause).count()
-        })
+        let mut all = self.0.lock();
+        all.retain(|name, (diagnostic, since)| {
+            diagnostic.cause() != cause || keep(name, since.elapsed().unwrap_or_default())
+        });
+        all.values().filter(|(diagnostic, _)| diagnostic.cause() == cause).count()
     }
 
     pub fn get(&self, name: &str) -> Option<Diagnostic> {
-        self.with(|all| all.get(name).map(|(diagnostic, _)| diagnostic.clone()))
+        self.0.lock().get(name).map(|(diagnostic, _)| diagnostic.clone())
     }
 
     pub fn count(&self) -> usize {
-        self.with(|all| all.len())
+        self.0.lock().len()
     }
 
     /// The failures that degrade health, one for each cause. A pipe or a link is not expected to replicate, and an
@@ -91,7 +83,7 @@ impl ObjectFailures {
                     | ErrorCode::ObjectInvalid
             )
         };
-        self.with(|all| summarize(all.values().map(|(diagnostic, _)| diagnostic).filter(degrades)))
+        summarize(self.0.lock().values().map(|(diagnostic, _)| diagnostic).filter(degrades))
     }
 
     /// Up to `max` failures whose names sort after `after`.
@@ -102,7 +94,7 @@ impl ObjectFailures {
             since: *since,
         };
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.with(|all| all.range::<str, _>((from, Bound::Unbounded)).take(max).map(failure).collect())
+        self.0.lock().range::<str, _>((from, Bound::Unbounded)).take(max).map(failure).collect()
     }
 }
 

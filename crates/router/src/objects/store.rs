@@ -114,6 +114,11 @@ impl ObjectStore {
         Self { lease, stop, ..self }
     }
 
+    /// The client for the local buckets.
+    pub fn buckets(&self) -> &Buckets {
+        &self.buckets
+    }
+
     /// A bucket, fenced by the lease. `None` after an error, which is logged.
     pub fn bucket(&self, name: &str) -> Option<Arc<dyn Bucket>> {
         self.bucket_in(name, "")
@@ -190,11 +195,5 @@ impl ObjectStore {
     // rename: serve_permit
     pub async fn may_serve(&self, peer: PublicKey, priority: Priority) -> Option<Share> {
         self.served.take(peer, priority).await
-    }
-
-    pub(crate) fn lock_rebuilding(
-        &self,
-    ) -> parking_lot::MutexGuard<'_, HashMap<BlobHash, watch::Receiver<Option<Diagnostic>>>> {
-        self.rebuilding.lock()
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod capabilities;
 pub mod markers;
+pub mod origin;
 pub mod probe;
 pub mod side_files;
 pub mod verified;

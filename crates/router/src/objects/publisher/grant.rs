@@ -15,12 +15,7 @@ use crate::runtime::supervisor::Job;
 
 /// Keeps the grant up to date until the publication stops.
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> Job {
-    Box::pin(async move {
-        tokio::select! {
-            () = publication.stop.cancelled() => {}
-            () = maintain(&cx, &publication) => {}
-        }
-    })
+    Box::pin(async move { _ = publication.stop.run_until_cancelled(maintain(&cx, &publication)).await })
 }
 
 /// Whether an epoch is known to name only keys that are published.

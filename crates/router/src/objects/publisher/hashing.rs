@@ -319,7 +319,7 @@ pub async fn outboard(store: &Arc<ObjectStore>, location: &Location, hash: BlobH
 }
 
 fn rebuild(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> watch::Receiver<Option<Diagnostic>> {
-    let mut rebuilding = store.lock_rebuilding();
+    let mut rebuilding = store.rebuilding.lock();
     if let Some(done) = rebuilding.get(&hash) {
         return done.clone();
     }
@@ -351,7 +351,7 @@ fn rebuild(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> wat
                 }
             }
         }
-        store.lock_rebuilding().remove(&hash);
+        store.rebuilding.lock().remove(&hash);
         drop(running);
     }));
     done

@@ -89,47 +89,39 @@ fn parse(payload: &[u8]) -> Result<Vec<Change>, String> {
 
 /// Listens until stopped.
 pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> Job {
-    Box::pin(async move {
-        let mut connects = cx.client.connects();
-        while !stop.is_cancelled() {
-            let subscribed = tokio::select! {
-                () = stop.cancelled() => return,
-                subscribed = cx.client.subscribe(subject.as_str().to_owned()) => subscribed,
-            };
-            match subscribed {
-                Ok(mut messages) => {
-                    let mut tick = tokio::time::interval(RETRY_INTERVAL);
-                    loop {
-                        tokio::select! {
-                            () = stop.cancelled() => return,
-                            message = messages.next() => match message {
-                                Some(message) => handle(&cx, &message.payload),
-                                None => break,
-                            },
-                            _ = tick.tick() => {
-                                // Notifications sent while disconnected are lost, and the next listing may be hours away.
-                                if std::mem::replace(&mut connects, cx.client.connects()) != connects {
-                                    cx.registry.publications().iter().for_each(|publication| publication.look());
-                                }
+    Box::pin(async move { _ = stop.run_until_cancelled(listen(&cx, &subject)).await })
+}
+
+async fn listen(cx: &Context, subject: &Filter) {
+    let mut connects = cx.client.connects();
+    loop {
+        match cx.client.subscribe(subject.as_str().to_owned()).await {
+            Ok(mut messages) => {
+                let mut tick = tokio::time::interval(RETRY_INTERVAL);
+                loop {
+                    tokio::select! {
+                        message = messages.next() => match message {
+                            Some(message) => handle(cx, &message.payload),
+                            None => break,
+                        },
+                        _ = tick.tick() => {
+                            // Notifications sent while disconnected are lost, and the next listing may be hours away.
+                            if std::mem::replace(&mut connects, cx.client.connects()) != connects {
+                                cx.registry.publications().iter().for_each(|publication| publication.look());
                             }
                         }
                     }
                 }
-                Err(error) => {
-                    warn!(
-                        code = "s3_events_subscribe_failed",
-                        %error,
-                        subject = subject.as_str(),
-                        "failed to subscribe to bucket notifications; retrying in 5s"
-                    )
-                }
             }
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = tokio::time::sleep(RETRY_INTERVAL) => {}
-            }
+            Err(error) => warn!(
+                code = "s3_events_subscribe_failed",
+                %error,
+                subject = subject.as_str(),
+                "failed to subscribe to bucket notifications; retrying in 5s"
+            ),
         }
-    })
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
 fn handle(cx: &Context, payload: &[u8]) {

@@ -14,6 +14,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
 use rhio_nats::state::StateStore;
 
+use crate::objects::bucket::origin::marked_hash;
 use crate::objects::bucket::verified::VerifiedVersion;
 
 /// An object's origin according to its metadata.
@@ -64,7 +65,7 @@ impl Owner {
         let ownership = Ownership::of(object, self.key);
         if ownership == Ownership::Foreign
             && object.is_as_written.is_none()
-            && let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse::<BlobHash>().ok())
+            && let Some(hash) = marked_hash(object)
             && !VerifiedVersion::new(bucket, key, &object.etag, &hash).is_recorded(&self.state).await
         {
             return Ownership::Unverified(hash);

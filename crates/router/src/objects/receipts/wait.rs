@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, anyhow};
 use futures_util::{StreamExt, stream};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{Bucket, Listed, Page, Unfit};
-use rhio_core::id::{BlobHash, LogId, PublicKey};
+use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::{ObjectKey, is_side_file};
 use rhio_core::objects::publisher::inventory::{CatalogPosition, Observed};
 use rhio_core::receipts::format::Receipt;
@@ -16,6 +16,7 @@ use rhio_core::receipts::objects::{ObjectBarrier, Signed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::objects::bucket::origin::marked_hash;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
@@ -80,7 +81,7 @@ fn publication(cx: &Context, bucket: &str) -> Result<Arc<BucketPublication>> {
 /// Whether an object under a `backup_prefix` is an application's, and not a backup.
 async fn is_own(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
     let Some(object) = bucket.head(key).await? else { return Ok(false) };
-    let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse::<BlobHash>().ok()) else {
+    let Some(hash) = marked_hash(&object) else {
         return Ok(true);
     };
     Ok(object.is_as_written == Some(false) && !has_content(bucket, key, &object, (&hash, object.size)).await?)

@@ -11,6 +11,7 @@ use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::objects::bucket::origin::{is_replica_of, marked_hash};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::WriteError;
 use crate::objects::writer::destination::Destination;
@@ -35,7 +36,7 @@ pub fn generation(subscription: &BucketSubscription) -> u64 {
 pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option<Object>, WriteError> {
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(None) };
-    let is_authors = object.own_origin().is_some_and(|origin| origin.author == subscription.author.to_string());
+    let is_authors = is_replica_of(&object, &subscription.author);
     let is_marked = is_authors
         && !adoption::resolve(cx, destination.bucket(), key, &mut object).await?
         && !destination.bucket().is_adopted(key).await?;
@@ -47,7 +48,7 @@ pub async fn is_copy(destination: &Destination, key: &ObjectKey) -> Result<bool,
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(false) };
     adoption::resolve(cx, destination.bucket(), key, &mut object).await?;
-    Ok(object.own_origin().is_some_and(|origin| origin.author == subscription.author.to_string()))
+    Ok(is_replica_of(&object, &subscription.author))
 }
 
 /// Runs writes to the bucket unless the subscription is paused. A pause or a stop aborts them after [`DRAIN_TIMEOUT`].
@@ -98,7 +99,7 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) 
     let Destination { cx, subscription, .. } = destination;
     let (local, stop) = (subscription.keys.local(key)?, &subscription.stop);
     let Some(object) = marked(destination, &local).await? else { return Ok(false) };
-    let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse().ok()) else { return Ok(false) };
+    let Some(hash) = marked_hash(&object) else { return Ok(false) };
     let mut inspection = Inspection::new(destination, &local, &object, None);
     if !inspection.decide(stop, |existing, evidence| existing.on_delete(&local, evidence)).await? {
         // An application has overwritten it.

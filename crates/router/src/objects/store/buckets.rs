@@ -121,13 +121,6 @@ impl Buckets {
     }
 }
 
-impl super::ObjectStore {
-    /// The client for the local buckets.
-    pub fn buckets(&self) -> &Buckets {
-        &self.buckets
-    }
-}
-
 /// Creates the client for an endpoint, with the other settings from `s3`, and sends no request. Fails if `s3.ca` cannot
 /// be read, or the endpoint is invalid.
 pub fn server(s3: &router::S3, endpoint: &str) -> Result<S3Server> {

@@ -11,6 +11,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::{sleep, timeout};
 
+use crate::objects::bucket::origin::is_replica_of;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::NOTICE;
 use crate::objects::transfer::error::WriteError;
@@ -77,9 +78,7 @@ async fn find_replica(subscription: &BucketSubscription) -> Result<Option<Object
         };
         for key in read(subscription, in_catalog).await? {
             let object = bucket.head(&keys.local(&key)?).await?;
-            if object
-                .is_some_and(|object| object.own_origin().is_some_and(|origin| origin.author == author.to_string()))
-            {
+            if object.is_some_and(|object| is_replica_of(&object, author)) {
                 return Ok(Some(key));
             }
         }

@@ -10,6 +10,7 @@ use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::subscriber::transfer_plan::{Deletes, Expectation};
 
 use super::report::Finding;
+use crate::objects::bucket::origin::is_replica_of;
 use crate::objects::context::Context;
 use crate::objects::integrity::{Integrity, check_copy, query};
 use crate::objects::subscription::BucketSubscription;
@@ -84,8 +85,7 @@ impl Checker<'_> {
         }
         let Some(mut object) = bucket.head(&local).await? else { return Ok(Finding::Nothing) };
         adoption::resolve(cx, bucket, &local, &mut object).await?;
-        let is_copy_of =
-            |of: &BucketSubscription| object.own_origin().is_some_and(|origin| origin.author == of.author.to_string());
+        let is_copy_of = |of: &BucketSubscription| is_replica_of(&object, &of.author);
         let belongs_to = |other: &Arc<BucketSubscription>| {
             other.status.id() != subscription.status.id()
                 && other.bucket.name() == bucket.name()

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::destination::Destination;
+use crate::objects::bucket::origin::marked_hash;
 use crate::objects::transfer::checkpoint;
 use crate::objects::transfer::error::WriteError;
 
@@ -73,7 +74,7 @@ impl<'a> Inspection<'a> {
             Check::KeepsStaleMetadata => Ok(bucket.outlived_by_labels(key).await?),
             Check::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
             Check::MatchesOrigin => {
-                let Some(hash) = object.own_origin().and_then(|origin| origin.hash.parse().ok()) else {
+                let Some(hash) = marked_hash(object) else {
                     return Ok(false);
                 };
                 if let Some(matches) = destination.hashes.get(key, &object.etag, &hash) {

@@ -13,6 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::destination::Destination;
 use super::inspect::has_content;
+use crate::objects::bucket::origin::marked_hash;
 use crate::objects::transfer::error::WriteError;
 use crate::runtime::clock::now_millis;
 use copier::Copier;
@@ -61,10 +62,6 @@ pub async fn keep(
         Err(WriteError::Bucket(error)) => Err(WriteError::Backup(error)),
         Err(error) => Err(error),
     }
-}
-
-fn marked_hash(object: &Object) -> Option<BlobHash> {
-    object.own_origin()?.hash.parse().ok()
 }
 
 /// Whether another name may work. A lifecycle rule may have archived or locked an earlier backup.
