@@ -6,8 +6,8 @@ use rhio_core::settings::router::Deletes;
 use rhio_core::subject::Filter;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, MAX_AUDIT_LEN};
-use rhio_net::stream::StreamError;
+use rhio_net::protocol::receipts::AUDIT_REQUEST;
+use rhio_net::rpc;
 use tokio::time::timeout;
 
 use super::destination_probes;
@@ -24,9 +24,7 @@ pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), Session
         return Ok(());
     };
     let response = if is_author {
-        let reading = reader.next_extension(AUDIT_REQUEST, MAX_AUDIT_LEN);
-        let payload = within::<_, SessionError>(RESPONSE_TIMEOUT, reading).await?.unwrap_or_default();
-        let request: Request = serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)?;
+        let request: Request = within::<_, SessionError>(RESPONSE_TIMEOUT, rpc::receive(&mut reader)).await?;
         if let Some(probe) = request.probe {
             return Box::pin(destination_probes::serve(cx, peer, probe, reader, writer)).await;
         }
@@ -39,8 +37,7 @@ pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), Session
     } else {
         Response::Failed(NOT_SUBSCRIBED.to_owned())
     };
-    let payload = serde_json::to_vec(&response).unwrap_or_default();
-    within::<_, SessionError>(RESPONSE_TIMEOUT, writer.send_extension(AUDIT_RESPONSE, &payload)).await?;
+    within::<_, SessionError>(RESPONSE_TIMEOUT, rpc::send(&mut writer, &response)).await?;
     writer.finish().await;
     Ok(())
 }

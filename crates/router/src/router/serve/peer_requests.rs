@@ -10,18 +10,18 @@ use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN, REQUEST, RESPONSE};
-use rhio_net::stream::StreamError;
+use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN};
+use rhio_net::rpc::{self, IdleTimeout};
 use tokio::time::timeout;
 
 use super::author_queries;
 use crate::messages::{consumers, describe, verify};
 use crate::objects::writer::omitted;
-use crate::replication::services::{self, PeerRequestError, while_active};
+use crate::replication::services::{self, PeerRequestError};
 use crate::replication::session_error::SessionError;
 use crate::router::layers::Layers;
 use crate::runtime::quotas::Quotas;
-use crate::runtime::timeouts::{FRAME_TIMEOUT, within};
+use crate::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, within};
 use crate::status::Report;
 
 /// The maximum number of requests that are served at once.
@@ -100,25 +100,18 @@ impl PeerRequests {
     /// Serves one request.
     pub(super) async fn serve(&self, mut incoming: Incoming) -> Result<(), SessionError> {
         let outcome = self.respond(&mut incoming).await;
-        match &outcome {
-            Ok(()) => incoming.writer.finish().await,
-            Err(error) => {
-                incoming.reader.stop(error.code());
-                incoming.writer.reset(error.code());
-            }
-        }
+        incoming.close(outcome.as_ref().err().map(SessionError::code)).await;
         outcome
     }
 
     async fn respond(&self, incoming: &mut Incoming) -> Result<(), SessionError> {
         let unavailable = || SessionError::Refused(CloseCode::Unavailable);
         let _permit = timeout(HANDLER_TIMEOUT, self.quotas.take(incoming.peer)).await.map_err(|_| unavailable())?;
-        let reading = incoming.reader.next_extension(REQUEST, MAX_LEN);
-        let payload = while_active(&incoming.connection, reading).await?.unwrap_or_default();
-        let (service, body) = service::split(&payload).ok_or(StreamError::Unexpected)?;
-        let handler = self.handlers.lock().get(service).cloned();
-        let response = timeout(HANDLER_TIMEOUT, handler.ok_or_else(unavailable)?(incoming.peer, body)).await;
+        let reading = rpc::receive::<service::Request>(&mut incoming.reader);
+        let request = IdleTimeout::default().run(&incoming.connection, reading).await.ok_or(PeerTimeout)??;
+        let handler = self.handlers.lock().get(request.service()).cloned();
+        let response = timeout(HANDLER_TIMEOUT, handler.ok_or_else(unavailable)?(incoming.peer, request.body())).await;
         let response = response.ok().flatten().filter(|body| body.len() <= MAX_LEN).ok_or_else(unavailable)?;
-        within(FRAME_TIMEOUT, incoming.writer.send_extension(RESPONSE, &response)).await
+        within(FRAME_TIMEOUT, rpc::send(&mut incoming.writer, &service::Response(response))).await
     }
 }
