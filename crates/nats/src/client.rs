@@ -15,13 +15,20 @@ use rhio_core::subject::Filter;
 use thiserror::Error;
 
 use crate::barrier::Barrier;
-use crate::home::Home;
-use crate::inbound::{Inbound, Messages};
+use crate::connection::listener::shared::{Inbound, Messages};
+use crate::connection::pool::Pool;
+use crate::connection::raw::exchange::AskError;
+use crate::connection::reconnecting::server_errors::ServerErrors;
+use crate::jetstream::wire::Api;
 use crate::leader::gate::{Connection, Gate, LeaderWait};
-use crate::polling::Polls;
-use crate::raw::exchange::{AskError, Pool};
-use crate::raw::js::Api;
-use crate::server_errors::ServerErrors;
+
+pub mod connect;
+mod domain_server;
+pub mod inspector;
+mod polls;
+
+use domain_server::Home;
+use polls::Polls;
 
 /// How often a confirmed publish checks the connection.
 const CONNECTION_POLL: Duration = Duration::from_millis(50);
@@ -108,7 +115,7 @@ pub struct Client {
     /// The connection for subscriptions.
     pub(crate) inbound: Arc<Inbound>,
     /// Who keeps the streams, where that is not the server that we talk to.
-    pub(crate) home: Arc<Home>,
+    home: Arc<Home>,
     /// Recent permission and authentication errors.
     pub(crate) server_errors: Arc<ServerErrors>,
     pub(crate) polls: Arc<Polls>,
@@ -124,7 +131,7 @@ impl Client {
         self.polls.prune();
     }
 
-    /// The [idle interval](crate::idle::idle_interval) of this client's pollers.
+    /// The [idle interval](crate::connection::idle::idle_interval) of this client's pollers.
     pub fn idle_interval(&self) -> Duration {
         self.pool.settings().idle_interval()
     }

@@ -14,8 +14,8 @@ use thiserror::Error;
 
 pub use self::standby::Mode;
 use crate::client::Client;
+use crate::connection::version;
 use crate::leader::quorum::Leadership;
-use crate::version;
 
 /// The first release with `CONSUMER.RESET`, for messages.
 pub const MINIMUM_VERSION: &str = "2.14";

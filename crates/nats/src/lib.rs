@@ -2,39 +2,39 @@
 
 #![forbid(unsafe_code)]
 
-pub mod account;
 mod barrier;
 pub mod client;
-pub mod connect;
+pub mod connection;
 pub mod consumers;
-mod creation;
 pub mod fault;
 pub mod fence;
-mod home;
-pub mod idle;
-mod inbound;
+pub mod jetstream;
 mod leader;
 pub mod lease;
-pub mod limits;
-pub mod listener;
 pub mod managed;
-mod polling;
 pub mod provision;
-pub mod raw;
-pub mod reader;
+pub mod read;
 pub mod redundancy;
 mod refusal;
 pub mod replicas;
-pub mod scan;
 pub mod sender;
-mod server_errors;
 pub mod service;
 pub mod sink;
 pub mod source;
 pub mod state;
-mod subjects;
-pub mod survey;
-pub mod version;
+
+pub use client::connect; // alias
+pub use client::inspector as survey; // alias
+pub use connection::idle; // alias
+pub use connection::listener; // alias
+pub use connection::raw; // alias
+pub use connection::version; // alias
+pub use jetstream::account; // alias
+pub(crate) use jetstream::creation; // alias
+pub use jetstream::limits; // alias
+pub(crate) use jetstream::subjects; // alias
+pub use read as reader; // alias
+pub use read::scan; // alias
 
 #[cfg(test)]
 mod tests {
@@ -46,7 +46,8 @@ mod tests {
     /// So what is rare there is boxed.
     #[test]
     fn futures_that_are_made_for_each_message_are_small() {
-        let sizes = [size(crate::source::Follower::next), size(crate::scan::Scan::next), size(crate::sink::Sink::told)];
+        let sizes =
+            [size(crate::source::Follower::next), size(crate::read::scan::Scan::next), size(crate::sink::Sink::told)];
         assert!(sizes.iter().all(|size| *size <= 1024), "{sizes:?}");
     }
 }

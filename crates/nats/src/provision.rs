@@ -9,12 +9,13 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use crate::client::Client;
-use crate::raw::js::{Api, GetRequest, LastRequest, Single};
-use crate::reader::ReadError;
-use crate::reader::single::glance;
+use crate::jetstream::creation;
+use crate::jetstream::facts::StreamFacts;
+use crate::jetstream::wire::{Api, GetRequest, LastRequest, Single};
+use crate::leader;
+use crate::read::ReadError;
+use crate::read::single::glance;
 use crate::source::SourceError;
-use crate::survey::StreamFacts;
-use crate::{creation, leader};
 
 mod plan;
 mod subjects;

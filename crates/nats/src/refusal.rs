@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::client::Client;
-use super::raw::exchange::AskError;
-use super::raw::js::Api;
+use crate::client::Client;
+use crate::connection::raw::exchange::AskError;
+use crate::jetstream::wire::Api;
 
 /// How long the server may take to say no.
 const WORD: Duration = Duration::from_secs(1);

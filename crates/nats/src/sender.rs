@@ -11,14 +11,15 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use super::raw::connect::ConnectError;
-use super::raw::connection::Incoming;
-use super::raw::encode::Publish;
-use super::raw::exchange::{AskError, Exchange};
-use super::raw::js::{AnswerError, Api, GetRequest, PubAck, Single, is_nobody};
-use super::raw::servers::Servers;
-use super::reader::ReadError;
-use super::reader::single::{get_over, last_over};
+use crate::connection::protocol::encode::Publish;
+use crate::connection::protocol::reply::is_nobody;
+use crate::connection::raw::Incoming;
+use crate::connection::raw::connect::ConnectError;
+use crate::connection::raw::exchange::{AskError, Exchange};
+use crate::connection::servers::Servers;
+use crate::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, Single};
+use crate::read::ReadError;
+use crate::read::single::{get_over, last_over};
 
 /// How long a server may take to answer.
 const ANSWER: Duration = Duration::from_secs(5);

@@ -15,13 +15,15 @@ use time::format_description::well_known::Rfc3339;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use super::client::{Client, ClientError, Reply};
-use super::inbound::{Inbound, Messages};
-use super::raw::connection::{Incoming, Operation};
-use super::raw::encode::Publish;
-use super::raw::exchange::AskError;
-use super::raw::js;
-use super::raw::parse::Message;
+use crate::client::{Client, ClientError, Reply};
+use crate::connection::listener::shared::{Inbound, Messages};
+use crate::connection::protocol::denied::Operation;
+use crate::connection::protocol::encode::Publish;
+use crate::connection::protocol::parse::Message;
+use crate::connection::protocol::reply::is_nobody;
+use crate::connection::raw::Incoming;
+use crate::connection::raw::exchange::AskError;
+use crate::jetstream::wire::QUESTION;
 
 /// The default queue group of the micro API.
 const GROUP: &str = "q";
@@ -59,7 +61,7 @@ pub async fn call(client: &Client, subject: &str, payload: Bytes, within: Durati
         AskError::Write(_) | AskError::Connect(_) => CallError::NotSent(error),
         _ => CallError::NoReply(error),
     })?;
-    if js::is_nobody(&reply) {
+    if is_nobody(&reply) {
         return Err(CallError::NoResponders);
     }
     let header = |name| headers::get(reply.headers(), name).map(|value| String::from_utf8_lossy(value).into_owned());
@@ -173,7 +175,7 @@ impl Service {
 async fn next_local(messages: &mut Messages) -> Option<Message> {
     loop {
         let message = messages.next().await?;
-        if headers::get(message.headers(), headers::PUBLIC_KEY).is_none() && message.headers() != js::QUESTION {
+        if headers::get(message.headers(), headers::PUBLIC_KEY).is_none() && message.headers() != QUESTION {
             return Some(message);
         }
         debug!(subject = visible(message.subject()), "ignored a request that was replicated from a peer");

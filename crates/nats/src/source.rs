@@ -12,17 +12,17 @@ use rhio_core::messages::publisher::ingest::recovery::Bounds;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 
-use super::client::{Ack, Client};
-use super::fault::ServerFault;
-use super::leader;
-use super::raw::js::GetRequest;
-use super::reader::puller::{Puller, SILENCE};
-use super::reader::single::{get, get_all, glance};
-use super::reader::{ReadError, Scanned, Start, StreamReader, first_after};
-use super::scan::{Scan, look_at};
-use super::state::is_missing;
-use super::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_losses};
-use super::survey::StreamFacts;
+use crate::client::{Ack, Client};
+use crate::fault::ServerFault;
+use crate::jetstream::facts::StreamFacts;
+use crate::jetstream::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_losses};
+use crate::jetstream::wire::GetRequest;
+use crate::leader;
+use crate::read::puller::{Puller, SILENCE};
+use crate::read::scan::{Scan, look_at};
+use crate::read::single::{get, get_all, glance};
+use crate::read::{ReadError, Scanned, Start, StreamReader, first_after};
+use crate::state::is_missing;
 
 mod consumer;
 pub mod deliveries;

@@ -1,10 +1,10 @@
 //! The error of every operation on a managed stream.
 
+use crate::connection::raw::connect::ConnectError;
+use crate::connection::raw::exchange::AskError;
 use crate::fault::{Limit, ServerFault, Setting};
-use crate::raw::connect::ConnectError;
-use crate::raw::exchange::AskError;
-use crate::raw::js::AnswerError;
-use crate::reader::ReadError;
+use crate::jetstream::wire::AnswerError;
+use crate::read::ReadError;
 
 /// A failed operation. Part of a failed write may have been stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

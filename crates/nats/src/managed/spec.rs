@@ -3,7 +3,7 @@
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy};
 use rhio_core::settings::nats;
 
-use crate::creation::storage_type;
+use crate::jetstream::creation::storage_type;
 
 /// What a stream keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,18 +14,19 @@ use tracing::info;
 
 use super::error::Error;
 use super::spec::{Layout, Spec};
-use crate::account::AccountFacts;
 use crate::client::Client;
-use crate::creation::get_or_create;
+use crate::connection::protocol::parse::Message;
+use crate::connection::protocol::reply::is_nobody;
+use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::{ServerFault, Setting};
+use crate::jetstream::account::AccountFacts;
+use crate::jetstream::creation::get_or_create;
+use crate::jetstream::wire::{AnswerError, Api, GetRequest, LastRequest, Single};
 use crate::leader::Retries;
-use crate::raw::exchange::{AskError, Exchange};
-use crate::raw::js::{AnswerError, Api, GetRequest, LastRequest, Single, is_nobody};
-use crate::raw::parse::Message;
-use crate::reader::single::{await_leader, checkout};
-use crate::reader::{ReadError, Scanned, Start, StreamReader};
+use crate::read::scan::Scan;
+use crate::read::single::{await_leader, checkout};
+use crate::read::{ReadError, Scanned, Start, StreamReader};
 use crate::refusal::refusal;
-use crate::scan::Scan;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, timeout};
 use super::error::Error;
 use super::stream::ManagedStream;
 use crate::client::Client;
+use crate::connection::protocol::encode::Publish;
+use crate::connection::raw::connect::Needs;
+use crate::connection::raw::exchange::{AskError, Exchange};
+use crate::connection::raw::{Incoming, WriteError};
 use crate::fault::{Limit, ServerFault};
 use crate::fence::claim;
+use crate::jetstream::wire::PubReply;
 use crate::lease::Lease;
-use crate::raw::connect::Needs;
-use crate::raw::connection::{Incoming, WriteError};
-use crate::raw::encode::Publish;
-use crate::raw::exchange::{AskError, Exchange};
-use crate::raw::js::PubReply;
 
 /// How long no ack may arrive while messages are in flight.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);

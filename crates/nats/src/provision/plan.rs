@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use thiserror::Error;
 
 use super::subjects::{self, SubjectsError};
-use crate::limits::MESSAGE_OVERHEAD;
+use crate::jetstream::limits::MESSAGE_OVERHEAD;
 
 /// The settings that are copied. Others route messages, depend on the site, or would reject rhio's writes.
 const COPIED: [&str; 20] = [

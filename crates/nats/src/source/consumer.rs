@@ -17,7 +17,7 @@ use tracing::info;
 use super::{QueueConsumer, SourceError, SourceStream};
 use crate::client::Ack;
 use crate::fault::ServerFault;
-use crate::reader::limits;
+use crate::read::limits;
 
 /// Messages of a work queue that may be delivered and not yet acknowledged. While no subscriber takes them, no more are
 /// delivered; they stay in the stream.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::SourceStream;
-use crate::raw::exchange::AskError;
-use crate::raw::js::Api;
+use crate::connection::raw::exchange::AskError;
+use crate::jetstream::wire::Api;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -5,11 +5,11 @@ use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
+use crate::jetstream::facts::StreamFacts;
+use crate::jetstream::wire::GetRequest;
 use crate::leader::{self, Detail};
-use crate::raw::js::GetRequest;
-use crate::reader::Scanned;
-use crate::reader::single::glance;
-use crate::survey::StreamFacts;
+use crate::read::Scanned;
+use crate::read::single::glance;
 
 fn extent(info: &Info) -> Extent {
     Extent {

@@ -6,7 +6,7 @@ use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
-use crate::scan::walk::Walk;
+use crate::read::range::Walk;
 
 impl SourceStream {
     /// The stream's id in logs: the first `Created` time under which this node has seen it.

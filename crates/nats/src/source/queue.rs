@@ -8,8 +8,8 @@ use rhio_core::messages::headers;
 use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
 
 use crate::client::Ack;
-use crate::reader::puller::Puller;
-use crate::reader::{ReadError, Scanned};
+use crate::read::puller::Puller;
+use crate::read::{ReadError, Scanned};
 
 /// Reads the next messages from a sequence number on, with so many requests in flight.
 pub(super) type Fetch<E> = Box<dyn Fn(u64, u64) -> BoxFuture<'static, Result<Vec<Scanned>, E>> + Send>;

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::{Delivered, Follower, Kind, SourceError, SourceStream, delivered};
-use crate::reader::StreamReader;
+use crate::read::StreamReader;
 
 mod group;
 mod mailbox;

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::settings::nats::Nats;
-use rhio_nats::raw::connection::{Incoming, Operation, ReadHalf, WriteHalf};
-use rhio_nats::raw::encode::Publish;
-use rhio_nats::raw::js::{ACK, AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, Single, inbox, mark};
+use rhio_nats::connection::protocol::encode::Publish;
+use rhio_nats::connection::protocol::reply::{inbox, mark};
+use rhio_nats::connection::raw::{Incoming, Operation, ReadHalf, WriteHalf};
+use rhio_nats::jetstream::wire::{ACK, AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, Single};
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 

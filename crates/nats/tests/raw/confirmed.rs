@@ -1,7 +1,7 @@
 //! A confirmed publish survives the loss of its connection.
 
 use bytes::Bytes;
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 use testkit::{NatsOptions, NatsProxy, NatsServer, PublishFault, eventually};
 use tokio::time::timeout;
 

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use nkeys::KeyPair;
 use rhio_core::secret::Secret;
 use rhio_core::settings::nats::{ClientCert, Credentials, Nats, Tls};
-use rhio_nats::raw::connect::ConnectError;
-use rhio_nats::raw::connection::{ReadHalf, WriteHalf};
-use rhio_nats::raw::encode::Publish;
+use rhio_nats::connection::protocol::encode::Publish;
+use rhio_nats::connection::raw::connect::ConnectError;
+use rhio_nats::connection::raw::{ReadHalf, WriteHalf};
 use testkit::login::{Certificates, creds, operator_mode};
 use testkit::{NatsOptions, NatsServer};
 

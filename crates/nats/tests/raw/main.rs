@@ -18,10 +18,10 @@ mod speed;
 use std::time::Duration;
 
 use rhio_core::settings::nats::{Endpoint, Nats};
-use rhio_nats::raw::connect::ConnectError;
-use rhio_nats::raw::connection::{Incoming, ReadHalf, WriteHalf};
-use rhio_nats::raw::parse::Message;
-use rhio_nats::raw::servers::Servers;
+use rhio_nats::connection::protocol::parse::Message;
+use rhio_nats::connection::raw::connect::ConnectError;
+use rhio_nats::connection::raw::{Incoming, ReadHalf, WriteHalf};
+use rhio_nats::connection::servers::Servers;
 
 /// In which everything happens that should.
 const SOON: Duration = Duration::from_secs(15);
@@ -37,7 +37,7 @@ fn settings(address: &str) -> Nats {
 }
 
 async fn connect(settings: &Nats, purpose: &str) -> Result<(WriteHalf, ReadHalf), ConnectError> {
-    rhio_nats::raw::connect::connect(&Servers::new(settings.clone()), purpose).await
+    rhio_nats::connection::raw::connect::connect(&Servers::new(settings.clone()), purpose).await
 }
 
 async fn next(reader: &mut ReadHalf) -> Incoming {

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rhio_nats::raw::connect::ConnectError;
-use rhio_nats::raw::connection::{Incoming, Lost, Operation, ReadHalf, SILENCE, WRITE_DEADLINE, WriteError};
-use rhio_nats::raw::encode::Publish;
-use rhio_nats::raw::parse::ParseError;
+use rhio_nats::connection::protocol::encode::Publish;
+use rhio_nats::connection::protocol::parse::ParseError;
+use rhio_nats::connection::raw::connect::ConnectError;
+use rhio_nats::connection::raw::{Incoming, Lost, Operation, ReadHalf, SILENCE, WRITE_DEADLINE, WriteError};
 
 use super::scripted::{INFO, Scripted};
 use super::{SOON, connect, message, next};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rhio_core::settings::nats::Nats;
-use rhio_nats::raw::connect::ConnectError;
-use rhio_nats::raw::connection::{ReadHalf, WriteHalf};
+use rhio_nats::connection::raw::connect::ConnectError;
+use rhio_nats::connection::raw::{ReadHalf, WriteHalf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

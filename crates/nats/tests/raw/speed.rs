@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use rhio_core::settings::nats::Nats;
-use rhio_nats::raw::connection::{ReadHalf, WriteHalf};
-use rhio_nats::raw::encode::Publish;
-use rhio_nats::raw::js::{Api, PubAck, Pull, PullRequest, Pulled, inbox};
+use rhio_nats::connection::protocol::encode::Publish;
+use rhio_nats::connection::protocol::reply::inbox;
+use rhio_nats::connection::raw::{ReadHalf, WriteHalf};
+use rhio_nats::jetstream::wire::{Api, PubAck, Pull, PullRequest, Pulled};
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 
@@ -71,7 +72,7 @@ async fn write(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats) {
     }
 }
 
-async fn message_of(reader: &mut ReadHalf) -> rhio_nats::raw::parse::Message {
+async fn message_of(reader: &mut ReadHalf) -> rhio_nats::connection::protocol::parse::Message {
     message(reader).await
 }
 

@@ -18,9 +18,9 @@ use tracing::debug;
 
 use super::mailbox::{Backpressure, Mailbox, size};
 use super::routes::{Routes, covering};
-use crate::raw::js::GetRequest;
-use crate::reader::single::get_all;
-use crate::reader::{ReadError, Scanned, Start, StreamReader};
+use crate::jetstream::wire::GetRequest;
+use crate::read::single::get_all;
+use crate::read::{ReadError, Scanned, Start, StreamReader};
 use crate::source::consumer::reader_names;
 use crate::source::{Delivered, SourceError, SourceStream, delivered};
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::reader::StreamReader;
+use crate::read::StreamReader;
 use crate::source::Delivered;
 
 /// The bytes in all mailboxes of a group.

@@ -1,0 +1,20 @@
+//! Connections to NATS servers.
+//!
+//! There are two kinds. The [reconnecting] connection is async-nats's, and carries management requests and appends to the
+//! state stream. [Raw](raw) connections are rhio's own implementation of the client [protocol], and carry the messages of
+//! applications: they accept any bytes in subjects and headers, and never reconnect. Readers check them out of a [pool], and a
+//! [listener] keeps subscriptions on one. All connections of a client share its [servers].
+
+pub mod auth;
+pub(crate) mod eviction;
+pub(crate) mod handshake;
+pub mod idle;
+pub mod listener;
+pub mod pool;
+pub mod protocol;
+pub mod pull_size;
+pub mod raw;
+pub(crate) mod reconnecting;
+pub mod servers;
+pub(crate) mod tls;
+pub mod version;

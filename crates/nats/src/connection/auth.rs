@@ -1,0 +1,132 @@
+//! What a connection logs in with: credentials. Files are read again for every connection.
+
+use std::path::{Path, PathBuf};
+
+use data_encoding::BASE64URL_NOPAD;
+use rhio_core::secret::Secret;
+use rhio_core::settings::nats::Credentials;
+use thiserror::Error;
+
+use super::protocol::encode::Login;
+
+/// Longest file that is read, in bytes.
+const MAX_FILE: u64 = 4 * 1024 * 1024;
+
+/// Why there is nothing to log in with. Never shows a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum AuthError {
+    /// A file that the settings name is of no use.
+    #[error("{key}: {} {reason}", .path.display())]
+    File {
+        /// The key that names the file.
+        key: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The nkey of the settings is none.
+    #[error("nats.credentials.nkey: invalid nkey seed; expected a user seed (SU...)")]
+    Nkey,
+    /// The system's CAs can't be had.
+    #[error("failed to load the system CA certificates: {0}; install them or set nats.tls.ca")]
+    SystemCas(String),
+    /// The TLS library takes no such settings.
+    #[error("invalid NATS TLS configuration: {0}; check nats.tls")]
+    Tls(String),
+}
+
+/// What to log in with at a server that gave this nonce to sign.
+///
+/// # Errors
+/// When a file is of no use, or a key is none.
+pub async fn login(credentials: Option<&Credentials>, nonce: Option<&str>) -> Result<Login, AuthError> {
+    Ok(match credentials {
+        None => Login::default(),
+        Some(Credentials::UserPassword { username, password }) => {
+            Login { user: Some(username.clone()), pass: Some(password.clone()), ..Login::default() }
+        }
+        Some(Credentials::Token(token)) => Login { auth_token: Some(token.clone()), ..Login::default() },
+        Some(Credentials::Nkey(seed)) => {
+            let key = nkeys::KeyPair::from_seed(seed.expose().trim()).map_err(|_| AuthError::Nkey)?;
+            Login { nkey: Some(key.public_key()), sig: sign(&key, nonce), ..Login::default() }
+        }
+        Some(Credentials::CredsFile(path)) => {
+            let creds = read_creds(path).await?;
+            Login { jwt: Some(Secret::new(creds.jwt)), sig: sign(&creds.key, nonce), ..Login::default() }
+        }
+    })
+}
+
+/// A server that wants no signature gives no nonce.
+fn sign(key: &nkeys::KeyPair, nonce: Option<&str>) -> Option<Secret> {
+    // Both seeds of ours hold a private key, without which signing would fail.
+    let signature = key.sign(nonce?.as_bytes()).ok()?;
+    Some(Secret::new(BASE64URL_NOPAD.encode(&signature)))
+}
+
+/// A user's JWT and its nkey.
+struct Creds {
+    jwt: String,
+    key: nkeys::KeyPair,
+}
+
+async fn read_creds(path: &Path) -> Result<Creds, AuthError> {
+    const KEY: &str = "nats.credentials.creds_file";
+    let failed = |reason: &str| AuthError::File { key: KEY, path: path.into(), reason: reason.into() };
+    let owned = path.to_owned();
+    let bytes = tokio::task::spawn_blocking(move || read(KEY, &owned)).await;
+    let bytes = bytes.map_err(|_| failed("cannot be read"))??;
+    let text = std::str::from_utf8(&bytes).map_err(|_| failed("is not valid UTF-8"))?;
+    let jwt = section(text, "NATS USER JWT").ok_or_else(|| failed("contains no user JWT"))?;
+    let seed = section(text, "USER NKEY SEED").ok_or_else(|| failed("contains no user nkey seed"))?;
+    let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("contains an invalid nkey seed"))?;
+    Ok(Creds { jwt: jwt.to_owned(), key })
+}
+
+/// The line between `-----BEGIN name-----` and `------END name------`.
+fn section<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let is_fence = |line: &str, word: &str| line.trim_matches('-').strip_prefix(word).map(str::trim) == Some(name);
+    let mut lines = text.lines().map(str::trim).skip_while(|line| !is_fence(line, "BEGIN")).skip(1);
+    let content = lines.find(|line| !line.is_empty())?;
+    (!content.starts_with('-')).then_some(content)
+}
+
+/// Reads a small file that the settings name. Blocks.
+pub(super) fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AuthError> {
+    let failed = |reason: String| AuthError::File { key, path: path.into(), reason };
+    let unreadable = |error: std::io::Error| failed(format!("cannot be read: {error}"));
+    let len = std::fs::metadata(path).map_err(unreadable)?.len();
+    if len > MAX_FILE {
+        return Err(failed(format!("is too large ({len} bytes; the limit is {MAX_FILE})")));
+    }
+    std::fs::read(path).map_err(unreadable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_creds_file_gives_its_two_lines() {
+        let text = "-----BEGIN NATS USER JWT-----\nabc.def\n------END NATS USER JWT------\n\n*** IMPORTANT ***\n\n\
+                    -----BEGIN USER NKEY SEED-----\r\n  SUXYZ\r\n------END USER NKEY SEED------\n";
+        assert_eq!(section(text, "NATS USER JWT"), Some("abc.def"));
+        assert_eq!(section(text, "USER NKEY SEED"), Some("SUXYZ"));
+        assert_eq!(section("-----BEGIN X-----\n------END X------\n", "X"), None);
+        assert_eq!(section("", "X"), None);
+    }
+
+    #[tokio::test]
+    async fn a_nonce_is_signed_when_there_is_one() {
+        let key = nkeys::KeyPair::new_user();
+        let credentials = Credentials::Nkey(Secret::new(key.seed().unwrap()));
+        let signed = login(Some(&credentials), Some("nonce")).await.unwrap();
+        let signature = BASE64URL_NOPAD.decode(signed.sig.unwrap().expose().as_bytes()).unwrap();
+        key.verify(b"nonce", &signature).unwrap();
+        assert_eq!(signed.nkey, Some(key.public_key()));
+        assert_eq!(login(Some(&credentials), None).await.unwrap().sig, None);
+        let broken = Credentials::Nkey(Secret::new("SUABC"));
+        assert_eq!(login(Some(&broken), None).await, Err(AuthError::Nkey));
+    }
+}

@@ -1,0 +1,3 @@
+//! The async-nats connection.
+
+pub(crate) mod server_errors;

@@ -1,0 +1,154 @@
+//! A stream's configuration and size, in rhio's own types. No IO.
+
+use std::time::Duration;
+
+use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, StorageType};
+
+use super::subjects::replaces;
+
+/// A stream that keeps fewer messages, or bytes, or keeps them for less time, may lose some before they are looked for.
+const FEW: (u64, u64, Duration) = (1_000_000, 256 << 20, Duration::from_secs(60));
+
+/// When a stream drops messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Retention {
+    /// By its limits alone.
+    #[default]
+    Limits,
+    /// When a consumer has acknowledged them.
+    WorkQueue,
+    /// When every consumer has acknowledged them; at once when there is none.
+    Interest,
+}
+
+/// A stream as it was when it was asked for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamFacts {
+    /// Its name.
+    pub name: String,
+    /// What it captures.
+    pub subjects: Vec<String>,
+    /// When it drops messages.
+    pub retention: Retention,
+    /// It refuses new messages when it is full, instead of dropping old ones.
+    pub refuses_when_full: bool,
+    /// It is kept in memory.
+    pub in_memory: bool,
+    /// Messages that it keeps at most; `None`: no limit.
+    pub max_messages: Option<u64>,
+    /// Bytes that it keeps at most; `None`: no limit.
+    pub max_bytes: Option<u64>,
+    /// Messages of one subject that it keeps at most; `None`: no limit.
+    pub max_messages_per_subject: Option<u64>,
+    /// It refuses a message when there are as many of its subject as it keeps, instead of dropping the oldest.
+    pub refuses_when_subject_full: bool,
+    /// Bytes that a message may have with its headers; `None`: no limit of its own.
+    pub max_message: Option<u64>,
+    /// Consumers that it may have; `None`: no limit of its own.
+    pub max_consumers: Option<u64>,
+    /// How long it keeps messages; `None`: no limit.
+    pub max_age: Option<Duration>,
+    /// How long a consumer may be away before the stream removes it; `None`: for ever.
+    pub forgets_consumers_after: Option<Duration>,
+    /// Messages leave it because newer ones replace them, or because their schedule has fired.
+    pub replaces: bool,
+    /// Copies of it, 1 or more.
+    pub replicas: u64,
+    /// Its server is part of a cluster.
+    pub is_clustered: bool,
+    /// Nothing can be written to it.
+    pub sealed: bool,
+    /// It copies another stream and takes nothing else.
+    pub mirror: bool,
+    /// It also stores the messages of other streams.
+    pub has_sources: bool,
+    /// The server writes a marker when a subject's last message expires.
+    pub has_delete_markers: bool,
+    /// The server may write scheduled messages to it.
+    pub allow_schedules: bool,
+    /// It accepts fast-ingest batches.
+    pub allow_batched: bool,
+    /// It sends no publish acknowledgements.
+    pub no_ack: bool,
+    /// Single messages cannot be deleted.
+    pub deny_delete: bool,
+    /// It publishes stored messages again, with their headers.
+    pub republishes: bool,
+    /// How long it remembers a `Nats-Msg-Id`; zero disables deduplication.
+    pub duplicate_window: Duration,
+    /// The JetStream API level of its server, which need not be the connected one; 0 before NATS 2.11.
+    pub api_level: u32,
+    /// Messages that it holds.
+    pub messages: u64,
+    /// Bytes that it holds.
+    pub bytes: u64,
+    /// Its consumers.
+    pub consumers: u64,
+}
+
+impl From<&Info> for StreamFacts {
+    fn from(info: &Info) -> Self {
+        let config = &info.config;
+        // The server says -1 for none.
+        let limit = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);
+        Self {
+            name: config.name.clone(),
+            replaces: replaces(config),
+            subjects: config.subjects.clone(),
+            retention: match config.retention {
+                RetentionPolicy::Limits => Retention::Limits,
+                RetentionPolicy::WorkQueue => Retention::WorkQueue,
+                RetentionPolicy::Interest => Retention::Interest,
+            },
+            refuses_when_full: config.discard == DiscardPolicy::New,
+            in_memory: config.storage == StorageType::Memory,
+            max_messages: limit(config.max_messages),
+            max_bytes: limit(config.max_bytes),
+            max_messages_per_subject: limit(config.max_messages_per_subject),
+            refuses_when_subject_full: config.discard_new_per_subject,
+            max_message: limit(config.max_message_size.into()),
+            max_consumers: limit(config.max_consumers.into()),
+            max_age: Some(config.max_age).filter(|age| !age.is_zero()),
+            forgets_consumers_after: config
+                .consumer_limits
+                .as_ref()
+                .map(|limits| limits.inactive_threshold)
+                .filter(|threshold| !threshold.is_zero()),
+            replicas: config.num_replicas.max(1) as u64,
+            // A lone leaf node reports its own name as the cluster's.
+            is_clustered: info
+                .cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.name.is_some() && cluster.name != cluster.leader),
+            sealed: config.sealed,
+            mirror: config.mirror.is_some(),
+            has_sources: config.sources.as_ref().is_some_and(|sources| !sources.is_empty()),
+            has_delete_markers: config.subject_delete_marker_ttl.is_some_and(|ttl| !ttl.is_zero()),
+            allow_schedules: config.allow_message_schedules,
+            allow_batched: config.allow_batch_publish,
+            no_ack: config.no_ack,
+            deny_delete: config.deny_delete,
+            republishes: config.republish.is_some(),
+            duplicate_window: config.duplicate_window,
+            api_level: config.metadata.get("_nats.level").and_then(|level| level.parse().ok()).unwrap_or(0),
+            messages: info.state.messages,
+            bytes: info.state.bytes,
+            consumers: info.state.consumer_count as u64,
+        }
+    }
+}
+
+impl StreamFacts {
+    /// Whether its limits may remove a message soon after it was stored.
+    pub fn has_short_retention(&self) -> bool {
+        self.max_messages.is_some_and(|max| max < FEW.0)
+            || self.max_bytes.is_some_and(|max| max < FEW.1)
+            || self.max_age.is_some_and(|max| max < FEW.2)
+    }
+
+    /// How long whoever reads the stream with a consumer of its own may be away without missing anything; `None`: for ever.
+    /// An interest stream keeps messages only for consumers that it has.
+    pub fn waits_for(&self) -> Option<Duration> {
+        self.forgets_consumers_after.filter(|_| self.retention == Retention::Interest)
+    }
+}
