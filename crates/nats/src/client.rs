@@ -6,26 +6,23 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use async_nats::connection::State;
-use async_nats::{HeaderMap, RequestErrorKind, Subject, jetstream};
 use bytes::Bytes;
 use futures_util::Stream;
 use rhio_core::settings::nats::Credentials;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 
-use crate::barrier::Barrier;
 use crate::connection::listener::shared::{Inbound, Messages};
 use crate::connection::pool::Pool;
 use crate::connection::raw::exchange::AskError;
-use crate::connection::reconnecting::server_errors::ServerErrors;
-use crate::jetstream::wire::Api;
+use crate::connection::reconnecting::{self, Reconnecting, RequestErrorKind, Subject};
+use crate::jetstream::JetStream;
 use crate::leader::gate::{Connection, Gate, LeaderWait};
 
 pub mod connect;
 mod domain_server;
 pub mod inspector;
-mod polls;
+pub(crate) mod polls;
 
 use domain_server::Home;
 use polls::Polls;
@@ -36,10 +33,10 @@ const CONNECTION_POLL: Duration = Duration::from_millis(50);
 /// NATS did not do what it was asked for, in the words of the library.
 #[derive(Debug, Error)]
 #[error(transparent)]
-pub struct ClientError(#[from] async_nats::Error);
+pub struct ClientError(Box<dyn std::error::Error + Send + Sync>);
 
 impl ClientError {
-    pub(crate) fn of(error: impl Into<async_nats::Error>) -> Self {
+    pub(crate) fn of(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         Self(error.into())
     }
 }
@@ -109,19 +106,17 @@ pub struct Ack(pub(crate) Subject);
 /// A connection to NATS. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) sdk: async_nats::Client,
-    /// Connections for what is read in bulk, and as bytes.
+    pub(crate) sdk: async_nats::Client, // legacy
+    /// The API of the configured domain.
+    pub(crate) jetstream: JetStream,
+    pub(crate) reconnecting: Arc<Reconnecting>,
+    /// Raw connections for reads and one-off requests.
     pub(crate) pool: Arc<Pool>,
-    /// The connection for subscriptions.
+    /// The raw connection for subscriptions.
     pub(crate) inbound: Arc<Inbound>,
-    /// Who keeps the streams, where that is not the server that we talk to.
-    home: Arc<Home>,
-    /// Recent permission and authentication errors.
-    pub(crate) server_errors: Arc<ServerErrors>,
     pub(crate) polls: Arc<Polls>,
-    pub(crate) barrier: Arc<Barrier>,
-    pub(crate) gate: Arc<Gate>,
-    pub(crate) pins_server: bool,
+    home: Arc<Home>,
+    gate: Arc<Gate>,
 }
 
 impl Client {
@@ -136,14 +131,6 @@ impl Client {
         self.pool.settings().idle_interval()
     }
 
-    /// JetStream of the domain that is configured.
-    pub(crate) fn jetstream(&self) -> jetstream::Context {
-        match &self.pool.settings().domain {
-            Some(domain) => jetstream::with_domain(self.sdk.clone(), domain),
-            None => jetstream::new(self.sdk.clone()),
-        }
-    }
-
     /// Replaces the credentials of new connections and of reconnects. Established connections stay, so the credentials must
     /// be for the same account.
     pub fn set_credentials(&self, credentials: Option<Credentials>) {
@@ -152,12 +139,12 @@ impl Client {
 
     /// Whether the CA file held the server's own certificate when this client was made. That choice of verifier is final.
     pub fn pins_server(&self) -> bool {
-        self.pins_server
+        self.reconnecting.pins_server
     }
 
     /// The server that this connection leads to now, or led to last.
     pub fn server_info(&self) -> ServerInfo {
-        let info = self.sdk.server_info();
+        let info = self.reconnecting.server_info();
         ServerInfo { server_id: info.server_id, server_name: info.server_name, version: info.version, port: info.port }
     }
 
@@ -165,16 +152,16 @@ impl Client {
     /// to, unless they are in another JetStream domain and the one that keeps them has said who it is.
     pub fn server_id(&self) -> String {
         let far = if self.is_far() { self.home.server() } else { None };
-        far.unwrap_or_else(|| self.sdk.server_info().server_id)
+        far.unwrap_or_else(|| self.reconnecting.server_info().server_id)
     }
 
     /// Whether the streams are in another JetStream domain than the server that this connection leads to.
     pub(crate) fn is_far(&self) -> bool {
-        self.pool.settings().domain.is_some() && self.is_other_domain(&self.sdk.server_info())
+        self.pool.settings().domain.is_some() && self.is_other_domain(&self.reconnecting.server_info())
     }
 
     /// Whether a JetStream domain is configured that is not this server's.
-    fn is_other_domain(&self, server: &async_nats::ServerInfo) -> bool {
+    fn is_other_domain(&self, server: &reconnecting::ServerInfo) -> bool {
         let domain = &self.pool.settings().domain;
         domain.is_some() && *domain != server.domain
     }
@@ -189,21 +176,16 @@ impl Client {
     /// Makes the connection anew when the server has taken from it the subject that answers come under: that is not given back
     /// when it is allowed again.
     pub(crate) async fn hear_again(&self) {
-        if self.server_errors.take_inbox_denied() {
+        if self.reconnecting.server_errors.take_inbox_denied() {
             self.inbound.reconnect();
             // It fails only when the connection is closed for good.
-            let _ = self.sdk.force_reconnect().await;
+            let _ = self.reconnecting.client.force_reconnect().await;
         }
-    }
-
-    /// An error of the library, or why there was no answer, where the server has said that.
-    pub(crate) fn explained(&self, error: impl Into<async_nats::Error>) -> async_nats::Error {
-        self.server_errors.explain(error.into())
     }
 
     /// What the servers say when they refuse our credentials, as long as they do.
     pub fn refusal(&self) -> Option<String> {
-        self.server_errors.auth_error()
+        self.reconnecting.server_errors.auth_error()
     }
 
     /// The prefix of reply subjects, below which this user may publish and subscribe.
@@ -213,13 +195,13 @@ impl Client {
 
     /// Whether the connected server is in a cluster that holds the streams.
     pub fn is_clustered(&self) -> bool {
-        let server = self.sdk.server_info();
+        let server = self.reconnecting.server_info();
         !self.is_other_domain(&server) && is_in_cluster(&server)
     }
 
     /// Whether the connected server holds the streams alone.
     fn is_standalone(&self) -> bool {
-        let server = self.sdk.server_info();
+        let server = self.reconnecting.server_info();
         server.jetstream && !self.is_other_domain(&server) && !is_in_cluster(&server)
     }
 
@@ -232,7 +214,7 @@ impl Client {
         if self.is_standalone() {
             return Ok(LeaderWait::Unchanged);
         }
-        let subject = Api::new(self.pool.settings()).subject(&format!("STREAM.INFO.{stream}"));
+        let subject = self.jetstream.api().subject(&format!("STREAM.INFO.{stream}"));
         Box::pin(self.gate.pass(&mut connection, subject)).await
     }
 
@@ -243,17 +225,17 @@ impl Client {
 
     /// Whether there is a connection at this moment.
     pub fn is_connected(&self) -> bool {
-        self.sdk.connection_state() == State::Connected
+        self.reconnecting.is_connected()
     }
 
     /// Connections made so far, the first one included.
     pub fn connects(&self) -> u64 {
-        self.sdk.statistics().connects.load(Ordering::Relaxed)
+        self.reconnecting.connects()
     }
 
     /// Bytes that a message may have with its headers, as the server says.
     pub fn max_payload(&self) -> usize {
-        self.sdk.max_payload()
+        self.reconnecting.client.max_payload()
     }
 
     /// Sends a message; it is on its way when [`Self::flush`] has returned.
@@ -261,7 +243,7 @@ impl Client {
     /// # Errors
     /// When the subject is none, or the connection is closed for good.
     pub async fn publish(&self, subject: impl Into<String>, payload: Bytes) -> Result<(), ClientError> {
-        self.sdk.publish(subject.into(), payload).await.map_err(ClientError::of)
+        self.reconnecting.client.publish(subject.into(), payload).await.map_err(ClientError::of)
     }
 
     /// Publishes a message, and waits until a server has read it. After a reconnect it is sent again, so it may arrive
@@ -270,18 +252,13 @@ impl Client {
     /// # Errors
     /// As [`Self::publish`].
     pub async fn publish_confirmed(&self, subject: &str, id: Option<&str>, payload: Bytes) -> Result<(), ClientError> {
-        let mut headers = HeaderMap::new();
-        if let Some(id) = id {
-            headers.insert("Nats-Msg-Id", id);
-        }
         loop {
             // A message that is queued during an outage would always be sent twice.
             poll_until(|| self.is_connected()).await;
             let connection = self.connects();
-            let publish = self.sdk.publish_with_headers(subject.to_owned(), headers.clone(), payload.clone());
-            publish.await.map_err(ClientError::of)?;
+            self.reconnecting.publish_with_id(subject, id, payload.clone()).await.map_err(ClientError::of)?;
             tokio::select! {
-                passed = self.barrier.pass(&self.sdk) => passed.map_err(ClientError::of)?,
+                echoed = self.reconnecting.round_trip() => echoed.map_err(ClientError::of)?,
                 () = poll_until(|| self.connects() != connection) => {}
             }
             if self.connects() == connection {
@@ -292,7 +269,7 @@ impl Client {
 
     /// Takes a message out of a work queue. Nothing is lost when that fails: it is delivered again.
     pub async fn acknowledge(&self, ack: Ack) {
-        let _ = self.sdk.publish(ack.0, Bytes::from_static(b"+ACK")).await;
+        let _ = self.reconnecting.client.publish(ack.0, Bytes::from_static(b"+ACK")).await;
     }
 
     /// Waits until all that was published is written to the socket, which does not mean that the server has read it. It
@@ -301,7 +278,7 @@ impl Client {
     /// # Errors
     /// When the connection is closed for good.
     pub async fn flush(&self) -> Result<(), ClientError> {
-        self.sdk.flush().await.map_err(ClientError::of)
+        self.reconnecting.client.flush().await.map_err(ClientError::of)
     }
 
     /// Listens under a subject; wildcards are allowed.
@@ -326,8 +303,7 @@ impl Client {
     /// # Errors
     /// When there is none.
     pub async fn request(&self, subject: &str, payload: Bytes, within: Duration) -> Result<Reply, RequestError> {
-        let request = async_nats::Request::new().payload(payload).timeout(Some(within));
-        match self.sdk.send_request(subject.to_owned(), request).await {
+        match self.reconnecting.request(subject.to_owned(), payload, Some(within)).await {
             Ok(answer) => {
                 let header =
                     |name| answer.headers.as_ref().and_then(|headers| headers.get(name)).map(ToString::to_string);
@@ -344,7 +320,7 @@ impl Client {
 }
 
 /// A lone leaf node reports its own name as the cluster's.
-fn is_in_cluster(server: &async_nats::ServerInfo) -> bool {
+fn is_in_cluster(server: &reconnecting::ServerInfo) -> bool {
     server.cluster.as_ref().is_some_and(|cluster| *cluster != server.server_name)
 }
 

@@ -4,10 +4,7 @@
 
 mod standby;
 
-use async_nats::jetstream::response::Response;
-use async_nats::jetstream::stream::ClusterInfo;
 use rhio_core::subject::Filter;
-use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
@@ -15,6 +12,9 @@ use thiserror::Error;
 pub use self::standby::Mode;
 use crate::client::Client;
 use crate::connection::version;
+use crate::jetstream;
+use crate::jetstream::consumer::ConsumerState;
+use crate::jetstream::types::ClusterInfo;
 use crate::leader::quorum::Leadership;
 
 /// The first release with `CONSUMER.RESET`, for messages.
@@ -145,36 +145,7 @@ pub struct Listing {
     pub unavailable: Vec<String>,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    total: usize,
-    limit: usize,
-    consumers: Option<Vec<Info>>,
-    missing: Option<Vec<String>>,
-}
-
-#[derive(Deserialize)]
-struct Info {
-    name: String,
-    config: Map<String, Value>,
-    ack_floor: Sequence,
-    delivered: Sequence,
-    num_ack_pending: u64,
-    num_pending: u64,
-    num_waiting: u64,
-    #[serde(default)]
-    push_bound: bool,
-    cluster: Option<ClusterInfo>,
-}
-
-#[derive(Deserialize)]
-struct Sequence {
-    stream_seq: u64,
-    #[serde(default)]
-    consumer_seq: u64,
-}
-
-impl Info {
+impl ConsumerState {
     /// Fails with the name unless it comes from a leader within its lease. Any other state can be stale.
     fn into_snapshot(mut self) -> Result<ConsumerSnapshot, String> {
         let is_current = |cluster: &ClusterInfo| {
@@ -218,7 +189,8 @@ pub fn is_reserved(name: &str) -> bool {
 pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerError> {
     let (mut listing, mut offset) = (Listing::default(), 0_usize);
     loop {
-        let page: Page = request(client, format!("LIST.{stream}"), json!({ "offset": offset })).await?;
+        let page = client.jetstream.list_consumers(stream, offset).await;
+        let page = page.map_err(|error| failed(format!("LIST.{stream}"), &error))?;
         if page.total > MAX_LISTED {
             return Err(ConsumerError::TooMany(stream.to_owned()));
         }
@@ -250,8 +222,11 @@ pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerE
 /// # Errors
 /// When it is missing or has no leader, or NATS does not reply.
 pub async fn info(client: &Client, stream: &str, name: &str) -> Result<ConsumerSnapshot, ConsumerError> {
-    let info: Info = request(client, format!("INFO.{stream}.{name}"), json!({})).await?;
-    info.into_snapshot().map_err(ConsumerError::NoLeader)
+    let state = client.jetstream.consumer_state(stream, name).await;
+    state
+        .map_err(|error| failed(format!("INFO.{stream}.{name}"), &error))?
+        .into_snapshot()
+        .map_err(ConsumerError::NoLeader)
 }
 
 /// A change to a consumer.
@@ -295,18 +270,12 @@ pub async fn apply(client: &Client, stream: &str, name: &str, change: Change<'_>
         Change::Pause => ("PAUSE", json!({ "pause_until": STANDBY_UNTIL })),
         Change::Resume => ("PAUSE", json!({})),
     };
-    request::<IgnoredAny>(client, format!("{verb}.{stream}.{name}"), body).await.map(|_| ())
+    let changed = client.jetstream.change_consumer(verb, stream, name, &body).await;
+    changed.map_err(|error| failed(format!("{verb}.{stream}.{name}"), &error))
 }
 
-/// The JetStream context's timeout applies.
-async fn request<T: DeserializeOwned>(client: &Client, request: String, body: Value) -> Result<T, ConsumerError> {
-    let response: Result<Response<T>, _> = client.jetstream().request(format!("CONSUMER.{request}"), &body).await;
-    let reason = match response {
-        Ok(Response::Ok(value)) => return Ok(value),
-        Ok(Response::Err { error }) => error.to_string(),
-        Err(error) => client.explained(error).to_string(),
-    };
-    Err(ConsumerError::Request { request, reason })
+fn failed(request: String, error: &jetstream::Error) -> ConsumerError {
+    ConsumerError::Request { request, reason: error.to_string() }
 }
 
 #[cfg(test)]
@@ -322,7 +291,7 @@ mod tests {
                 "name": "billing", "config": {}, "ack_floor": {"stream_seq": 1}, "delivered": {"stream_seq": 1},
                 "num_ack_pending": 0, "num_pending": 0, "num_waiting": 0, "cluster": {"leader": "a", "replicas": replicas},
             });
-            serde_json::from_value::<Info>(info).unwrap().into_snapshot().is_ok()
+            serde_json::from_value::<ConsumerState>(info).unwrap().into_snapshot().is_ok()
         };
         assert_eq!([[1, 1], [1, 8], [5, 8]].map(is_available), [true, true, false]);
     }

@@ -3,16 +3,10 @@
 //! Wherever the server gives a code, the code decides. For some things it gives words alone: why it ends a connection,
 //! which limit of a stream has been reached, and where a stream ends. These words are read here and nowhere else.
 
-use async_nats::jetstream::consumer::pull;
-use async_nats::jetstream::context::{
-    AccountErrorKind, ConsumerInfoErrorKind, CreateStreamErrorKind, GetStreamErrorKind, PublishErrorKind,
-    RequestErrorKind,
-};
-use async_nats::jetstream::stream::{
-    ConsumerErrorKind, DeleteMessageErrorKind, LastRawMessageErrorKind, PurgeErrorKind,
-};
-use async_nats::jetstream::{self, ErrorCode, context, stream};
+use async_nats::jetstream::ErrorCode;
 use thiserror::Error;
+
+pub(crate) use crate::legacy::Complaint; // legacy
 
 /// What a server or the connection to it did instead of what it was asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,17 +65,6 @@ pub enum Setting {
     Replicas,
     /// Its subjects: another stream has them.
     Subjects,
-}
-
-/// What a server has said of a request that the library only knows to have no answer.
-#[derive(Clone, Debug, Error)]
-pub(crate) enum Complaint {
-    /// The user may not ask for it.
-    #[error("NATS permission denied: {0}")]
-    Denied(String),
-    /// The server does not take us any more.
-    #[error("NATS authentication failed: {0}")]
-    Refused(String),
 }
 
 /// No current leader has responded within an election timeout.
@@ -170,13 +153,6 @@ impl ServerFault {
             || self.is_batching_disabled()
             || self.is_batch_declined()
     }
-
-    /// What an error of the library is, by the first of it and its causes that says.
-    pub fn of(error: &async_nats::Error) -> Self {
-        let first: &(dyn std::error::Error + 'static) = error.as_ref();
-        let mut causes = std::iter::successors(Some(first), |cause| cause.source());
-        causes.find_map(one).unwrap_or(Self::Other)
-    }
 }
 
 /// Which limit the server names. It has words alone for this.
@@ -218,116 +194,6 @@ pub(crate) fn is_crowded(words: &str) -> bool {
     words.contains("maximum") && (words.contains("connections exceeded") || words.contains("subscriptions exceeded"))
 }
 
-fn answer(error: &jetstream::Error) -> ServerFault {
-    ServerFault::answered(error.error_code().0, &error.to_string())
-}
-
-/// What one error says by itself, apart from its causes.
-fn one(error: &(dyn std::error::Error + 'static)) -> Option<ServerFault> {
-    if let Some(error) = error.downcast_ref::<jetstream::Error>() {
-        return Some(answer(error));
-    }
-    if let Some(complaint) = error.downcast_ref::<Complaint>() {
-        return Some(match complaint {
-            Complaint::Denied(_) => ServerFault::Forbidden,
-            Complaint::Refused(_) => ServerFault::Credentials,
-        });
-    }
-    if error.is::<NoLeader>() {
-        return Some(ServerFault::Silent);
-    }
-    requested(error).or_else(|| of_streams(error)).or_else(|| of_messages(error))
-}
-
-fn requested(error: &(dyn std::error::Error + 'static)) -> Option<ServerFault> {
-    if let Some(error) = error.downcast_ref::<context::RequestError>() {
-        return match error.kind() {
-            RequestErrorKind::NoResponders | RequestErrorKind::TimedOut => Some(ServerFault::Silent),
-            RequestErrorKind::InvalidSubject | RequestErrorKind::Other => None,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<async_nats::RequestError>() {
-        use async_nats::RequestErrorKind as Kind;
-        return match error.kind() {
-            Kind::NoResponders | Kind::TimedOut => Some(ServerFault::Silent),
-            Kind::MaxPayloadExceeded => Some(ServerFault::Full(Limit::MessageSize)),
-            Kind::InvalidSubject | Kind::Other => None,
-        };
-    }
-    let error = error.downcast_ref::<context::PublishError>()?;
-    match error.kind() {
-        PublishErrorKind::StreamNotFound => Some(ServerFault::Missing),
-        PublishErrorKind::TimedOut => Some(ServerFault::Silent),
-        PublishErrorKind::BrokenPipe => Some(ServerFault::Lost),
-        PublishErrorKind::MaxPayloadExceeded => Some(ServerFault::Full(Limit::MessageSize)),
-        _ => None,
-    }
-}
-
-fn of_streams(error: &(dyn std::error::Error + 'static)) -> Option<ServerFault> {
-    if let Some(error) = error.downcast_ref::<context::GetStreamError>() {
-        return match error.kind() {
-            GetStreamErrorKind::JetStream(error) => Some(answer(&error)),
-            _ => None,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<context::CreateStreamError>() {
-        return match error.kind() {
-            CreateStreamErrorKind::JetStream(error) => Some(answer(&error)),
-            CreateStreamErrorKind::JetStreamUnavailable => Some(ServerFault::Disabled),
-            CreateStreamErrorKind::TimedOut => Some(ServerFault::Silent),
-            _ => None,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<context::AccountError>() {
-        return match error.kind() {
-            AccountErrorKind::JetStream(error) => Some(answer(&error)),
-            AccountErrorKind::JetStreamUnavailable => Some(ServerFault::Disabled),
-            AccountErrorKind::TimedOut => Some(ServerFault::Silent),
-            _ => None,
-        };
-    }
-    let error = error.downcast_ref::<stream::PurgeError>()?;
-    match error.kind() {
-        PurgeErrorKind::JetStream(error) => Some(answer(&error)),
-        PurgeErrorKind::TimedOut => Some(ServerFault::Silent),
-        _ => None,
-    }
-}
-
-fn of_messages(error: &(dyn std::error::Error + 'static)) -> Option<ServerFault> {
-    if let Some(error) = error.downcast_ref::<stream::ConsumerError>() {
-        return match error.kind() {
-            ConsumerErrorKind::JetStream(error) => Some(answer(&error)),
-            ConsumerErrorKind::TimedOut => Some(ServerFault::Silent),
-            _ => None,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<context::ConsumerInfoError>() {
-        return match error.kind() {
-            ConsumerInfoErrorKind::JetStream(error) => Some(answer(&error)),
-            ConsumerInfoErrorKind::TimedOut => Some(ServerFault::Silent),
-            _ => None,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<stream::LastRawMessageError>() {
-        return match error.kind() {
-            LastRawMessageErrorKind::JetStream(error) => Some(answer(&error)),
-            _ => None,
-        };
-    }
-    if let Some(error) = error.downcast_ref::<stream::DeleteMessageError>() {
-        return match error.kind() {
-            DeleteMessageErrorKind::JetStream(error) => Some(answer(&error)),
-            DeleteMessageErrorKind::TimedOut => Some(ServerFault::Silent),
-            _ => None,
-        };
-    }
-    let error = error.downcast_ref::<pull::MessagesError>()?;
-    matches!(error.kind(), pull::MessagesErrorKind::MissingHeartbeat | pull::MessagesErrorKind::NoResponders)
-        .then_some(ServerFault::Silent)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -367,14 +233,6 @@ mod tests {
         ] {
             assert_eq!(ServerFault::answered(10077, words), fault, "{words}");
         }
-    }
-
-    #[test]
-    fn causes_are_looked_through() {
-        let inner = async_nats::RequestError::new(async_nats::RequestErrorKind::TimedOut);
-        let outer = context::GetStreamError::with_source(GetStreamErrorKind::Request, inner);
-        assert_eq!(ServerFault::of(&async_nats::Error::from(outer)), ServerFault::Silent);
-        assert_eq!(ServerFault::of(&async_nats::Error::from("something else")), ServerFault::Other);
     }
 
     #[test]

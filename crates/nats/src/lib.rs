@@ -2,20 +2,20 @@
 
 #![forbid(unsafe_code)]
 
-mod barrier;
 pub mod client;
 pub mod connection;
 pub mod consumers;
 pub mod fault;
 pub mod fence;
 pub mod jetstream;
+#[allow(dead_code)] // legacy
 mod leader;
 pub mod lease;
+mod legacy; // legacy
 pub mod managed;
 pub mod provision;
 pub mod read;
 pub mod redundancy;
-mod refusal;
 pub mod replicas;
 pub mod sender;
 pub mod service;
@@ -35,6 +35,8 @@ pub use jetstream::limits; // alias
 pub(crate) use jetstream::subjects; // alias
 pub use read as reader; // alias
 pub use read::scan; // alias
+
+pub(crate) use legacy as refusal; // legacy
 
 #[cfg(test)]
 mod tests {

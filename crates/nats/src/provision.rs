@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::Context;
-use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use rhio_core::subject::Filter;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
 use crate::client::Client;
-use crate::jetstream::creation;
 use crate::jetstream::facts::StreamFacts;
-use crate::jetstream::wire::{Api, GetRequest, LastRequest, Single};
-use crate::leader;
+use crate::jetstream::types::{DiscardPolicy, StreamConfig};
+use crate::jetstream::wire::{GetRequest, LastRequest};
+use crate::jetstream::{self, JetStream, creation};
+use crate::legacy::leader;
 use crate::read::ReadError;
 use crate::read::single::glance;
 use crate::source::SourceError;
@@ -56,11 +55,11 @@ pub enum CreateError {
         /// The size that was refused.
         max_bytes: i64,
         /// The server's error.
-        cause: async_nats::Error,
+        cause: jetstream::Error,
     },
     /// NATS refused, or did not reply.
     #[error("{0}")]
-    Nats(async_nats::Error),
+    Nats(jetstream::Error),
 }
 
 /// Reads a stream's configuration and state.
@@ -68,16 +67,16 @@ pub enum CreateError {
 /// # Errors
 /// When the stream is missing or has no leader, or NATS does not reply.
 pub async fn inspect(client: &Client, stream: &str) -> Result<SourceState, SourceError> {
-    let state = read_state(&client.jetstream(), stream).await;
-    state.map_err(|error| SourceError::Nats { stream: stream.to_owned(), source: client.explained(error) })
+    let state = read_state(&client.jetstream, stream).await;
+    state.map_err(|source| SourceError::Nats { stream: stream.to_owned(), source })
 }
 
-async fn read_state(context: &Context, name: &str) -> Result<SourceState, async_nats::Error> {
-    let mut stream = context.get_stream(name).await?;
+async fn read_state(jetstream: &JetStream, name: &str) -> Result<SourceState, jetstream::Error> {
+    let mut stream = jetstream.get_stream(name).await?;
     Box::pin(leader::confirm(&mut stream)).await?;
     let info = stream.cached_info();
     Ok(SourceState {
-        created: u64::try_from(info.created.unix_timestamp_nanos()).unwrap_or_default(),
+        created: stream.created(),
         config: serde_json::to_value(&info.config)?.as_object().map(plan::copied).unwrap_or_default(),
         subjects: info.config.subjects.iter().filter_map(|subject| Filter::parse(subject).ok()).collect(),
         first_seq: info.state.first_sequence,
@@ -96,10 +95,9 @@ pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_
     if let Some(last) = glance(client, stream, GetRequest { seq: last_seq.max(1), filter: Some(filter) }).await? {
         return Ok(last.seq);
     }
-    let subject = Api::new(client.pool.settings()).get(stream);
-    let mut lent = client.pool.lend().await?;
-    let reply = lent.exchange()?.ask(&subject, LastRequest { filter }.json().into(), REQUEST_TIMEOUT).await?;
-    Ok(Single::read(&reply)?.map_or(0, |last| last.seq))
+    let mut pooled = client.pool.lend().await?;
+    let mut jetstream = client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
+    Ok(jetstream.get_message(stream, &LastRequest { filter }).await?.map_or(0, |last| last.seq))
 }
 
 /// Creates the stream, by default with the replicas of the state stream. One that exists by now is left as it is.
@@ -107,33 +105,38 @@ pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_
 /// # Errors
 /// When the plan is refused, here or by NATS.
 pub async fn create(client: &Client, plan: &Plan<'_>, state_stream: &str) -> Result<(), CreateError> {
-    let context = client.jetstream();
     // Behind a leaf node, the connected server's version says nothing about the one that holds the streams.
-    let state = context.get_stream(state_stream).await.map_err(|error| CreateError::Nats(client.explained(error)))?;
+    let state = client.jetstream.get_stream(state_stream).await.map_err(CreateError::Nats)?;
     let config = plan.config(StreamFacts::from(state.cached_info()).api_level, client.inbox_prefix())?;
     let Err(error) = Box::pin(create_sized(client, plan, config, &state.cached_info().config)).await else {
         return Ok(());
     };
-    context.get_stream(plan.stream).await.map(drop).map_err(|_| error)
+    client.jetstream.get_stream(plan.stream).await.map(drop).map_err(|_| error)
 }
 
 /// NATS reserves `max_bytes`. If it cannot, a stream that rejects when full gets less. Any other would silently evict.
-async fn create_sized(client: &Client, plan: &Plan<'_>, mut config: Config, state: &Config) -> Result<(), CreateError> {
-    let context = client.jetstream();
-    let failed = |error: async_nats::Error| CreateError::Nats(client.explained(error));
+async fn create_sized(
+    client: &Client,
+    plan: &Plan<'_>,
+    mut config: StreamConfig,
+    state: &StreamConfig,
+) -> Result<(), CreateError> {
     let like = (config.num_replicas == 0).then_some(state.name.as_str());
     if let Some(estimate) = plan.estimated_max_bytes() {
         // Headroom must not cost replicas.
         let num_replicas = if like.is_some() { state.num_replicas } else { config.num_replicas };
-        let cause =
-            match creation::get_or_create(&context, &Config { num_replicas, ..config.clone() }, None, |_| {}).await {
-                Err(error) if creation::may_be_too_large(&error) => error,
-                created => return created.map(drop).map_err(failed),
-            };
+        let cause = match client
+            .jetstream
+            .ensure_stream(&StreamConfig { num_replicas, ..config.clone() }, None, |_| {})
+            .await
+        {
+            Err(error) if creation::may_be_too_large(&error) => error,
+            created => return created.map(drop).map_err(CreateError::Nats),
+        };
         if config.discard != DiscardPolicy::New {
             return Err(CreateError::Capacity { max_bytes: config.max_bytes, cause });
         }
         config.max_bytes = estimate;
     }
-    creation::get_or_create(&context, &config, like, |_| {}).await.map(drop).map_err(failed)
+    client.jetstream.ensure_stream(&config, like, |_| {}).await.map(drop).map_err(CreateError::Nats)
 }

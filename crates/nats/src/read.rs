@@ -17,6 +17,7 @@ use crate::connection::raw::exchange::AskError;
 use crate::connection::raw::{Denied, Lost, WriteError};
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::wire::{AnswerError, Delivery, Single};
+use crate::jetstream::{self, ErrorKind};
 
 pub(crate) mod limits;
 mod ordered;
@@ -25,14 +26,17 @@ pub mod range;
 pub mod scan;
 pub mod single;
 
-pub use ordered::{Start, StreamReader, first_after};
+pub(crate) use ordered::first_stored_after;
+pub use ordered::{Start, StreamReader};
+
+pub(crate) use crate::legacy::first_after; // legacy
 
 /// Reading a stream failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// The library's error.
     #[error("failed to read the stream: {0}")]
-    Nats(#[source] async_nats::Error),
+    Nats(#[source] jetstream::Error),
     /// There is no connection to read over, or it is gone.
     #[error("failed to read the stream: {0}")]
     Ask(#[from] AskError),
@@ -67,7 +71,17 @@ pub enum ReadError {
 impl ReadError {
     /// Whether the stream or the account has as many consumers as it may. Single messages can be read all the same.
     pub fn lacks_consumers(&self) -> bool {
-        matches!(self, Self::Nats(error) if ServerFault::of(error) == ServerFault::Full(Limit::Consumers))
+        matches!(self, Self::Nats(error) if error.fault() == ServerFault::Full(Limit::Consumers))
+    }
+}
+
+impl From<jetstream::Error> for ReadError {
+    fn from(error: jetstream::Error) -> Self {
+        match error.into_kind() {
+            ErrorKind::Transport(error) => Self::Ask(error),
+            ErrorKind::Response(error) => Self::Message(error),
+            kind => Self::Nats(kind.into()),
+        }
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use rhio_core::messages::headers;
 use rhio_core::settings::nats::Nats;
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +16,9 @@ use crate::connection::raw::Incoming;
 use crate::connection::raw::connect::ConnectError;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::servers::Servers;
+use crate::jetstream::types::RetentionPolicy;
 use crate::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, Single};
+use crate::jetstream::{self, ErrorKind, RawRequests, stream_info};
 use crate::read::ReadError;
 use crate::read::single::{get_over, last_over};
 
@@ -91,37 +92,11 @@ pub struct Captor {
 
 impl Captor {
     /// Without its configuration, which this user may not ask for, it is taken for one that answers and does not keep.
-    fn new(name: String, config: Option<Config>) -> Self {
+    fn new(name: String, config: Option<stream_info::Config>) -> Self {
         let max_len = config.as_ref().and_then(|config| u64::try_from(config.max_msg_size).ok().filter(|max| *max > 0));
         let answers = config.as_ref().is_none_or(|config| !config.no_ack);
-        Self { name, max_len, answers, keeps: config.is_some_and(|config| config.retention == "limits") }
+        Self { name, max_len, answers, keeps: config.is_some_and(|config| config.retention == RetentionPolicy::Limits) }
     }
-}
-
-#[derive(Deserialize)]
-struct Info {
-    config: Config,
-}
-
-#[derive(Deserialize)]
-struct Config {
-    #[serde(default)]
-    max_msg_size: i64,
-    #[serde(default)]
-    no_ack: bool,
-    #[serde(default)]
-    retention: String,
-}
-
-#[derive(Serialize)]
-struct NamesRequest<'a> {
-    subject: &'a str,
-}
-
-#[derive(Deserialize)]
-struct Names {
-    #[serde(default)]
-    streams: Option<Vec<String>>,
 }
 
 /// Sends messages.
@@ -177,21 +152,11 @@ impl Sender {
     /// # Errors
     /// When NATS does not answer.
     pub async fn captured_by(&mut self, subject: &str) -> Result<Option<Captor>, AskError> {
-        // A text can always be written as JSON.
-        let question = serde_json::to_vec(&NamesRequest { subject }).unwrap_or_default();
-        let names = self.api.subject("STREAM.NAMES");
-        let answer = match self.exchange().await?.ask(&names, question.into(), ANSWER).await {
-            Err(AskError::Denied(_)) => return Ok(None),
-            answer => answer?,
-        };
-        let names = serde_json::from_slice::<Names>(answer.payload()).ok().and_then(|names| names.streams);
-        let Some(name) = names.unwrap_or_default().pop() else { return Ok(None) };
-        let info = self.api.subject(&format!("STREAM.INFO.{name}"));
-        let config = match self.exchange().await?.ask(&info, Bytes::new(), ANSWER).await {
-            Err(AskError::Denied(_)) => None,
-            answer => serde_json::from_slice::<Info>(answer?.payload()).ok().map(|info| info.config),
-        };
-        Ok(Some(Captor::new(name, config)))
+        let api = self.api.clone();
+        let name = RawRequests::new(&api, self.exchange().await?, ANSWER).stream_by_subject(subject).await;
+        let Some(name) = if_available(name)?.flatten() else { return Ok(None) };
+        let info = RawRequests::new(&api, self.exchange().await?, ANSWER).stream_info(&name).await;
+        Ok(Some(Captor::new(name, if_available(info)?.map(|info| info.config))))
     }
 
     /// The last message of a stream under a subject.
@@ -281,6 +246,14 @@ impl Sender {
             return Err(RequestError::Refused(String::from_utf8_lossy(answer.payload()).into_owned()));
         }
         Ok(answer.shared_payload())
+    }
+}
+
+/// `None` if the request is denied, or JetStream is disabled or responds with an error.
+fn if_available<T>(response: Result<T, jetstream::Error>) -> Result<Option<T>, AskError> {
+    match response.map_err(jetstream::Error::into_kind) {
+        Err(ErrorKind::Transport(error)) if !matches!(error, AskError::Denied(_)) => Err(error),
+        response => Ok(response.ok()),
     }
 }
 

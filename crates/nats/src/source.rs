@@ -2,7 +2,6 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use async_nats::jetstream::stream::{Config, Info, RetentionPolicy, Stream};
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position, RecordError, SourceRecord};
@@ -16,15 +15,16 @@ use crate::client::{Ack, Client};
 use crate::fault::ServerFault;
 use crate::jetstream::facts::StreamFacts;
 use crate::jetstream::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_losses};
+use crate::jetstream::types::{RetentionPolicy, StreamConfig, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
-use crate::leader;
+use crate::jetstream::{self, Stream};
+use crate::legacy::leader;
 use crate::read::puller::{Puller, SILENCE};
-use crate::read::scan::{Scan, look_at};
+use crate::read::scan::{Scan, peek};
 use crate::read::single::{get, get_all, glance};
-use crate::read::{ReadError, Scanned, Start, StreamReader, first_after};
-use crate::state::is_missing;
+use crate::read::{ReadError, Scanned, Start, StreamReader, first_stored_after};
 
-mod consumer;
+pub(crate) mod consumer; // legacy
 pub mod deliveries;
 mod extent;
 mod lineage;
@@ -90,7 +90,7 @@ pub enum SourceError {
         /// The stream.
         stream: String,
         /// The library's error.
-        source: async_nats::Error,
+        source: jetstream::Error,
     },
     /// Following the stream was interrupted.
     #[error("consumer on the source stream was interrupted: {0}")]
@@ -98,6 +98,14 @@ pub enum SourceError {
     /// Reading a range of it failed.
     #[error(transparent)]
     Read(#[from] ReadError),
+}
+
+impl SourceError {
+    /// The error of opening a stream.
+    pub(crate) fn opening(stream: &str, source: jetstream::Error) -> Self {
+        let stream = stream.to_owned();
+        if source.is_missing() { Self::Missing(stream) } else { Self::Nats { stream, source } }
+    }
 }
 
 /// A stream that is published.
@@ -140,16 +148,9 @@ impl SourceStream {
     /// # Errors
     /// When it has not, or NATS does not answer.
     pub async fn open(client: &Client, name: &str, filter: &Filter) -> Result<Self, SourceError> {
-        let context = client.jetstream();
-        let mut stream = context.get_stream(name).await.map_err(|error| {
-            if is_missing(&error) {
-                SourceError::Missing(name.to_owned())
-            } else {
-                SourceError::Nats { stream: name.to_owned(), source: client.explained(error) }
-            }
-        })?;
+        let mut stream = client.jetstream.get_stream(name).await.map_err(|error| SourceError::opening(name, error))?;
         let confirmed = Box::pin(leader::confirm(&mut stream)).await;
-        confirmed.map_err(|error| SourceError::Nats { stream: name.to_owned(), source: client.explained(error) })?;
+        confirmed.map_err(|source| SourceError::Nats { stream: name.to_owned(), source })?;
         let info = stream.cached_info();
         // What it captured once, and holds still, counts as well.
         let held = GetRequest { seq: 1, filter: Some(filter.as_str()) };
@@ -160,7 +161,7 @@ impl SourceStream {
                 None => SourceError::NotCaptured { stream, filter, subjects: info.config.subjects.join(", ") },
             });
         }
-        let created = u64::try_from(info.created.unix_timestamp_nanos()).unwrap_or_default();
+        let created = unix_nanos(info.created);
         let queue = is_queue(&info.config);
         let (client, name, filter) = (client.clone(), name.to_owned(), filter.clone());
         Ok(Self { client, stream, name, filter, created, id: created, queue })
@@ -191,8 +192,8 @@ impl SourceStream {
         matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue)
     }
 
-    fn failed(&self, source: impl Into<async_nats::Error>) -> SourceError {
-        SourceError::Nats { stream: self.name.clone(), source: self.client.explained(source) }
+    fn failed(&self, source: jetstream::Error) -> SourceError {
+        SourceError::Nats { stream: self.name.clone(), source }
     }
 
     /// What it holds, and whether it is what it was, now.
@@ -201,8 +202,8 @@ impl SourceStream {
     /// When it is gone, or NATS does not answer.
     pub async fn bounds(&self) -> Result<Bounds, SourceError> {
         self.client.look_home().await;
-        let info = self.client.polls.info(&self.stream).await.map_err(|e| self.failed(e))?;
-        let created = u64::try_from(info.created.unix_timestamp_nanos()).unwrap_or_default();
+        let info = self.client.polls.poll(&self.stream).await.map_err(|e| self.failed(e))?;
+        let created = unix_nanos(info.created);
         Ok(Bounds {
             created,
             first: SourceSeq(info.state.first_sequence),
@@ -273,7 +274,7 @@ impl SourceStream {
         if self.queue {
             return Ok(None);
         }
-        Ok(first_after(&self.client, &self.stream, time).await?.map(SourceSeq))
+        Ok(first_stored_after(&self.client, &self.stream, time).await?.map(SourceSeq))
     }
 
     /// When the message with this sequence number was stored; `None` when there is none.
@@ -281,7 +282,7 @@ impl SourceStream {
     /// # Errors
     /// When NATS does not answer.
     pub async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, SourceError> {
-        Ok(look_at(&self.client, &self.stream, seq.0).await?.map(|message| message.time))
+        Ok(peek(&self.client, &self.stream, seq.0).await?.map(|message| message.time))
     }
 
     /// Follows the stream from sequence number `from`, for ever. `node` names the consumer; `former`
@@ -317,8 +318,8 @@ impl SourceStream {
     ) -> Result<Follower, SourceError> {
         let filter = &self.filter;
         let name = consumer::name(node, filter);
-        let consumer = self.ensure_consumer(node, filter, &name, former).await?;
-        let info = consumer.get_info().await.map_err(|e| self.failed(e))?;
+        self.ensure_consumer(node, filter, &name, former).await?;
+        let info = self.stream.consumer_info(&name).await.map_err(|e| self.failed(e))?;
         let (pending, delivered, limit) = (info.num_pending, info.delivered, info.config.max_ack_pending);
         if info.num_ack_pending > 0 {
             self.deliver_again(filter, &name, limit).await?;
@@ -456,14 +457,14 @@ impl Follower {
 }
 
 /// Numbers that a stream lacks between its first and its last one, where nothing but a loss explains that.
-fn holes(info: &Info) -> u64 {
+fn holes(info: &StreamInfo) -> u64 {
     let state = &info.state;
     let between = state.last_sequence.saturating_add(1).saturating_sub(state.first_sequence);
     if forgets_by_design(&info.config) { 0 } else { between.saturating_sub(state.messages) }
 }
 
 /// Whether messages leave a stream when they are acknowledged.
-fn is_queue(config: &Config) -> bool {
+pub(crate) fn is_queue(config: &StreamConfig) -> bool {
     !matches!(config.retention, RetentionPolicy::Limits)
 }
 
@@ -560,7 +561,7 @@ impl History {
                     return Ok(None);
                 }
                 let (client, stream) = (&self.source.client, &self.source.stream);
-                self.scan = Some(Box::pin(Scan::open(client, stream, self.filter.as_str(), seq.0, false)).await?);
+                self.scan = Some(Box::pin(Scan::new(client, stream, self.filter.as_str(), seq.0, false)).await?);
                 fresh = true;
             }
         }

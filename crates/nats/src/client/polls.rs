@@ -4,22 +4,26 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Info, Stream};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::connection::idle::MAX_IDLE_INTERVAL;
-use crate::leader;
+use crate::jetstream::types::StreamInfo;
+use crate::jetstream::{Error, Stream};
+use crate::legacy::leader;
 
 /// The polls of each configured stream, by its name.
 #[derive(Debug, Default)]
-pub(crate) struct Polls(Mutex<HashMap<String, StreamPolls>>);
+pub(crate) struct Polls {
+    streams: Mutex<HashMap<String, StreamPolls>>,
+    pub legacy: std::sync::OnceLock<crate::jetstream::JetStream>, // legacy
+}
 
 #[derive(Debug, Default)]
 struct StreamPolls {
     /// The callers whose request is not sent yet.
-    waiting: Vec<oneshot::Sender<Result<Arc<Info>, async_nats::Error>>>,
+    waiting: Vec<oneshot::Sender<Result<Arc<StreamInfo>, Error>>>,
     /// When the last request succeeded, unless it failed.
     found_at: Option<Instant>,
     /// The stream's first sequence in the last response.
@@ -30,7 +34,7 @@ struct StreamPolls {
 
 impl Polls {
     fn with<T>(&self, name: &str, access: impl FnOnce(&mut StreamPolls) -> T) -> T {
-        access(self.0.lock().entry(name.to_owned()).or_default())
+        access(self.streams.lock().entry(name.to_owned()).or_default())
     }
 
     /// Records the outcome of a request for a stream's info.
@@ -40,12 +44,12 @@ impl Polls {
 
     /// Whether the last request for a stream's info succeeded, at most `max_age` ago.
     pub fn was_found(&self, name: &str, max_age: Duration) -> bool {
-        self.0.lock().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
+        self.streams.lock().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
     }
 
     /// The stream's first sequence when it was last polled, unless that failed.
     pub fn first(&self, name: &str) -> Option<u64> {
-        self.0.lock().get(name)?.first
+        self.streams.lock().get(name)?.first
     }
 
     /// Counts a request to delete one of a stream's messages.
@@ -55,19 +59,19 @@ impl Polls {
 
     /// That count.
     pub fn deletes(&self, name: &str) -> u64 {
-        self.0.lock().get(name).map_or(0, |polls| polls.deletes)
+        self.streams.lock().get(name).map_or(0, |polls| polls.deletes)
     }
 
     /// Forgets the streams that have left the configuration.
     pub fn prune(&self) {
         let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
-        self.0.lock().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
+        self.streams.lock().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
     }
 
     /// A stream's info, from its leader and a request that is sent after this call. Cancel-safe.
-    pub async fn info(self: &Arc<Self>, stream: &Stream) -> Result<Arc<Info>, async_nats::Error> {
+    pub async fn poll(self: &Arc<Self>, stream: &Stream) -> Result<Arc<StreamInfo>, Error> {
         let (sender, response) = oneshot::channel();
-        let is_first = self.with(&stream.cached_info().config.name, |polls| {
+        let is_first = self.with(stream.name(), |polls| {
             polls.waiting.push(sender);
             polls.waiting.len() == 1
         });
@@ -77,7 +81,7 @@ impl Polls {
         }
         match response.await {
             Ok(info) => info,
-            // An error cannot be cloned, so only one caller gets it.
+            // Only one caller gets the error. The others retry with a request of their own.
             Err(_) => Box::pin(leader::info(stream)).await.map(Arc::new),
         }
     }
@@ -85,7 +89,7 @@ impl Polls {
     async fn request(self: Arc<Self>, stream: Stream) {
         // Lets the callers join whose timers fired at the same instant.
         tokio::task::yield_now().await;
-        let name = &stream.cached_info().config.name;
+        let name = stream.name();
         let mut waiting = self.with(name, |polls| std::mem::take(&mut polls.waiting));
         let response = leader::info(&stream).await.map(Arc::new);
         self.record(name, response.is_ok());

@@ -1,7 +1,8 @@
 //! An account's JetStream limits, and the size of the state stream that follows from them.
 
-use async_nats::jetstream::account::Account;
 use rhio_core::settings::nats::Storage;
+
+use super::types::Account;
 
 const MIB: u64 = 1024 * 1024;
 /// The state stream gets at least this, unless the account allows less for one stream.

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{DiscardPolicy, Info, RetentionPolicy, StorageType};
-
 use super::subjects::replaces;
+use super::types::{DiscardPolicy, RetentionPolicy, StorageType, StreamInfo};
 
 /// A stream that keeps fewer messages, or bytes, or keeps them for less time, may lose some before they are looked for.
 const FEW: (u64, u64, Duration) = (1_000_000, 256 << 20, Duration::from_secs(60));
@@ -86,8 +85,8 @@ pub struct StreamFacts {
     pub consumers: u64,
 }
 
-impl From<&Info> for StreamFacts {
-    fn from(info: &Info) -> Self {
+impl From<&StreamInfo> for StreamFacts {
+    fn from(info: &StreamInfo) -> Self {
         let config = &info.config;
         // The server says -1 for none.
         let limit = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);

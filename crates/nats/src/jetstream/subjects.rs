@@ -1,10 +1,11 @@
 //! What a stream holds is not what it captures: it may change subjects, or take them from elsewhere.
 
-use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, SubjectTransform};
 use rhio_core::subject::Filter;
 
+use super::types::{DiscardPolicy, RetentionPolicy, StreamConfig, SubjectTransform};
+
 /// Whether a stream may hold anything under a filter. In doubt it may.
-pub(crate) fn may_hold(config: &Config, filter: &Filter) -> bool {
+pub(crate) fn may_hold(config: &StreamConfig, filter: &Filter) -> bool {
     // A mirror or a stream with sources may hold any subject.
     if config.mirror.is_some() || config.sources.as_ref().is_some_and(|sources| !sources.is_empty()) {
         return true;
@@ -17,7 +18,7 @@ pub(crate) fn may_hold(config: &Config, filter: &Filter) -> bool {
 }
 
 /// What a stream captures of the subjects under a filter.
-fn captured(config: &Config, filter: &Filter) -> impl Iterator<Item = Filter> {
+fn captured(config: &StreamConfig, filter: &Filter) -> impl Iterator<Item = Filter> {
     config.subjects.iter().filter_map(move |subject| Filter::parse(subject).ok()?.intersection(filter))
 }
 
@@ -30,7 +31,7 @@ fn source(transform: &SubjectTransform) -> Option<Filter> {
 /// Whether every sequence number that a stream no longer holds was a message under a filter that the stream lost: nothing
 /// else is in the stream, and it does not forget messages because newer ones replace them, or because they have fired. A
 /// mirror has the numbers of its origin, also where it has never had a message.
-pub(crate) fn tells_losses(config: &Config, filter: &Filter) -> bool {
+pub(crate) fn tells_losses(config: &StreamConfig, filter: &Filter) -> bool {
     let covers = |subject: &String| Filter::parse(subject).is_ok_and(|subject| filter.covers(&subject));
     let own = config.sources.is_none() && config.subject_transform.is_none();
     let is_all = filter.as_str() == ">" || own && config.subjects.iter().all(covers);
@@ -38,25 +39,25 @@ pub(crate) fn tells_losses(config: &Config, filter: &Filter) -> bool {
 }
 
 /// Whether messages go because newer ones replace them, or because they have fired.
-pub(crate) fn replaces(config: &Config) -> bool {
+pub(crate) fn replaces(config: &StreamConfig) -> bool {
     config.max_messages_per_subject > 0 || config.allow_rollup || config.allow_message_schedules
 }
 
 /// Whether a stream lacks numbers because it works as it is meant to: older values are replaced, a queue is worked off, and a
 /// mirror may begin late.
-pub(crate) fn forgets_by_design(config: &Config) -> bool {
+pub(crate) fn forgets_by_design(config: &StreamConfig) -> bool {
     replaces(config) || config.mirror.is_some() || !matches!(config.retention, RetentionPolicy::Limits)
 }
 
 /// Whether a stream drops its oldest messages, read or not.
-pub(crate) fn is_limited(config: &Config) -> bool {
+pub(crate) fn is_limited(config: &StreamConfig) -> bool {
     let drops = matches!(config.discard, DiscardPolicy::Old) && (config.max_messages > 0 || config.max_bytes > 0);
     drops || !config.max_age.is_zero()
 }
 
 /// What a stream changes the subjects to that it captures under a filter, as it is configured; `None` when it leaves them as
 /// they are.
-pub(crate) fn changes<'a>(config: &'a Config, filter: &Filter) -> Option<&'a str> {
+pub(crate) fn changes<'a>(config: &'a StreamConfig, filter: &Filter) -> Option<&'a str> {
     let transform = config.subject_transform.as_ref()?;
     let changed = source(transform)?;
     let applies = captured(config, filter).any(|captured| changed.overlaps(&captured));
@@ -78,13 +79,11 @@ fn image(destination: &str) -> Option<Filter> {
 
 #[cfg(test)]
 mod tests {
-    use async_nats::jetstream::stream::SubjectTransform;
-
     use super::*;
 
-    fn config(source: &str, destination: &str) -> Config {
+    fn config(source: &str, destination: &str) -> StreamConfig {
         let subject_transform = Some(SubjectTransform { source: source.into(), destination: destination.into() });
-        Config { subjects: vec!["raw.>".into()], subject_transform, ..Config::default() }
+        StreamConfig { subjects: vec!["raw.>".into()], subject_transform, ..StreamConfig::default() }
     }
 
     fn filter(text: &str) -> Filter {
@@ -113,8 +112,8 @@ mod tests {
 
     #[test]
     fn what_is_missing_tells_of_losses_only_where_nothing_else_explains_it() {
-        let tells = |change: fn(&mut Config), wanted: &str| {
-            let mut config = Config { subjects: vec!["s.>".into(), "t".into()], ..Config::default() };
+        let tells = |change: fn(&mut StreamConfig), wanted: &str| {
+            let mut config = StreamConfig { subjects: vec!["s.>".into(), "t".into()], ..StreamConfig::default() };
             change(&mut config);
             tells_losses(&config, &filter(wanted))
         };
@@ -125,8 +124,8 @@ mod tests {
         assert!(!tells(|config| config.allow_rollup = true, ">"), "so are older objects");
         assert!(!tells(|config| config.allow_message_schedules = true, ">"), "a schedule goes when it has fired");
         assert!(!tells(|config| config.mirror = Some(Default::default()), ">"), "it may begin late, or leave some out");
-        assert!(tells(|config| config.retention = async_nats::jetstream::stream::RetentionPolicy::WorkQueue, ">"));
-        let changed = |config: &mut Config| {
+        assert!(tells(|config| config.retention = RetentionPolicy::WorkQueue, ">"));
+        let changed = |config: &mut StreamConfig| {
             config.subjects.truncate(1);
             config.subject_transform = Some(SubjectTransform { source: "a.>".into(), destination: "b.>".into() });
         };
@@ -135,8 +134,8 @@ mod tests {
 
     #[test]
     fn what_a_stream_forgets_by_design_is_told_from_what_its_limits_take() {
-        let of = |change: fn(&mut Config)| {
-            let mut config = Config::default();
+        let of = |change: fn(&mut StreamConfig)| {
+            let mut config = StreamConfig::default();
             change(&mut config);
             (forgets_by_design(&config), is_limited(&config))
         };

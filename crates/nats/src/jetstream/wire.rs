@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rhio_core::codec::decimal;
 use rhio_core::settings::nats::Nats;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -22,6 +23,7 @@ mod trace;
 pub use crate::connection::protocol::reply::inbox; // alias
 pub(crate) use crate::connection::protocol::reply::is_nobody; // alias
 pub use crate::connection::protocol::reply::mark; // alias
+pub(super) use message::parse_time;
 pub use message::{GetRequest, LastRequest, Single, subject_of_direct};
 pub use trace::{Reached, Trace};
 
@@ -72,6 +74,28 @@ impl Api {
     /// Any other: `STREAM.INFO.S`, say.
     pub fn subject(&self, rest: &str) -> String {
         format!("{}.{rest}", self.prefix)
+    }
+}
+
+/// The body of `STREAM.PURGE`.
+#[derive(Serialize)]
+pub(super) struct PurgeRequest<'a> {
+    /// The first sequence to keep.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seq: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<&'a str>,
+}
+
+/// The response to `STREAM.NAMES`.
+#[derive(Deserialize)]
+pub(super) struct StreamNames {
+    streams: Option<Vec<String>>,
+}
+
+impl StreamNames {
+    pub fn last(self) -> Option<String> {
+        self.streams?.pop()
     }
 }
 
@@ -364,6 +388,24 @@ impl<'a> PubReply<'a> {
             }
             Ok(_) | Err(_) => Self::Other,
         }
+    }
+}
+
+/// Reads the response to an API request.
+pub(super) fn read<T: DeserializeOwned>(response: &Message) -> Result<T, AnswerError> {
+    check_listened(response)?;
+    parse(response.payload())
+}
+
+/// Parses the payload of a response, which is either an error or a `T`.
+pub(super) fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, AnswerError> {
+    #[derive(Deserialize)]
+    struct Failure {
+        error: ErrorBody,
+    }
+    match serde_json::from_slice(payload) {
+        Ok(Failure { error }) => Err(error.into()),
+        Err(_) => serde_json::from_slice(payload).map_err(|_| AnswerError::Unreadable),
     }
 }
 

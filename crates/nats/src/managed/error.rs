@@ -1,9 +1,9 @@
 //! The error of every operation on a managed stream.
 
-use crate::connection::raw::connect::ConnectError;
 use crate::connection::raw::exchange::AskError;
 use crate::fault::{Limit, ServerFault, Setting};
 use crate::jetstream::wire::AnswerError;
+use crate::jetstream::{self, ErrorKind};
 use crate::read::ReadError;
 
 /// A failed operation. Part of a failed write may have been stored.
@@ -40,8 +40,19 @@ impl Error {
         Self::new(self.fault, format!("stream {stream}: {}", self.message))
     }
 
-    pub(super) fn of_creation(stream: &str, error: &async_nats::Error) -> Self {
-        let fault = ServerFault::of(error);
+    /// The error of a management request, whose message includes the server's codes.
+    pub(super) fn with_codes(error: jetstream::Error) -> Self {
+        let fault = error.fault();
+        match error.into_kind() {
+            ErrorKind::Response(AnswerError::Server { code, err_code, description }) => {
+                Self::new(fault, format!("{description} (code {code}, error code {err_code})"))
+            }
+            kind => Self::new(fault, kind.to_string()),
+        }
+    }
+
+    pub(super) fn of_creation(stream: &str, error: &jetstream::Error) -> Self {
+        let fault = error.fault();
         let remedy = match fault {
             ServerFault::Unsuited(Setting::Subjects) => "; remove its subjects from the other stream",
             ServerFault::Unsuited(Setting::Replicas) => "; it takes the replicas configured for the state stream",
@@ -54,28 +65,21 @@ impl Error {
     }
 }
 
+impl From<jetstream::Error> for Error {
+    fn from(error: jetstream::Error) -> Self {
+        Self::new(error.fault(), error.to_string())
+    }
+}
+
 impl From<AskError> for Error {
     fn from(error: AskError) -> Self {
-        let fault = match &error {
-            AskError::Connect(ConnectError::Refused { .. }) => ServerFault::Credentials,
-            AskError::Lost(lost) if lost.is_refusal() => ServerFault::Credentials,
-            AskError::Connect(_) | AskError::Lost(_) => ServerFault::Lost,
-            AskError::Denied(_) => ServerFault::Forbidden,
-            AskError::TimedOut(_) => ServerFault::Silent,
-            AskError::Write(_) => ServerFault::Other,
-        };
-        Self::new(fault, error.to_string())
+        jetstream::Error::from(error).into()
     }
 }
 
 impl From<AnswerError> for Error {
     fn from(error: AnswerError) -> Self {
-        let fault = match &error {
-            AnswerError::Nobody => ServerFault::Silent,
-            AnswerError::Server { err_code, description, .. } => ServerFault::answered((*err_code).into(), description),
-            AnswerError::Unreadable => ServerFault::Other,
-        };
-        Self::new(fault, error.to_string())
+        jetstream::Error::from(error).into()
     }
 }
 
@@ -84,7 +88,7 @@ impl From<ReadError> for Error {
         match error {
             ReadError::Ask(error) => error.into(),
             ReadError::Message(error) => error.into(),
-            ReadError::Nats(ref source) => Self::new(ServerFault::of(source), error.to_string()),
+            ReadError::Nats(ref source) => Self::new(source.fault(), error.to_string()),
             ReadError::Stalled => Self::new(ServerFault::Silent, error.to_string()),
             error => Self::new(ServerFault::Other, error.to_string()),
         }

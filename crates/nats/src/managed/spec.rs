@@ -1,9 +1,9 @@
 //! The configuration of a managed stream, and the check that an existing stream is safe to use.
 
-use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy};
 use rhio_core::settings::nats;
 
 use crate::jetstream::creation::storage_type;
+use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig};
 
 /// What a stream keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub struct Spec {
 }
 
 impl Spec {
-    pub(super) fn config(&self, state: &nats::State) -> Config {
+    pub(super) fn config(&self, state: &nats::State) -> StreamConfig {
         let subject = match self.layout {
             Layout::Table => {
                 let token: String = std::iter::repeat_with(fastrand::alphanumeric).take(6).collect();
@@ -40,7 +40,7 @@ impl Spec {
             Layout::Log | Layout::Bucket => format!("{}.>", self.prefix),
         };
         let is_bucket = self.layout == Layout::Bucket;
-        Config {
+        StreamConfig {
             name: self.name.clone(),
             description: Some(self.description.clone()),
             subjects: vec![subject],
@@ -53,12 +53,12 @@ impl Spec {
             allow_direct: !is_bucket,
             allow_rollup: is_bucket,
             deny_delete: is_bucket,
-            ..Config::default()
+            ..StreamConfig::default()
         }
     }
 
     /// The stream's subject prefix with its trailing dot, or why the stream cannot be used.
-    pub(super) fn verify(&self, config: &Config) -> Result<String, String> {
+    pub(super) fn verify(&self, config: &StreamConfig) -> Result<String, String> {
         let foreign =
             |reason: String| format!("exists, but rhio did not create it ({reason}); delete it or choose another name");
         let prefix = match config.subjects.as_slice() {

@@ -1,32 +1,28 @@
 //! Opens and reads a managed stream.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{ClusterInfo, StorageType, Stream};
-use bytes::Bytes;
 use rhio_core::settings::nats;
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use tokio::sync::Semaphore;
+use serde::{Serialize, Serializer};
+use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tracing::info;
 
 use super::error::Error;
 use super::spec::{Layout, Spec};
 use crate::client::Client;
-use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::is_nobody;
+use crate::connection::pool::Lent;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::{ServerFault, Setting};
 use crate::jetstream::account::AccountFacts;
-use crate::jetstream::creation::get_or_create;
-use crate::jetstream::wire::{AnswerError, Api, GetRequest, LastRequest, Single};
+use crate::jetstream::creation::storage_setting;
+use crate::jetstream::stream_info::StreamSummary;
+use crate::jetstream::wire::{GetRequest, LastRequest};
+use crate::jetstream::{JetStream, RawRequests, Stream};
 use crate::leader::Retries;
 use crate::read::scan::Scan;
 use crate::read::single::{await_leader, checkout};
-use crate::read::{ReadError, Scanned, Start, StreamReader};
-use crate::refusal::refusal;
+use crate::read::{Scanned, Start, StreamReader};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,20 +46,18 @@ pub enum Lookup<'a> {
     Next(&'a str, u64),
 }
 
-impl Lookup<'_> {
-    fn json(&self) -> Bytes {
+impl Serialize for Lookup<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match *self {
-            Self::Sequence(seq) => GetRequest { seq, filter: None }.json(),
-            Self::Last(filter) => LastRequest { filter }.json(),
-            Self::Next(filter, from) => GetRequest { seq: from.max(1), filter: Some(filter) }.json(),
+            Self::Sequence(seq) => GetRequest { seq, filter: None }.serialize(serializer),
+            Self::Last(filter) => LastRequest { filter }.serialize(serializer),
+            Self::Next(filter, from) => GetRequest { seq: from.max(1), filter: Some(filter) }.serialize(serializer),
         }
-        .into()
     }
 }
 
 /// A stream's state, as its leader reports it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamInfo {
     /// Its first sequence.
     pub first_seq: u64,
@@ -76,31 +70,22 @@ pub struct StreamInfo {
     /// Distinct subjects that it holds.
     pub num_subjects: u64,
     /// Bytes that its own limits still admit; `None` if they are unlimited.
-    #[serde(skip)]
     pub free_bytes: Option<u64>,
     /// Whether followers serve direct gets.
-    #[serde(skip)]
     pub has_stale_reads: bool,
 }
 
-#[derive(Deserialize)]
-struct Described<S> {
-    #[serde(default)]
-    domain: String,
-    #[serde(default)]
-    total: usize,
-    config: Settings,
-    cluster: Option<ClusterInfo>,
-    state: S,
+/// A pooled connection, which counts against a stream's [`MAX_CONNECTIONS`].
+struct Checkout<'a> {
+    jetstream: &'a JetStream,
+    pooled: Lent,
+    _permit: Result<SemaphorePermit<'a>, AcquireError>,
 }
 
-#[derive(Deserialize)]
-struct Settings {
-    num_replicas: usize,
-    #[serde(default)]
-    allow_direct: bool,
-    max_bytes: i64,
-    max_msgs: i64,
+impl Checkout<'_> {
+    fn requests(&mut self, timeout: Duration) -> Result<RawRequests<'_>, AskError> {
+        Ok(self.jetstream.over(self.pooled.exchange()?, timeout))
+    }
 }
 
 /// An open stream. Reads never come from a replica that lags.
@@ -108,7 +93,6 @@ struct Settings {
 pub struct ManagedStream {
     client: Client,
     stream: Stream,
-    api: Api,
     prefix: String,
     /// The domain that its acks name.
     pub(super) domain: String,
@@ -129,40 +113,38 @@ impl ManagedStream {
     pub async fn open(client: &Client, state: &nats::State, spec: &Spec) -> Result<Self, Error> {
         let name = &spec.name;
         client.hear_again().await;
-        // The library reports a denied request only as a timeout.
-        if let Some(error) = refusal(client, &[format!("STREAM.INFO.{name}")]).await {
+        // On the reconnecting connection, a denied request would only time out.
+        if let Some(error) = client.jetstream.find_denial(&[format!("STREAM.INFO.{name}")]).await {
             return Err(Error::from(error).on(name));
         }
-        let stream = match client.jetstream().get_stream(name).await.map_err(|error| client.explained(error)) {
+        let stream = match client.jetstream.get_stream(name).await {
             Ok(stream) => stream,
-            Err(error) if ServerFault::of(&error) == ServerFault::Missing => create(client, state, spec).await?,
-            Err(error) => return Err(Error::new(ServerFault::of(&error), error.to_string()).on(name)),
+            Err(error) if error.is_missing() => create(client, state, spec).await?,
+            Err(error) => return Err(Error::from(error).on(name)),
         };
         let config = &stream.cached_info().config;
         let prefix = spec.verify(config).map_err(|problem| {
             Error::new(ServerFault::Unsuited(Setting::Subjects), format!("stream {name} {problem}"))
         })?;
-        let api = Api::new(client.pool.settings());
         let is_far_bucket = spec.layout == Layout::Bucket && client.is_far();
         let mut opened = Self {
             client: client.clone(),
-            publish_prefix: if is_far_bucket { api.subject(&prefix) } else { prefix.clone() },
+            publish_prefix: if is_far_bucket { client.jetstream.api().subject(&prefix) } else { prefix.clone() },
             is_direct: AtomicBool::new(config.allow_direct),
             stored: AtomicU64::new(0),
             connections: Semaphore::new(MAX_CONNECTIONS),
             domain: String::new(),
             stream,
-            api,
             prefix,
         };
-        let described = opened.describe::<IgnoredAny>(Bytes::new(), Retries::start()).await?;
+        let described = opened.describe(None, Retries::start()).await?;
         opened.domain = client.pool.settings().domain.clone().unwrap_or(described.domain);
         Ok(opened)
     }
 
     /// The stream's name.
     pub fn name(&self) -> &str {
-        &self.stream.cached_info().config.name
+        self.stream.name()
     }
 
     /// What all its subjects start with, including the trailing dot.
@@ -176,19 +158,27 @@ impl ManagedStream {
     /// When the stream is missing or NATS fails.
     pub async fn info(&self) -> Result<StreamInfo, Error> {
         let stored = self.stored.load(Ordering::Relaxed);
-        let mut described = self.describe::<StreamInfo>(Bytes::new(), Retries::start()).await?;
+        let mut described = self.describe(None, Retries::start()).await?;
         if described.state.last_seq < stored {
-            described = self.describe(Bytes::new(), Retries::until_quorum()).await?;
+            described = self.describe(None, Retries::until_quorum()).await?;
             self.stored.store(0, Ordering::Relaxed);
         }
-        let Described { config, state, .. } = described;
+        let StreamSummary { config, state, .. } = described;
         self.record_stored(state.last_seq);
         let left = |max: i64, used| (max > 0).then(|| max.unsigned_abs().saturating_sub(used));
         let free_bytes = match left(config.max_msgs, state.messages) {
             Some(0) => Some(0),
             _ => left(config.max_bytes, state.bytes),
         };
-        Ok(StreamInfo { free_bytes, has_stale_reads: config.allow_direct && config.num_replicas > 1, ..state })
+        Ok(StreamInfo {
+            first_seq: state.first_seq,
+            last_seq: state.last_seq,
+            messages: state.messages,
+            bytes: state.bytes,
+            num_subjects: state.num_subjects,
+            free_bytes,
+            has_stale_reads: config.allow_direct && config.num_replicas > 1,
+        })
     }
 
     pub(super) fn record_stored(&self, seq: u64) {
@@ -202,13 +192,9 @@ impl ManagedStream {
 
     /// Bytes that the account's limit still admits to this stream; `None` if they are unlimited or unknown.
     pub async fn free_account_bytes(&self) -> Option<u64> {
-        let responses = self.ask(&self.api.subject("INFO"), vec![Bytes::new()], ACCOUNT_TIMEOUT).await.ok()?;
+        let account = self.checkout().await.ok()?.requests(ACCOUNT_TIMEOUT).ok()?.account().await.ok()?;
         let config = &self.stream.cached_info().config;
-        let storage = match config.storage {
-            StorageType::File => nats::Storage::File,
-            StorageType::Memory => nats::Storage::Memory,
-        };
-        let account = AccountFacts::of(&parse(responses.first()?).ok()?, config.num_replicas, storage);
+        let account = AccountFacts::of(&account, config.num_replicas, storage_setting(config.storage));
         let replicas = config.num_replicas.max(1) as u64;
         let limit = account.max_storage?.saturating_mul(if account.is_tiered { replicas } else { 1 });
         Some(limit.saturating_sub(account.storage) / replicas)
@@ -219,13 +205,7 @@ impl ManagedStream {
     /// # Errors
     /// When NATS fails, or more match than one response holds.
     pub async fn subjects(&self, filter: &str) -> Result<Vec<String>, Error> {
-        #[derive(Deserialize)]
-        struct State {
-            #[serde(default)]
-            subjects: BTreeMap<String, IgnoredAny>,
-        }
-        let request = serde_json::json!({ "subjects_filter": filter }).to_string();
-        let described: Described<State> = self.describe(request.into(), Retries::start()).await?;
+        let described = self.describe(Some(filter), Retries::start()).await?;
         if described.total > described.state.subjects.len() {
             return Err(Error::new(ServerFault::Other, format!("too many subjects match '{filter}'")).on(self.name()));
         }
@@ -254,14 +234,13 @@ impl ManagedStream {
     }
 
     async fn get_chunk(&self, lookups: &[Lookup<'_>], is_direct: bool) -> Result<Vec<Option<Scanned>>, Error> {
-        let (subject, timeout) = if is_direct {
-            (self.api.direct_get(self.name()), DIRECT_TIMEOUT)
+        let mut connection = self.checkout().await?;
+        let messages = if is_direct {
+            connection.requests(DIRECT_TIMEOUT)?.direct_get_messages(self.name(), lookups).await?
         } else {
-            (self.api.get(self.name()), REQUEST_TIMEOUT)
+            connection.requests(REQUEST_TIMEOUT)?.get_messages(self.name(), lookups).await?
         };
-        let responses = self.ask(&subject, lookups.iter().map(Lookup::json).collect(), timeout).await?;
-        let read = if is_direct { Single::read_direct } else { Single::read };
-        responses.iter().map(|response| Ok(read(response)?.map(Scanned::from))).collect()
+        Ok(messages.into_iter().map(|message| message.map(Scanned::from)).collect())
     }
 
     /// Reads the messages under a filter from a sequence to the stream's end.
@@ -269,7 +248,7 @@ impl ManagedStream {
     /// # Errors
     /// When NATS fails or refuses a consumer.
     pub async fn scan(&self, filter: &str, from: u64, headers_only: bool) -> Result<Scan, Error> {
-        let scan = Scan::open(&self.client, &self.stream, filter, from, headers_only).await;
+        let scan = Scan::new(&self.client, &self.stream, filter, from, headers_only).await;
         scan.map_err(|error| Error::from(error).on(self.name()))
     }
 
@@ -288,7 +267,11 @@ impl ManagedStream {
     /// # Errors
     /// When NATS fails or refuses.
     pub async fn purge(&self) -> Result<(), Error> {
-        self.request::<IgnoredAny>("PURGE", Bytes::new()).await.map(drop)
+        let purging = async {
+            let purged = self.checkout().await?.requests(REQUEST_TIMEOUT)?.purge(self.name(), None, None).await;
+            purged.map(drop).map_err(Error::with_codes)
+        };
+        purging.await.map_err(|error| error.on(self.name()))
     }
 
     /// Deletes messages, pipelined.
@@ -296,53 +279,53 @@ impl ManagedStream {
     /// # Errors
     /// When NATS fails or refuses, or a message does not exist. Any of the others may be deleted.
     pub async fn delete(&self, seqs: &[u64]) -> Result<(), Error> {
-        let subject = self.api.subject(&format!("STREAM.MSG.DELETE.{}", self.name()));
-        // Without `no_erase`, the server rewrites a whole block of the stream for each message.
-        let request = |seq: &u64| Bytes::from(serde_json::json!({ "seq": seq, "no_erase": true }).to_string());
         let deleting = async {
             for chunk in seqs.chunks(WINDOW) {
-                for response in self.ask(&subject, chunk.iter().map(request).collect(), REQUEST_TIMEOUT).await? {
-                    parse::<IgnoredAny>(&response)?;
-                }
+                let deleted =
+                    self.checkout().await?.requests(REQUEST_TIMEOUT)?.delete_messages(self.name(), chunk).await;
+                deleted.map_err(Error::with_codes)?;
             }
             Ok::<_, Error>(())
         };
         deleting.await.map_err(|error| error.on(self.name()))
     }
 
-    async fn describe<S: DeserializeOwned>(&self, request: Bytes, mut retries: Retries) -> Result<Described<S>, Error> {
+    /// Requests the stream's info, with the subjects under a filter if one is given, until its leader responds.
+    async fn describe(&self, filter: Option<&str>, mut retries: Retries) -> Result<StreamSummary, Error> {
         loop {
-            let described: Described<S> = self.request("INFO", request.clone()).await?;
-            if described.config.num_replicas > 1 {
+            let summary = self.request_info(filter).await.map_err(|error| error.on(self.name()))?;
+            if summary.config.num_replicas > 1 {
                 self.is_direct.store(false, Ordering::Relaxed);
             }
-            let accepted = retries.accept(described.config.num_replicas, described.cluster.as_ref()).await;
+            let accepted = retries.accept(summary.config.num_replicas, summary.cluster.as_ref()).await;
             if accepted.map_err(|error| Error::new(ServerFault::Silent, error.to_string()).on(self.name()))? {
-                return Ok(described);
+                return Ok(summary);
             }
         }
     }
 
-    async fn request<T: DeserializeOwned>(&self, verb: &str, request: Bytes) -> Result<T, Error> {
-        let subject = self.api.subject(&format!("STREAM.{verb}.{}", self.name()));
-        let requesting = async {
-            let responses = self.ask(&subject, vec![request], REQUEST_TIMEOUT).await?;
-            Ok::<_, Error>(parse(responses.first().ok_or(AnswerError::Unreadable)?)?)
+    async fn request_info(&self, filter: Option<&str>) -> Result<StreamSummary, Error> {
+        let mut connection = self.checkout().await?;
+        let mut requests = connection.requests(REQUEST_TIMEOUT)?;
+        let summary = match filter {
+            Some(filter) => requests.stream_subjects(self.name(), filter, 0).await,
+            None => requests.stream_info(self.name()).await,
         };
-        requesting.await.map_err(|error| error.on(self.name()))
+        summary.map_err(Error::with_codes)
     }
 
-    async fn ask(&self, subject: &str, requests: Vec<Bytes>, timeout: Duration) -> Result<Vec<Message>, ReadError> {
+    async fn checkout(&self) -> Result<Checkout<'_>, Error> {
         let permit = tokio::time::timeout(REQUEST_TIMEOUT, self.connections.acquire()).await;
-        let _permit = permit.map_err(|_| AskError::TimedOut(REQUEST_TIMEOUT))?;
-        let mut lent = checkout(&self.client, self.name()).await?;
-        Ok(lent.exchange()?.ask_all(subject, requests.into_iter(), timeout).await?)
+        let permit = permit.map_err(|_| AskError::TimedOut(REQUEST_TIMEOUT))?;
+        let pooled = checkout(&self.client, self.name()).await?;
+        Ok(Checkout { jetstream: &self.client.jetstream, pooled, _permit: permit })
     }
 }
 
 async fn create(client: &Client, state: &nats::State, spec: &Spec) -> Result<Stream, Error> {
-    let (context, name) = (client.jetstream(), &spec.name);
-    if let Some(error) = refusal(client, &[format!("STREAM.CREATE.{name}")]).await {
+    let jetstream = &client.jetstream;
+    let name = &spec.name;
+    if let Some(error) = jetstream.find_denial(&[format!("STREAM.CREATE.{name}")]).await {
         return Err(Error::from(error).on(name));
     }
     let on_limit = |max_bytes| {
@@ -353,27 +336,9 @@ async fn create(client: &Client, state: &nats::State, spec: &Spec) -> Result<Str
             "created a stream with a size limit because the account requires max_bytes"
         );
     };
-    match get_or_create(&context, &spec.config(state), Some(&state.stream), on_limit).await {
+    match jetstream.ensure_stream(&spec.config(state), Some(&state.stream), on_limit).await {
         Ok(stream) => Ok(stream),
         // Another process may have created it meanwhile.
-        Err(error) => context.get_stream(name).await.map_err(|_| Error::of_creation(name, &error)),
-    }
-}
-
-fn parse<T: DeserializeOwned>(response: &Message) -> Result<T, AnswerError> {
-    #[derive(Deserialize)]
-    struct Outcome {
-        error: Option<async_nats::jetstream::Error>,
-    }
-    if is_nobody(response) {
-        return Err(AnswerError::Nobody);
-    }
-    match serde_json::from_slice(response.payload()) {
-        Ok(Outcome { error: Some(error) }) => Err(AnswerError::Server {
-            code: error.code().try_into().unwrap_or_default(),
-            err_code: error.error_code().0.try_into().unwrap_or_default(),
-            description: error.to_string(),
-        }),
-        _ => serde_json::from_slice(response.payload()).map_err(|_| AnswerError::Unreadable),
+        Err(error) => jetstream.get_stream(name).await.map_err(|_| Error::of_creation(name, &error.without_denial())),
     }
 }

@@ -1,6 +1,5 @@
 //! Derives a destination stream's configuration from its source's. No IO.
 
-use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy};
 use rhio_core::settings::router::CreateStream;
 use rhio_core::subject::Filter;
 use serde_json::{Map, Value};
@@ -8,6 +7,7 @@ use thiserror::Error;
 
 use super::subjects::{self, SubjectsError};
 use crate::jetstream::limits::MESSAGE_OVERHEAD;
+use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig};
 
 /// The settings that are copied. Others route messages, depend on the site, or would reject rhio's writes.
 const COPIED: [&str; 20] = [
@@ -100,14 +100,14 @@ pub(super) fn copied(config: &Map<String, Value>) -> Map<String, Value> {
 
 impl Plan<'_> {
     /// The configuration for a server with this JetStream API level. `num_replicas` is 0 unless overridden.
-    pub(super) fn config(&self, api_level: u32, inbox_prefix: &str) -> Result<Config, PlanError> {
+    pub(super) fn config(&self, api_level: u32, inbox_prefix: &str) -> Result<StreamConfig, PlanError> {
         let mut settings = copied(self.source);
         settings.insert("name".to_owned(), self.stream.into());
         settings.insert("num_replicas".to_owned(), 0.into());
         for (name, value) in &self.create.overrides {
             settings.insert((*name).to_owned(), serde_json::to_value(value)?);
         }
-        let mut config: Config = serde_json::from_value(Value::Object(settings))?;
+        let mut config: StreamConfig = serde_json::from_value(Value::Object(settings))?;
         if config.retention == RetentionPolicy::Interest && self.copies("retention") {
             return Err(PlanError::Interest);
         }
@@ -147,7 +147,7 @@ impl Plan<'_> {
         ["max_msgs", "max_bytes", "max_age"].into_iter().find(is_copied)
     }
 
-    fn add_headroom(&self, config: &mut Config) {
+    fn add_headroom(&self, config: &mut StreamConfig) {
         if self.copies("max_msg_size") && config.max_message_size > 0 {
             config.max_message_size = config.max_message_size.saturating_add(MESSAGE_HEADROOM);
         }
@@ -177,7 +177,7 @@ impl Plan<'_> {
 
     /// A source queue deletes what is replicated, and a destination queue holds only unprocessed messages. In both cases, a
     /// message that a limit evicts is lost, whereas a rejected one waits at the source.
-    fn reject_when_full(&self, config: &mut Config) {
+    fn reject_when_full(&self, config: &mut StreamConfig) {
         let is_from_queue = self.source_text("retention").is_some_and(|retention| retention != "limits");
         if !is_from_queue && config.retention == RetentionPolicy::Limits {
             return;
@@ -189,7 +189,7 @@ impl Plan<'_> {
     }
 
     /// Copied settings give way to the overrides that they contradict.
-    fn resolve_conflicts(&self, config: &mut Config) {
+    fn resolve_conflicts(&self, config: &mut StreamConfig) {
         if self.copies("duplicate_window") && !config.max_age.is_zero() {
             config.duplicate_window = config.duplicate_window.min(config.max_age);
         }
@@ -204,7 +204,7 @@ impl Plan<'_> {
     }
 
     /// Only local applications need these features, so one that this stream cannot have does not prevent replication.
-    fn limit_publish_features(&self, config: &mut Config, api_level: u32) {
+    fn limit_publish_features(&self, config: &mut StreamConfig, api_level: u32) {
         config.allow_atomic_publish &= api_level >= ATOMIC_LEVEL;
         config.allow_batch_publish &= api_level >= FAST_INGEST_LEVEL || !self.copies("allow_batched");
         // NATS refuses schedules with `discard: new`, and for their sake would turn rollups and purges on.
@@ -214,7 +214,7 @@ impl Plan<'_> {
 }
 
 /// An older server may ignore a setting without an error.
-fn check_support(config: &Config, api_level: u32) -> Result<(), PlanError> {
+fn check_support(config: &StreamConfig, api_level: u32) -> Result<(), PlanError> {
     let features = [
         (config.allow_message_ttl, 1, "allow_msg_ttl", "2.11"),
         (config.subject_delete_marker_ttl.is_some(), 1, "subject_delete_marker_ttl", "2.11"),
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     /// Plans for NATS 2.10.
-    fn planned(source: Value, overrides: &[(&'static str, StreamSetting)]) -> Result<Config, PlanError> {
+    fn planned(source: Value, overrides: &[(&'static str, StreamSetting)]) -> Result<StreamConfig, PlanError> {
         planned_for(false, source, overrides)
     }
 
@@ -242,7 +242,7 @@ mod tests {
         is_shared: bool,
         source: Value,
         overrides: &[(&'static str, StreamSetting)],
-    ) -> Result<Config, PlanError> {
+    ) -> Result<StreamConfig, PlanError> {
         planned_at(0, is_shared, source, overrides)
     }
 
@@ -251,8 +251,8 @@ mod tests {
         is_shared: bool,
         source: Value,
         overrides: &[(&'static str, StreamSetting)],
-    ) -> Result<Config, PlanError> {
-        let mut settings = copied(json!(Config::default()).as_object().unwrap());
+    ) -> Result<StreamConfig, PlanError> {
+        let mut settings = copied(json!(StreamConfig::default()).as_object().unwrap());
         settings.extend(source.as_object().unwrap().clone());
         let create = CreateStream { subjects: Vec::new(), overrides: overrides.iter().cloned().collect() };
         let filters = [Filter::parse("s.>").unwrap()];

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::Stream;
+use crate::jetstream::Stream;
 
 /// How long a consumer may be left alone, at most as long as the stream allows.
 pub(crate) fn inactive(stream: &Stream, wanted: Duration) -> Duration {

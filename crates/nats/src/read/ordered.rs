@@ -3,10 +3,6 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, PullConsumer, pull};
-use async_nats::jetstream::context::ConsumerInfoErrorKind;
-use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind, RetentionPolicy, Stream};
 use futures_util::future::select_all;
 
 use super::puller::{self, Puller};
@@ -14,6 +10,8 @@ use super::{ReadError, Scanned, limits};
 use crate::client::Client;
 use crate::connection::raw::Lost;
 use crate::connection::raw::exchange::AskError;
+use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode, RetentionPolicy};
+use crate::jetstream::{self, Stream};
 
 /// The server forgets the consumer when nobody has asked for this long, unless the stream allows less.
 const INACTIVE: Duration = Duration::from_secs(60);
@@ -75,7 +73,7 @@ impl StreamReader {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn open(
+    pub(crate) async fn open(
         client: &Client,
         stream: &Stream,
         filter: &str,
@@ -97,11 +95,11 @@ impl StreamReader {
         let mut free = None;
         let mut left_over = None;
         for name in names {
-            match tokio::time::timeout(LOOK, stream.consumer_info(name)).await {
+            match tokio::time::timeout(LOOK, stream.find_consumer(name)).await {
                 // The server counts no request of a connection that is gone, but those of a frozen leader.
-                Ok(Ok(info)) if info.num_waiting == 0 || client.is_replica() => left_over = Some(name.as_str()),
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) if error.kind() == ConsumerInfoErrorKind::NotFound => {
+                Ok(Ok(Some(info))) if info.num_waiting == 0 || client.is_replica() => left_over = Some(name.as_str()),
+                Ok(Ok(Some(_))) => {}
+                Ok(Ok(None)) => {
                     free = Some(name.as_str());
                     break;
                 }
@@ -144,7 +142,7 @@ impl StreamReader {
     /// Whether the server confirms that its consumer exists. A restore of the stream removes it.
     pub(crate) fn has_consumer(&self) -> impl Future<Output = bool> + Send + use<> {
         let (stream, name) = (self.stream.clone(), self.puller.consumer());
-        async move { matches!(tokio::time::timeout(CONFIRMATION_TIMEOUT, stream.consumer_info(name)).await, Ok(Ok(_))) }
+        async move { matches!(tokio::time::timeout(CONFIRMATION_TIMEOUT, stream.consumer_info(&name)).await, Ok(Ok(_))) }
     }
 
     /// How many messages are left, by the server's last word.
@@ -179,7 +177,7 @@ impl StreamReader {
             Err(error @ ReadError::Unreadable(_)) => Err(error),
             Err(error) => {
                 self.interruption = error.to_string();
-                tracing::debug!("read of stream {} was interrupted: {error}", self.stream.cached_info().config.name);
+                tracing::debug!("read of stream {} was interrupted: {error}", self.stream.name());
                 Ok(None)
             }
         }
@@ -251,7 +249,7 @@ async fn consume(
         Purpose::Part { .. } if stream.cached_info().config.max_consumers > 0 => (None, INACTIVE_OF_FEW),
         Purpose::Part { .. } => (None, INACTIVE),
     };
-    let mut config = pull::Config {
+    let mut config = ConsumerConfig {
         name,
         filter_subject: if filter == ">" { String::new() } else { filter.to_owned() },
         deliver_policy,
@@ -260,23 +258,22 @@ async fn consume(
         num_replicas: usize::from(is_free),
         memory_storage: true,
         headers_only: purpose.is_headers_only(),
-        ..pull::Config::default()
+        ..ConsumerConfig::default()
     };
     let mut created = create(stream, &config).await;
-    if matches!(&created, Err(error) if has_no_room_for_replicas(error)) {
+    if matches!(&created, Err(error) if error.has_code(ErrorCode::NO_LIMITS)) {
         // The account may have room only for what has as many replicas as the stream.
         config.num_replicas = stream.cached_info().config.num_replicas;
         created = stream.create_consumer(config).await;
     }
-    let consumer = created.map_err(|error| ReadError::Nats(client.explained(error)))?;
-    let info = consumer.cached_info();
+    let info = created?;
     let puller = Puller::open(client, &info.stream_name, &info.name).await?;
     Ok((puller.temporary(client, &info.stream_name, &info.name), info.num_pending))
 }
 
 /// Creates a consumer. NATS 2.10 may place one with a single replica on a server that is down, and then never responds. So a
 /// slow request is hedged with unnamed consumers, which are placed independently. Unused ones expire.
-async fn create(stream: &Stream, config: &pull::Config) -> Result<PullConsumer, ConsumerError> {
+async fn create(stream: &Stream, config: &ConsumerConfig) -> Result<ConsumerInfo, jetstream::Error> {
     let of_stream = &stream.cached_info().config;
     let may_hedge = config.num_replicas == 1 && of_stream.num_replicas > 1 && of_stream.max_consumers <= 0;
     let requests = (0..=if may_hedge { MAX_HEDGES } else { 0 }).map(|hedge| {
@@ -292,16 +289,12 @@ async fn create(stream: &Stream, config: &pull::Config) -> Result<PullConsumer, 
     select_all(requests).await.0
 }
 
-fn has_no_room_for_replicas(error: &ConsumerError) -> bool {
-    matches!(error.kind(), ConsumerErrorKind::JetStream(refusal) if refusal.error_code() == ErrorCode::NO_LIMITS)
-}
-
 /// The sequence number of the first message that was stored later than `time`, in nanoseconds since the Unix epoch.
 /// Work queues can't be asked this way, nor streams that have as many consumers as they may: they seem to have none.
 ///
 /// # Errors
 /// When NATS does not answer.
-pub async fn first_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
+pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
     let mut reader = match StreamReader::open(client, stream, ">", Start::Behind(time), true).await {
         Err(error) if error.lacks_consumers() => return Ok(None),
         opened => opened?,

@@ -17,7 +17,7 @@ use crate::connection::protocol::reply::{inbox, mark};
 use crate::connection::pull_size;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::AskError;
-use crate::jetstream::wire::{Api, Pull, PullRequest, Pulled};
+use crate::jetstream::wire::{Pull, PullRequest, Pulled};
 
 /// Messages that are asked for at once.
 const BATCH: u32 = 2048;
@@ -115,7 +115,7 @@ impl Puller {
             lent,
             sid,
             inbox,
-            next: Api::new(settings).next(stream, consumer),
+            next: client.jetstream.api().next(stream, consumer),
             stream: stream.as_bytes().to_vec(),
             consumer: consumer.as_bytes().to_vec(),
             batch: BATCH,
@@ -141,7 +141,7 @@ impl Puller {
 
     /// Removes the consumer when reading ends.
     pub fn temporary(mut self, client: &Client, stream: &str, consumer: &str) -> Self {
-        self.remove = Some(Api::new(client.pool.settings()).delete(stream, consumer));
+        self.remove = Some(client.jetstream.api().delete(stream, consumer));
         self
     }
 

@@ -8,15 +8,16 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{RetentionPolicy, Stream};
-
 use super::single::glance;
 use super::{ReadError, Scanned, Start, StreamReader};
 use crate::client::Client;
+use crate::jetstream::Stream;
+use crate::jetstream::types::RetentionPolicy;
 use crate::jetstream::wire::GetRequest;
-use crate::leader;
+use crate::legacy::leader;
 
 pub use super::range as walk; // alias
+pub(crate) use crate::legacy::look_at; // legacy
 
 /// How long nothing may arrive before the server is asked whether anything is left.
 const IDLE: Duration = Duration::from_millis(500);
@@ -29,10 +30,10 @@ const MAX_LAGS: usize = 250;
 
 /// The message with this number; `None` when it is not there. Where that is possible its payload stays where it is: asked for
 /// alone it takes a third more than its size, which may be more than the server lets wait for a reader.
-pub(crate) async fn look_at(client: &Client, stream: &Stream, seq: u64) -> Result<Option<Scanned>, ReadError> {
+pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<Option<Scanned>, ReadError> {
     let config = &stream.cached_info().config;
     if matches!(config.retention, RetentionPolicy::Limits) {
-        match Scan::open(client, stream, ">", seq, true).await {
+        match Scan::new(client, stream, ">", seq, true).await {
             Err(error) if error.lacks_consumers() => {}
             scan => return Ok(scan?.next().await?.filter(|message| message.seq == seq)),
         }
@@ -60,7 +61,7 @@ impl Scan {
     ///
     /// # Errors
     /// When NATS does not answer.
-    pub async fn open(
+    pub(crate) async fn new(
         client: &Client,
         stream: &Stream,
         filter: &str,
@@ -70,8 +71,7 @@ impl Scan {
         // In a cluster, the stream may have gained replicas since it was opened.
         let opened = stream.cached_info();
         let leader = if leader::is_clustered(opened) || opened.config.num_replicas > 1 {
-            let info =
-                Box::pin(leader::info(stream)).await.map_err(|error| ReadError::Nats(client.explained(error)))?;
+            let info = Box::pin(leader::info(stream)).await?;
             let (client, name, filter) = (client.clone(), info.config.name, filter.to_owned());
             (info.config.num_replicas > 1).then_some(Leader { client, name, filter, last: info.state.last_sequence })
         } else {
@@ -92,9 +92,8 @@ impl Scan {
         from: u64,
         headers_only: bool,
     ) -> Result<Self, ReadError> {
-        let found = client.jetstream().get_stream(stream).await;
-        let found = found.map_err(|error| ReadError::Nats(client.explained(error)))?;
-        Self::open(client, &found, filter, from, headers_only).await
+        let found = client.jetstream.get_stream(stream).await?;
+        Self::new(client, &found, filter, from, headers_only).await
     }
 
     /// The next message; `None` at the end.

@@ -1,25 +1,28 @@
-//! Single messages of a stream.
+//! Reads single messages from a stream's leader, with one `STREAM.MSG.GET` each.
+//!
+//! The response is JSON, which cannot hold a subject that is not UTF-8. Except for [`glance`], these functions then request
+//! the exact subject by direct get, which only some streams allow.
 
 use std::time::Duration;
 
-use bytes::Bytes;
+use serde::Serialize;
 
 use super::ReadError;
 use crate::client::Client;
 use crate::connection::pool::Lent;
-use crate::connection::protocol::parse::Message;
-use crate::connection::raw::exchange::{AskError, Exchange};
-use crate::jetstream::wire::{Api, GetRequest, LastRequest, Single, subject_of_direct};
+use crate::connection::raw::exchange::Exchange;
+use crate::jetstream::RawRequests;
+use crate::jetstream::wire::{Api, GetRequest, LastRequest, Single};
 use crate::leader::gate::Raw;
 
-/// How long the answers to questions that are asked at once may take.
-const ANSWER: Duration = Duration::from_secs(5);
+/// The timeout of one request, or of several that are pipelined.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pooled connection on which only the stream's current leader responds.
 pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<Lent, ReadError> {
-    let mut lent = client.pool.lend().await?;
-    await_leader(client, lent.exchange()?, stream).await?;
-    Ok(lent)
+    let mut pooled = client.pool.lend().await?;
+    await_leader(client, pooled.exchange()?, stream).await?;
+    Ok(pooled)
 }
 
 /// Waits until only the stream's current leader responds on a connection that has nothing in flight.
@@ -29,110 +32,74 @@ pub(crate) async fn await_leader(client: &Client, exchange: &mut Exchange, strea
     wait.into_result().map_err(|error| ReadError::Nats(error.into()))
 }
 
-/// When the message that a question is about was stored, and its headers; `None` when there is none. Of a subject that is
-/// no text nothing is asked: many streams don't tell it.
-///
-/// # Errors
-/// When NATS does not answer.
+/// Reads a message, whose subject is `Err` if it is not UTF-8.
+// rename: get_lossy
 pub(crate) async fn glance(
     client: &Client,
     stream: &str,
-    question: GetRequest<'_>,
+    request: GetRequest<'_>,
 ) -> Result<Option<Single>, ReadError> {
-    let api = Api::new(client.pool.settings());
-    let mut lent = checkout(client, stream).await?;
-    let answer = lent.exchange()?.ask(&api.get(stream), question.json().into(), ANSWER).await?;
-    Ok(Single::read(&answer)?)
+    let mut pooled = checkout(client, stream).await?;
+    Ok(client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT).get_message(stream, &request).await?)
 }
 
-/// The message that a question is about; `None` when there is none.
-///
-/// # Errors
-/// When NATS does not answer, or does not tell the subject.
-pub(crate) async fn get(client: &Client, stream: &str, question: GetRequest<'_>) -> Result<Option<Single>, ReadError> {
-    whole(get_all(client, stream, &[question]).await?.pop().flatten())
+/// Reads a message. Fails with [`ReadError::Untold`] if its exact subject is unavailable.
+pub(crate) async fn get(client: &Client, stream: &str, request: GetRequest<'_>) -> Result<Option<Single>, ReadError> {
+    require_subject(get_all(client, stream, &[request]).await?.pop().flatten())
 }
 
-/// The messages that several questions are about, in their order. They are all under way at once, so there should not be
-/// too many, nor too large ones. A subject that the stream does not tell stays open.
-///
-/// # Errors
-/// When NATS does not answer one of them.
+/// Reads messages in the order of the requests. All are in flight at once, so the caller bounds their number and size. A
+/// subject that is unavailable stays `Err`.
 pub(crate) async fn get_all(
     client: &Client,
     stream: &str,
-    questions: &[GetRequest<'_>],
+    requests: &[GetRequest<'_>],
 ) -> Result<Vec<Option<Single>>, ReadError> {
-    let api = Api::new(client.pool.settings());
-    let mut lent = checkout(client, stream).await?;
-    ask_all(lent.exchange()?, &api, stream, questions).await
+    let mut pooled = checkout(client, stream).await?;
+    get_with_subjects(pooled.exchange()?, client.jetstream.api(), stream, requests).await
 }
 
-/// The same over a connection that is there.
-///
-/// # Errors
-/// When NATS does not answer one of them, or does not tell a subject.
+/// Like [`get`] for several messages, over a given connection and without waiting for a sole leader.
 pub async fn get_over(
     exchange: &mut Exchange,
     api: &Api,
     stream: &str,
-    questions: &[GetRequest<'_>],
+    requests: &[GetRequest<'_>],
 ) -> Result<Vec<Option<Single>>, ReadError> {
-    ask_all(exchange, api, stream, questions).await?.into_iter().map(whole).collect()
+    get_with_subjects(exchange, api, stream, requests).await?.into_iter().map(require_subject).collect()
 }
 
-/// The last message under a filter.
-///
-/// # Errors
-/// When NATS does not answer, or does not tell the subject.
+/// Like [`get_over`] for the last message under a filter.
 pub async fn last_over(
     exchange: &mut Exchange,
     api: &Api,
     stream: &str,
     filter: &str,
 ) -> Result<Option<Single>, ReadError> {
-    let question = LastRequest { filter }.json().into();
-    let answer = exchange.ask(&api.get(stream), question, ANSWER).await?;
-    whole(told(exchange, api, stream, &answer).await?)
+    require_subject(get_with_subjects(exchange, api, stream, &[LastRequest { filter }]).await?.pop().flatten())
 }
 
-async fn ask_all(
+async fn get_with_subjects(
     exchange: &mut Exchange,
     api: &Api,
     stream: &str,
-    questions: &[GetRequest<'_>],
+    requests: &[impl Serialize + Sync],
 ) -> Result<Vec<Option<Single>>, ReadError> {
-    let payloads = questions.iter().map(|question| Bytes::from(question.json()));
-    let answers = exchange.ask_all(&api.get(stream), payloads, ANSWER).await?;
-    let mut found = Vec::with_capacity(answers.len());
-    for answer in &answers {
-        found.push(told(exchange, api, stream, answer).await?);
-    }
-    Ok(found)
-}
-
-/// The message of an answer, with its subject if the stream tells that.
-async fn told(exchange: &mut Exchange, api: &Api, stream: &str, answer: &Message) -> Result<Option<Single>, ReadError> {
-    let mut single = Single::read(answer)?;
-    if let Some(single) = single.as_mut().filter(|single| single.subject.is_err()) {
-        // JSON can't hold its subject; a stream with allow_direct can tell it.
-        let seq = single.seq;
-        let question = GetRequest { seq, filter: None }.json().into();
-        let subject = match exchange.ask(&api.direct_get(stream), question, ANSWER).await {
-            Ok(answer) => subject_of_direct(&answer, seq),
-            Err(AskError::Denied(_)) => None,
-            Err(error) => return Err(error.into()),
-        };
-        if let Some(subject) = subject {
-            single.subject = Ok(subject);
+    let mut jetstream = RawRequests::new(api, exchange, REQUEST_TIMEOUT);
+    let mut messages = jetstream.get_messages(stream, requests).await?;
+    for message in &mut messages {
+        if let Some(message @ Single { subject: Err(_), .. }) = message
+            && let Some(subject) = jetstream.exact_subject(stream, message.seq).await?
+        {
+            message.subject = Ok(subject);
         }
     }
-    Ok(single)
+    Ok(messages)
 }
 
-fn whole(single: Option<Single>) -> Result<Option<Single>, ReadError> {
-    match single {
+fn require_subject(message: Option<Single>) -> Result<Option<Single>, ReadError> {
+    match message {
         Some(Single { seq, subject: Err(_), .. }) => Err(ReadError::Untold(seq)),
-        whole => Ok(whole),
+        message => Ok(message),
     }
 }

@@ -3,10 +3,6 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::consumer::{AckPolicy, Consumer, DeliverPolicy, pull};
-use async_nats::jetstream::context::ConsumerInfoErrorKind;
-use async_nats::jetstream::stream::{ConsumerError, ConsumerErrorKind};
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::queue::orphans::ConsumerCounts;
@@ -16,7 +12,8 @@ use tracing::info;
 
 use super::{QueueConsumer, SourceError, SourceStream};
 use crate::client::Ack;
-use crate::fault::ServerFault;
+use crate::jetstream;
+use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode};
 use crate::read::limits;
 
 /// Messages of a work queue that may be delivered and not yet acknowledged. While no subscriber takes them, no more are
@@ -50,13 +47,13 @@ pub(super) enum Redelivery {
 }
 
 /// The name of the consumer that a queue has for what a node publishes under a filter.
-pub(super) fn name(node: PublicKey, filter: &Filter) -> String {
+pub(crate) fn name(node: PublicKey, filter: &Filter) -> String {
     hashed_name(&format!("{node} {filter}"))
 }
 
 /// The names for the consumer with which a node follows any other stream; without a filter, for the one that its publications
 /// share. There are several, because a consumer overlaps with its successor and outlives a crash.
-pub(super) fn reader_names(node: PublicKey, filter: Option<&Filter>) -> Vec<String> {
+pub(crate) fn reader_names(node: PublicKey, filter: Option<&Filter>) -> Vec<String> {
     let filter = filter.map_or("", Filter::as_str);
     ["", " 1", " 2", " 3"].map(|slot| format!("reader-{}", hashed_name(&format!("{node} {filter}{slot}")))).into()
 }
@@ -77,7 +74,7 @@ impl SourceStream {
         filter: &Filter,
         name: &str,
         former: &[Filter],
-    ) -> Result<Consumer<pull::Config>, SourceError> {
+    ) -> Result<(), SourceError> {
         let is_exclusive = self.is_work_queue();
         if is_exclusive {
             self.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
@@ -87,20 +84,16 @@ impl SourceStream {
             }
         }
         let wanted = limits::unacknowledged(&self.stream, MAX_UNACKNOWLEDGED);
-        let consumer = match self.put_consumer(name, filter, wanted, Redelivery::Late).await {
-            Err(error) => match allowed(error) {
-                Ok(limit) if limit < wanted => self.put_consumer(name, filter, limit, Redelivery::Late).await,
-                Ok(_) => self.put_consumer(name, filter, wanted, Redelivery::Late).await,
-                Err(error) => Err(error),
-            },
-            created => created,
-        };
-        let consumer = consumer.map_err(|error| self.refused(filter, error))?;
+        let mut created = self.put_consumer(name, filter, wanted, Redelivery::Late).await;
+        if let Some(limit) = created.as_ref().err().and_then(max_ack_pending_limit) {
+            created = self.put_consumer(name, filter, limit.min(wanted), Redelivery::Late).await;
+        }
+        created.map_err(|error| self.refused(filter, error))?;
         if !is_exclusive {
             // The new one is interested in all that they were.
             self.delete_consumers(node, former.iter().filter(|former| filter.covers(former))).await?;
         }
-        Ok(consumer)
+        Ok(())
     }
 
     /// Deletes this node's consumer of a work queue, so that a worker can create its own. No message is removed.
@@ -132,35 +125,24 @@ impl SourceStream {
     /// Removes a consumer. Returns whether it was there.
     pub(super) async fn delete_consumer(&self, name: &str) -> Result<bool, SourceError> {
         match self.stream.delete_consumer(name).await {
-            Ok(_) => Ok(true),
-            Err(error) if self.has_consumer(name).await? => Err(self.failed(error)),
+            Ok(()) => Ok(true),
+            Err(error) if self.find_consumer(name).await?.is_some() => Err(self.failed(error)),
             Err(_) => Ok(false),
         }
     }
 
-    async fn has_consumer(&self, name: &str) -> Result<bool, SourceError> {
-        match self.stream.consumer_info(name).await {
-            Ok(_) => Ok(true),
-            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => Ok(false),
-            Err(error) => Err(self.failed(error)),
-        }
+    async fn find_consumer(&self, name: &str) -> Result<Option<ConsumerInfo>, SourceError> {
+        self.stream.find_consumer(name).await.map_err(|error| self.failed(error))
     }
 
-    pub(super) fn refused(&self, filter: &Filter, error: ConsumerError) -> SourceError {
-        let error = self.client.explained(error);
-        let (stream, filter, reason) = (self.name.clone(), filter.clone(), error.to_string());
-        SourceError::Consumer { stream, filter, fault: ServerFault::of(&error), reason }
+    fn refused(&self, filter: &Filter, error: jetstream::Error) -> SourceError {
+        let stream = self.name.clone();
+        SourceError::Consumer { stream, filter: filter.clone(), fault: error.fault(), reason: error.to_string() }
     }
 
     /// The counters and the ack wait of a queue's consumer, 0 when there is none; `None` when it was edited or paused.
     async fn counts(&self, name: &str, filter: &Filter) -> Result<Option<(ConsumerCounts, Duration)>, SourceError> {
-        let info = match self.stream.consumer_info(name).await {
-            Ok(info) => info,
-            Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => {
-                return Ok(Some(Default::default()));
-            }
-            Err(error) => return Err(self.failed(error)),
-        };
+        let Some(info) = self.find_consumer(name).await? else { return Ok(Some(Default::default())) };
         let config = &info.config;
         let is_whole = config.filter_subject.is_empty() && config.filter_subjects.is_empty();
         let is_filtered = config.filter_subject == filter.as_str() || filter.as_str() == ">" && is_whole;
@@ -178,7 +160,7 @@ impl SourceStream {
         let _ = self.put_consumer(name, filter, limit, Redelivery::Soon).await;
         sleep(SHORT).await;
         let restored = self.put_consumer(name, filter, limit, Redelivery::Late).await;
-        restored.map(drop).map_err(|error| self.refused(filter, error))
+        restored.map_err(|error| self.refused(filter, error))
     }
 
     /// Creates a queue's consumer, or changes it.
@@ -188,14 +170,14 @@ impl SourceStream {
         filter: &Filter,
         max_ack_pending: i64,
         redelivery: Redelivery,
-    ) -> Result<Consumer<pull::Config>, ConsumerError> {
+    ) -> Result<(), jetstream::Error> {
         let late = failpoint::setting("RHIO_TEST_ACK_WAIT_SECONDS").map_or(ACK_WAIT, Duration::from_secs);
         let (ack_wait, max_deliver) = match redelivery {
             Redelivery::Soon => (SHORT_WAIT, -1),
             Redelivery::Late => (late, -1),
             Redelivery::Never => (FORGETFUL_WAIT, 1),
         };
-        let config = pull::Config {
+        let config = ConsumerConfig {
             durable_name: Some(name.to_owned()),
             description: Some(format!("rhio publishes '{filter}'")),
             filter_subject: if filter.as_str() == ">" { String::new() } else { filter.to_string() },
@@ -204,21 +186,16 @@ impl SourceStream {
             ack_wait,
             max_deliver,
             max_ack_pending,
-            ..pull::Config::default()
+            ..ConsumerConfig::default()
         };
-        self.stream.create_consumer(config).await
+        self.stream.create_consumer(config).await.map(drop)
     }
 }
 
 /// The largest number that the server allows, when that is what an error is about.
-fn allowed(error: ConsumerError) -> Result<i64, ConsumerError> {
-    let limit = match error.kind() {
-        ConsumerErrorKind::JetStream(refusal) if refusal.error_code() == ErrorCode::CONSUMER_MAX_PENDING_ACK_EXCESS => {
-            limits::named(error.to_string().as_bytes()).and_then(|limit| i64::try_from(limit).ok())
-        }
-        _ => None,
-    };
-    limit.ok_or(error)
+fn max_ack_pending_limit(error: &jetstream::Error) -> Option<i64> {
+    let limit = limits::named(error.to_string().as_bytes())?;
+    i64::try_from(limit).ok().filter(|_| error.has_code(ErrorCode::CONSUMER_MAX_PENDING_ACK_EXCESS))
 }
 
 impl QueueConsumer {
@@ -256,17 +233,16 @@ impl QueueConsumer {
     pub async fn forget(&self, passed: Vec<Ack>) -> Result<(), SourceError> {
         let source = &self.source;
         let failed = |error| source.refused(&self.filter, error);
-        let consumer =
-            source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Never).await.map_err(failed)?;
-        let before = consumer.get_info().await.map_err(|error| source.failed(error))?;
+        source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Never).await.map_err(failed)?;
+        let before = source.stream.consumer_info(&self.name).await.map_err(|error| source.failed(error))?;
         let count = passed.len();
         for Ack(subject) in passed {
-            let sent = source.client.sdk.publish(subject, Bytes::from_static(FAILED)).await;
-            sent.map_err(|error| source.failed(error))?;
+            let sent = source.client.reconnecting.client.publish(subject, Bytes::from_static(FAILED)).await;
+            sent.map_err(|error| source.failed(jetstream::Error::other(error)))?;
         }
         let begun = Instant::now();
         while begun.elapsed() < FORGET {
-            let now = consumer.get_info().await.map_err(|error| source.failed(error))?;
+            let now = source.stream.consumer_info(&self.name).await.map_err(|error| source.failed(error))?;
             let more = now.delivered.consumer_sequence.saturating_sub(before.delivered.consumer_sequence);
             if (now.num_ack_pending + count) as u64 <= before.num_ack_pending as u64 + more {
                 break;

@@ -1,25 +1,26 @@
 //! Which sequences a stream holds.
 
-use async_nats::jetstream::stream::{Info, RetentionPolicy};
 use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
-use crate::jetstream::facts::StreamFacts;
+use crate::jetstream::Detail;
+use crate::jetstream::subjects::replaces;
+use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
-use crate::leader::{self, Detail};
+use crate::legacy::leader;
 use crate::read::Scanned;
 use crate::read::single::glance;
 
-fn extent(info: &Info) -> Extent {
+fn extent(info: &StreamInfo) -> Extent {
     Extent {
-        created: u64::try_from(info.created.unix_timestamp_nanos()).unwrap_or_default(),
+        created: unix_nanos(info.created),
         first: info.state.first_sequence,
         last: info.state.last_sequence,
-        last_time: u64::try_from(info.state.last_timestamp.unix_timestamp_nanos()).unwrap_or_default(),
+        last_time: unix_nanos(info.state.last_timestamp),
         messages: info.state.messages,
         is_work_queue: matches!(info.config.retention, RetentionPolicy::WorkQueue),
-        replaces: StreamFacts::from(info).replaces,
+        replaces: replaces(&info.config),
     }
 }
 

@@ -1,12 +1,11 @@
 //! What a source stream shows about where its messages came from.
 
-use async_nats::jetstream::stream::RawMessageErrorKind;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
-use crate::read::range::Walk;
+use crate::read::range::{BinarySubjects, Range, Walk};
 
 impl SourceStream {
     /// The stream's id in logs: the first `Created` time under which this node has seen it.
@@ -44,8 +43,9 @@ impl SourceStream {
     }
 
     /// Reads the messages under a filter, from sequence `first` to `last`.
-    pub fn walk(&self, filter: &Filter, (first, last): (u64, u64), headers_only: bool) -> Walk {
-        Walk::new(&self.client, &self.stream, filter, (first, last), headers_only)
+    pub fn walk(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> Walk {
+        let range = Range::new(filter.as_str(), seqs.0..=seqs.1, BinarySubjects::Skip);
+        Walk::growing(&self.client, &self.stream, range.headers_only(headers_only))
     }
 
     /// Whether the last message on a subject carries this author's key.
@@ -53,10 +53,8 @@ impl SourceStream {
     /// # Errors
     /// When NATS does not reply.
     pub async fn is_last_from(&self, subject: &str, author: PublicKey) -> Result<bool, SourceError> {
-        match self.stream.get_last_raw_message_by_subject(subject).await {
-            Ok(last) => Ok(last.headers.get(headers::PUBLIC_KEY).is_some_and(|key| key.as_str() == author.to_string())),
-            Err(error) if matches!(error.kind(), RawMessageErrorKind::NoMessageFound) => Ok(false),
-            Err(error) => Err(self.failed(error)),
-        }
+        let last = self.stream.last_message(subject).await.map_err(|error| self.failed(error))?;
+        let key = last.as_ref().and_then(|last| last.headers.get(headers::PUBLIC_KEY));
+        Ok(key.is_some_and(|key| key.as_str() == author.to_string()))
     }
 }

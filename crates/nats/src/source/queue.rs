@@ -1,13 +1,13 @@
 //! Reads a work-queue or interest stream in stream order: from its consumer, and from the stream where deliveries were missed.
 
-use async_nats::Subject;
-use async_nats::jetstream::consumer::SequenceInfo;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rhio_core::messages::headers;
 use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
 
 use crate::client::Ack;
+use crate::connection::reconnecting::Subject;
+use crate::jetstream::types::SequenceInfo;
 use crate::read::puller::Puller;
 use crate::read::{ReadError, Scanned};
 

@@ -1,16 +1,17 @@
 //! Finds out whether a stream is the one that a node publishes. A restored backup can have its name and creation time, but
 //! not that node's open pull requests.
 
-use async_nats::jetstream::context::ConsumerInfoErrorKind;
-use async_nats::jetstream::stream::Stream;
 use futures_util::future::join_all;
 use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream, consumer, is_queue};
+use crate::jetstream::{Error, Stream};
+
+pub(crate) use crate::legacy::is_read_by; // legacy
 
 /// Whether `node` is reading the stream for its publication of `filter`, alone or through a shared consumer.
-pub(crate) async fn is_read_by(stream: &Stream, node: PublicKey, filter: &Filter) -> Result<bool, async_nats::Error> {
+pub(crate) async fn has_reader(stream: &Stream, node: PublicKey, filter: &Filter) -> Result<bool, Error> {
     let names = if is_queue(&stream.cached_info().config) {
         vec![consumer::name(node, filter)]
     } else {
@@ -24,12 +25,8 @@ pub(crate) async fn is_read_by(stream: &Stream, node: PublicKey, filter: &Filter
     results.into_iter().find(Result::is_err).unwrap_or(Ok(false))
 }
 
-async fn is_pulled(stream: &Stream, name: String) -> Result<bool, async_nats::Error> {
-    match stream.consumer_info(name).await {
-        Ok(info) => Ok(info.num_waiting > 0),
-        Err(error) if error.kind() == ConsumerInfoErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+async fn is_pulled(stream: &Stream, name: String) -> Result<bool, Error> {
+    Ok(stream.find_consumer(&name).await?.is_some_and(|info| info.num_waiting > 0))
 }
 
 impl SourceStream {
@@ -38,6 +35,6 @@ impl SourceStream {
     /// # Errors
     /// When NATS does not respond.
     pub async fn is_read_by(&self, node: PublicKey, filter: &Filter) -> Result<bool, SourceError> {
-        is_read_by(&self.stream, node, filter).await.map_err(|error| self.failed(error))
+        has_reader(&self.stream, node, filter).await.map_err(|error| self.failed(error))
     }
 }

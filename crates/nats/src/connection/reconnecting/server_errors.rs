@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::connection::protocol::denied::{Denied, Operation};
-use crate::fault::{Complaint, ServerFault};
 
 /// How long a permission error can explain a timeout. async-nats waits up to ten seconds for a response.
 const DENIAL_TTL: Duration = Duration::from_secs(12);
@@ -47,21 +46,8 @@ impl ServerErrors {
         self.is_inbox_denied.swap(false, Ordering::Relaxed)
     }
 
-    /// Replaces a timeout or lost connection with the server error that caused it, if there is one.
-    pub fn explain(&self, error: async_nats::Error) -> async_nats::Error {
-        let fault = ServerFault::of(&error);
-        if !matches!(fault, ServerFault::Silent | ServerFault::Lost) {
-            return error;
-        }
-        if let Some(message) = self.auth_error() {
-            return Complaint::Refused(message).into();
-        }
-        let denied = self.denied.lock().clone();
-        match denied {
-            Some((at, message)) if fault == ServerFault::Silent && at.elapsed() < DENIAL_TTL => {
-                Complaint::Denied(message).into()
-            }
-            _ => error,
-        }
+    /// The server's message, if it has denied anything recently enough to explain a timeout.
+    pub fn recent_denial(&self) -> Option<String> {
+        self.denied.lock().clone().filter(|(at, _)| at.elapsed() < DENIAL_TTL).map(|(_, message)| message)
     }
 }

@@ -100,7 +100,7 @@ impl Single {
                 let exact = !found.subject.contains(char::REPLACEMENT_CHARACTER);
                 Ok(Some(Self {
                     seq: found.seq,
-                    time: nanoseconds(&found.time).ok_or(AnswerError::Unreadable)?,
+                    time: parse_time(&found.time).ok_or(AnswerError::Unreadable)?,
                     subject: if exact { Ok(found.subject.into_bytes()) } else { Err(found.subject) },
                     headers: decode(&found.hdrs)?,
                     payload: decode(&found.data)?,
@@ -127,7 +127,7 @@ impl Single {
                 None => Err(AnswerError::Unreadable),
             };
         };
-        let time = std::str::from_utf8(time).ok().and_then(nanoseconds);
+        let time = std::str::from_utf8(time).ok().and_then(parse_time);
         // A block without a line is the same as none.
         let headers = if sent == VERSION { Vec::new() } else { [sent, CRLF, CRLF].concat() };
         Ok(Some(Self {
@@ -167,6 +167,7 @@ fn split_added(block: &[u8]) -> Option<(&[u8], [&[u8]; 4])> {
     Some((rest, values))
 }
 
-fn nanoseconds(text: &str) -> Option<u64> {
+/// An RFC 3339 timestamp, in nanoseconds since the Unix epoch.
+pub(crate) fn parse_time(text: &str) -> Option<u64> {
     u64::try_from(OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos()).ok()
 }

@@ -19,6 +19,7 @@ use tracing::debug;
 use super::mailbox::{Backpressure, Mailbox, size};
 use super::routes::{Routes, covering};
 use crate::jetstream::wire::GetRequest;
+use crate::legacy::leader;
 use crate::read::single::get_all;
 use crate::read::{ReadError, Scanned, Start, StreamReader};
 use crate::source::consumer::reader_names;
@@ -344,7 +345,7 @@ impl Group {
 
     /// Takes the accepted offers out of `offers`.
     async fn replace_consumer(&mut self, source: &SourceStream, offers: &mut Vec<Offer>) -> Result<(), SourceError> {
-        let state = Box::pin(crate::leader::info(&source.stream)).await.map_err(|error| source.failed(error))?.state;
+        let state = Box::pin(leader::info(&source.stream)).await.map_err(|error| source.failed(error))?.state;
         let end = state.last_sequence.saturating_add(1);
         let readers = offers.iter().map(|offer| &*offer.reader).chain(self.shared.iter().map(|(reader, _)| reader));
         let mut offered =

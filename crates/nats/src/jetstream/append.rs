@@ -1,0 +1,70 @@
+//! Publishes to a stream on the reconnecting connection, and waits for the acknowledgement.
+
+use std::error::Error as _;
+
+use async_nats::HeaderMap;
+use async_nats::jetstream::Context;
+use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErrorKind};
+use bytes::Bytes;
+
+use super::types::ApiError;
+use super::{Error, JetStream};
+use crate::fault::{Limit, ServerFault};
+
+/// Appends messages. Clones share a limit of 5,000 messages in flight.
+#[derive(Clone, Debug)]
+pub(crate) struct Appender {
+    jetstream: JetStream,
+    context: Context,
+}
+
+/// A message that is queued for sending.
+pub(crate) struct PendingAck<'a> {
+    appender: &'a Appender,
+    ack: PublishAckFuture,
+}
+
+impl Appender {
+    pub(super) fn new(jetstream: JetStream) -> Self {
+        // The domain only affects API requests, which this context never sends.
+        Self { context: async_nats::jetstream::new(jetstream.connection.client.clone()), jetstream }
+    }
+
+    /// Queues a message, within 5 s.
+    pub async fn send(
+        &self,
+        subject: String,
+        headers: &[(&str, &str)],
+        payload: Bytes,
+    ) -> Result<PendingAck<'_>, Error> {
+        let sent = if headers.is_empty() {
+            self.context.publish(subject, payload).await
+        } else {
+            let mut map = HeaderMap::new();
+            headers.iter().for_each(|header| map.insert(header.0, header.1));
+            self.context.publish_with_headers(subject, map, payload).await
+        };
+        Ok(PendingAck { appender: self, ack: sent.map_err(|error| self.classify(&error))? })
+    }
+
+    fn classify(&self, error: &PublishError) -> Error {
+        let fault = match error.kind() {
+            PublishErrorKind::StreamNotFound => ServerFault::Missing,
+            PublishErrorKind::TimedOut => ServerFault::Silent,
+            PublishErrorKind::BrokenPipe => ServerFault::Lost,
+            PublishErrorKind::MaxPayloadExceeded => ServerFault::Full(Limit::MessageSize),
+            _ => match error.source().and_then(|source| source.downcast_ref::<ApiError>()) {
+                Some(rejection) => return Error::rejected(rejection.clone(), error.to_string()),
+                None => ServerFault::Other,
+            },
+        };
+        self.jetstream.explain(Error::new(fault, error.to_string()))
+    }
+}
+
+impl PendingAck<'_> {
+    /// Waits up to 5 s for the acknowledgement, and returns the message's sequence.
+    pub async fn stored(self) -> Result<u64, Error> {
+        self.ack.await.map(|ack| ack.sequence).map_err(|error| self.appender.classify(&error))
+    }
+}

@@ -1,0 +1,59 @@
+//! Requests about the consumers of applications. Configurations stay JSON, so that no unknown field is lost.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value, json};
+
+use super::error::Operation;
+use super::types::ClusterInfo;
+use super::{Error, JetStream};
+
+/// One page of `CONSUMER.LIST`.
+#[derive(Deserialize)]
+pub(crate) struct ConsumerPage {
+    /// The consumers on all pages.
+    pub total: usize,
+    /// The size of a page.
+    pub limit: usize,
+    pub consumers: Option<Vec<ConsumerState>>,
+    /// The names of the consumers that did not respond.
+    pub missing: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct ConsumerState {
+    pub name: String,
+    #[serde(default)]
+    pub created: String,
+    pub config: Map<String, Value>,
+    pub ack_floor: Sequences,
+    pub delivered: Sequences,
+    pub num_ack_pending: u64,
+    pub num_pending: u64,
+    pub num_waiting: u64,
+    #[serde(default)]
+    pub push_bound: bool,
+    pub cluster: Option<ClusterInfo>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Sequences {
+    pub stream_seq: u64,
+    #[serde(default)]
+    pub consumer_seq: u64,
+}
+
+impl JetStream {
+    pub async fn list_consumers(&self, stream: &str, offset: usize) -> Result<ConsumerPage, Error> {
+        self.request(Operation::Other, &format!("CONSUMER.LIST.{stream}"), &json!({ "offset": offset })).await
+    }
+
+    pub async fn consumer_state(&self, stream: &str, name: &str) -> Result<ConsumerState, Error> {
+        self.request(Operation::Other, &format!("CONSUMER.INFO.{stream}.{name}"), &json!({})).await
+    }
+
+    /// Sends `CONSUMER.<verb>`, such as `PAUSE`.
+    pub async fn change_consumer(&self, verb: &str, stream: &str, name: &str, body: &Value) -> Result<(), Error> {
+        self.request::<IgnoredAny>(Operation::Other, &format!("CONSUMER.{verb}.{stream}.{name}"), body).await.map(drop)
+    }
+}
