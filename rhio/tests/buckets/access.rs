@@ -1,4 +1,4 @@
-//! Who may read which bucket, and changes of that while it runs.
+//! Access control for buckets, and changes to it at run time.
 
 use common::buckets::{Kind, bucket_pair, content, get, keys, linked, pair_of, put, wait_for_keys, wait_for_object};
 use common::{SOON, finish, start, waits_with};
@@ -19,24 +19,24 @@ fn allow_refusals(a: &mut Cluster, b: &mut Cluster) {
     ]);
 }
 
-/// Each sees the other's key, and what to change.
-async fn both_say_so(a: &Cluster, b: &Cluster, at_author: &str, at_reader: &str) {
+/// Asserts that each node reports the other's key, and the remedy.
+async fn assert_both_report_denial(a: &Cluster, b: &Cluster, at_author: &str, at_reader: &str) {
     let line = a.rhio.wait_for_event(at_author, SOON).await;
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(b.rhio.public_key().as_str()));
     let line = b.rhio.wait_for_event(at_reader, SOON).await;
-    for words in [b.rhio.public_key().as_str(), "'nodes'"] {
-        assert!(line.message.contains(words), "{words} in {}", line.message);
+    for fragment in [b.rhio.public_key().as_str(), "'nodes'"] {
+        assert!(line.message.contains(fragment), "{fragment} in {}", line.message);
     }
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_listed_gets_nothing_until_it_is() {
+async fn an_unlisted_node_gets_nothing_until_it_is_listed() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     allow_refusals(&mut a, &mut b);
     a.rhio.rewrite_config(|config| config.nodes.clear());
     put(&a, "out", "k", "v").await;
     start(&mut a, &mut b).await;
-    both_say_so(&a, &b, REFUSED_CONNECTION, "peer_rejected_this_node").await;
+    assert_both_report_denial(&a, &b, REFUSED_CONNECTION, "peer_rejected_this_node").await;
     waits_with(&b, "peer-refuses-us", "rhio id").await;
     assert_eq!(keys(&b, "inbox").await, Vec::<String>::new());
     let node = Node { public_key: b.rhio.public_key(), endpoints: Vec::new() };
@@ -47,7 +47,7 @@ async fn a_node_that_is_not_listed_gets_nothing_until_it_is() {
 }
 
 #[tokio::test]
-async fn only_who_is_on_a_buckets_list_reads_it() {
+async fn only_listed_nodes_read_a_bucket() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::Folder).await;
     allow_refusals(&mut a, &mut b);
     for bucket in ["for-all", "for-some", "for-b"] {
@@ -65,7 +65,7 @@ async fn only_who_is_on_a_buckets_list_reads_it() {
     for bucket in ["for-all", "for-b"] {
         wait_for_object(&b, bucket, "k", bucket.as_bytes()).await;
     }
-    both_say_so(&a, &b, REFUSED_SUBSCRIPTION, "not-published-for-us").await;
+    assert_both_report_denial(&a, &b, REFUSED_SUBSCRIPTION, "not-published-for-us").await;
     waits_with(&b, "not-published-for-us", "'allow'").await;
     let line = a.rhio.wait_for_event(REFUSED_SUBSCRIPTION, SOON).await;
     assert_eq!(line.field("bucket").and_then(|bucket| bucket.as_str()), Some("for-some"));
@@ -74,7 +74,7 @@ async fn only_who_is_on_a_buckets_list_reads_it() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_is_not_published_looks_like_one_that_is_not_allowed() {
+async fn an_unpublished_bucket_looks_like_a_forbidden_one() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::Folder).await;
     allow_refusals(&mut a, &mut b);
     for bucket in ["public", "private"] {
@@ -96,7 +96,7 @@ async fn a_bucket_that_is_not_published_looks_like_one_that_is_not_allowed() {
 }
 
 #[tokio::test]
-async fn access_that_is_taken_away_ends_at_once_and_comes_back() {
+async fn access_is_revoked_at_once_and_can_be_restored() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     allow_refusals(&mut a, &mut b);
     a.create_bucket("other").await;
@@ -111,7 +111,7 @@ async fn access_that_is_taken_away_ends_at_once_and_comes_back() {
     a.rhio.reload();
     a.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
     put(&a, "out", "after", "2").await;
-    // The other bucket goes on.
+    // The other bucket is unaffected.
     put(&a, "other", "k", "v").await;
     wait_for_object(&b, "other", "k", b"v").await;
     a.rhio.wait_for_event_after(mark, REFUSED_SUBSCRIPTION, SOON).await;
@@ -123,7 +123,7 @@ async fn access_that_is_taken_away_ends_at_once_and_comes_back() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others_go_on() {
+async fn adding_or_removing_a_bucket_does_not_affect_others() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
     allow_refusals(&mut a, &mut b);
     start(&mut a, &mut b).await;
@@ -143,7 +143,7 @@ async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others
     let connected = b.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1);
 
-    // The subscription goes, then comes back; meanwhile nothing arrives.
+    // Nothing arrives while the subscription is removed.
     let mark = b.rhio.log_mark();
     let entry = b.rhio.config.subscribe_buckets[0].clone();
     b.rhio.rewrite_config(|config| drop(config.subscribe_buckets.remove(0)));
@@ -157,7 +157,7 @@ async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others
     b.rhio.reload();
     wait_for_object(&b, "inbox", "two", b"2").await;
 
-    // The publication goes.
+    // Remove the publication.
     let mark = b.rhio.log_mark();
     a.rhio.rewrite_config(|config| drop(config.publish_buckets.remove(0)));
     a.rhio.reload();
@@ -173,7 +173,7 @@ async fn a_bucket_that_is_added_begins_and_one_that_is_removed_ends_while_others
 }
 
 #[tokio::test]
-async fn deletes_that_are_to_be_followed_from_now_on_are() {
+async fn following_deletes_can_be_enabled_at_run_time() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
     for key in ["one", "two"] {
         put(&a, "out", key, key).await;

@@ -1,4 +1,4 @@
-//! Object content is compressed as the sender's `network.compression` says, and decoded within bounds.
+//! Object content is compressed according to the sender's `network.compression`, and decoded within bounds.
 
 use std::sync::Arc;
 

@@ -58,7 +58,7 @@ async fn changes_and_appends(destination: Kind, size: usize) -> (Cluster, Cluste
 }
 
 #[tokio::test]
-async fn only_what_differs_crosses_the_link() {
+async fn only_changed_blocks_are_transferred() {
     let (a, mut b, mut data) = changes_and_appends(Kind::Folder, 64 * MIB).await;
 
     data.truncate(9 * MIB + 777);
@@ -83,7 +83,7 @@ async fn only_what_differs_crosses_the_link() {
 /// MinIO locks a key during some writes, and the copy is read during the upload.
 #[tokio::test]
 #[ignore = "needs MinIO: make test-all"]
-async fn only_what_differs_crosses_the_link_to_minio() {
+async fn only_changed_blocks_are_sent_to_minio() {
     for size in [12 * MIB, 20 * MIB, 64 * MIB] {
         let (a, b, _) = changes_and_appends(Kind::Minio, size).await;
         finish(a, b).await;

@@ -1,4 +1,4 @@
-//! What only files have: they are there before they are whole, have a time that can be set, and are not always files.
+//! Behaviour specific to folder buckets: partly written files, modification times and special files.
 
 use std::fs::{self, File, FileTimes};
 use std::io::Write as _;
@@ -10,7 +10,7 @@ use common::{SOON, finish, start};
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
 
-/// The year 2019 had just begun.
+/// 2019-01-01 00:00 UTC.
 const THEN: Duration = Duration::from_secs(1_546_300_800);
 
 fn file(cluster: &Cluster, bucket: &str, key: &str) -> PathBuf {
@@ -23,12 +23,12 @@ fn set_time(path: &Path) {
 }
 
 #[tokio::test]
-async fn a_file_is_not_read_before_it_has_been_still() {
+async fn a_file_is_not_read_until_it_settles() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    // As without the setting.
+    // Use the default settle time.
     a.rhio.rewrite_config(|config| config.s3.as_mut().expect("a section").settle = None);
     start(&mut a, &mut b).await;
-    let heard = Heard::at(&b).await;
+    let events = Heard::at(&b).await;
     let mut half = File::create(file(&a, "out", "slow")).expect("a file");
     for piece in ["one ", "two ", "three ", "four"] {
         half.write_all(piece.as_bytes()).expect("it can be written");
@@ -37,13 +37,13 @@ async fn a_file_is_not_read_before_it_has_been_still() {
     }
     drop(half);
     wait_for_object(&b, "inbox", "slow", b"one two three four").await;
-    heard.wait_for("slow").await;
-    assert_eq!(heard.keys(), ["slow"]);
+    events.wait_for("slow").await;
+    assert_eq!(events.keys(), ["slow"]);
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn a_change_arrives_although_size_and_time_are_as_before() {
+async fn a_change_with_the_same_size_and_mtime_arrives() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     put(&a, "out", "k", "one").await;
     set_time(&file(&a, "out", "k"));
@@ -60,14 +60,14 @@ async fn time_of(cluster: &Cluster, key: &str) -> SystemTime {
 }
 
 #[tokio::test]
-async fn a_files_time_travels_with_it() {
+async fn mtime_is_replicated() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     put(&a, "out", "old", "from 2019").await;
     set_time(&file(&a, "out", "old"));
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "old", b"from 2019").await;
     assert_eq!(time_of(&b, "old").await, SystemTime::UNIX_EPOCH + THEN);
-    // The time alone changes.
+    // Only the mtime changes.
     put(&a, "out", "young", "today").await;
     wait_for_object(&b, "inbox", "young", b"today").await;
     set_time(&file(&a, "out", "young"));
@@ -79,7 +79,7 @@ async fn a_files_time_travels_with_it() {
 }
 
 #[tokio::test]
-async fn a_files_time_goes_to_s3_and_comes_back() {
+async fn mtime_survives_a_round_trip_through_s3() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     put(&a, "out", "old", "from 2019").await;
     set_time(&file(&a, "out", "old"));
@@ -96,7 +96,7 @@ async fn a_files_time_goes_to_s3_and_comes_back() {
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "old", b"from 2019").await;
     assert_eq!(time_of(&b, "old").await, SystemTime::UNIX_EPOCH + THEN);
-    // Then it is the time at which it was written there, in whole seconds.
+    // An object without an mtime gets its S3 write time, in whole seconds.
     wait_for_object(&b, "inbox", "plain", b"says nothing").await;
     let (headers, _) = out.head("plain").await.expect("it is there");
     let format = &time::format_description::well_known::Rfc2822;
@@ -108,7 +108,7 @@ async fn a_files_time_goes_to_s3_and_comes_back() {
 #[tokio::test]
 async fn a_change_is_seen_at_once() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    // No listing tells of it.
+    // Rule out detection by polling.
     a.rhio.rewrite_config(|config| config.s3.as_mut().expect("a section").poll_interval = "1h".into());
     start(&mut a, &mut b).await;
     for key in ["one", "deep/er/two", "deep/er/three"] {
@@ -120,8 +120,8 @@ async fn a_change_is_seen_at_once() {
     finish(a, b).await;
 }
 
-/// The obstacles of the only publication or subscription, once there are so many objects missing.
-async fn obstacles(cluster: &Cluster, list: &str, missing: u64) -> Vec<(String, String)> {
+/// The failed objects of the only publication or subscription, once `missing` objects are missing.
+async fn failed_objects(cluster: &Cluster, list: &str, missing: u64) -> Vec<(String, String)> {
     eventually!(SOON, format!("{missing} objects to be missing among the {list}, each with its reason"), {
         let entry = cluster.rhio.get("/api/v1/status").await.json()[list][0].clone();
         let text = |one: &Value, name: &str| one[name].as_str().unwrap_or_default().to_owned();
@@ -132,7 +132,7 @@ async fn obstacles(cluster: &Cluster, list: &str, missing: u64) -> Vec<(String, 
 }
 
 #[tokio::test]
-async fn every_object_that_does_not_come_has_its_reason_beside_others() {
+async fn each_failed_object_has_its_own_reason() {
     use std::os::unix::ffi::OsStrExt as _;
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     a.rhio.allow_event(LogEvent::code("object-unsuitable").text("not a valid object key"));
@@ -145,15 +145,15 @@ async fn every_object_that_does_not_come_has_its_reason_beside_others() {
     put(&a, "out", "taken", "of a").await;
     put(&b, "inbox", "taken", "of b").await;
     start(&mut a, &mut b).await;
-    let named: Vec<_> = obstacles(&a, "publications", 2).await.into_iter().map(|(name, _)| name).collect();
+    let named: Vec<_> = failed_objects(&a, "publications", 2).await.into_iter().map(|(name, _)| name).collect();
     assert_eq!(named, ["x-\\xfe", "x-\\xff"]);
-    let told = obstacles(&b, "subscriptions", 3).await;
-    assert!(told[0].1.contains("not been able to read 2 objects") && told[1].0 == "taken", "{told:?}");
+    let failed = failed_objects(&b, "subscriptions", 3).await;
+    assert!(failed[0].1.contains("not been able to read 2 objects") && failed[1].0 == "taken", "{failed:?}");
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_is_no_file_or_has_no_text_for_a_name_is_named_and_hides_nothing() {
+async fn special_files_and_non_utf8_names_are_reported_and_hide_nothing() {
     use std::os::unix::ffi::OsStrExt as _;
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     a.rhio.allow_events([

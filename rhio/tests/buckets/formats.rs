@@ -1,4 +1,4 @@
-//! What other versions of rhio have left in the state stream.
+//! State written by other versions of rhio.
 
 use common::buckets::{
     Kind, content, delete, keys, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
@@ -7,7 +7,7 @@ use common::formats::{SAYS_SO, buckets, features, fixture, standby, use_unknown_
 use common::{SOON, counted, finish, start};
 
 #[tokio::test]
-async fn catalogs_of_another_format_are_named_and_what_is_there_is_found_again() {
+async fn a_catalog_of_an_unknown_format_is_reported_and_rebuilt() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let large = content(1, 20 << 20);
     put(&a, "out", "large", large.clone()).await;
@@ -28,7 +28,7 @@ async fn catalogs_of_another_format_are_named_and_what_is_there_is_found_again()
     b.rhio.wait_for_text(SAYS_SO, SOON).await;
     wait_for_object(&b, "inbox", "changed", b"after").await;
     wait_for_object(&b, "inbox", "new", b"new").await;
-    // What was brought before is the author's still: it goes with what the author deletes.
+    // Earlier replicas still belong to the author, so its deletes apply to them.
     delete(&a, "out", "deleted").await;
     wait_until_gone(&b, "inbox", "deleted").await;
     sync(&a, &b, "after").await;

@@ -1,4 +1,4 @@
-//! `rhio.import`: files go into a bucket on request.
+//! `rhio.import` copies files into a bucket on request.
 
 use std::fs::{File, FileTimes};
 use std::os::unix::fs::symlink;
@@ -44,13 +44,13 @@ async fn a_file_is_imported_and_arrives(kind: Kind) {
         let name = format!("allowed/sub folder/{len}.txt");
         let path = write(&folder, &name, &bytes);
         assert_eq!(import(&a, &path).await, hash(&bytes));
-        // It is there as soon as that is said.
+        // The object exists by the time of the response.
         let key = format!("sub folder/{len}.txt");
         assert!(get(&a, "out", &key).await.as_ref() == Some(&bytes), "{key}");
         wait_for_object(&b, "inbox", &key, &bytes).await;
     }
     assert_eq!(lines_with(&a, "file_imported"), 7);
-    // The listing finds nothing new in them: they were hashed on their way.
+    // They were hashed during the import, so the listing finds nothing new.
     if let Some(weed) = &a.weed {
         assert_eq!(weed.bucket("out").uploads().await, []);
         let (headers, _) = b.s3().bucket("inbox").head("sub folder/1.txt").await.expect("it is there");
@@ -104,9 +104,9 @@ async fn a_request_may_name_bucket_and_key() {
     finish(a, b).await;
 }
 
-/// As that of a file in a bucket that is a folder.
+/// The mtime is kept, as it is for a file in a folder bucket.
 #[tokio::test]
-async fn a_files_time_is_imported_with_it() {
+async fn mtime_is_imported() {
     for kind in [Kind::S3, Kind::Folder] {
         let (a, b, folder) = importing_pair(kind).await;
         let then = SystemTime::UNIX_EPOCH + Duration::from_secs(1_546_300_800);
@@ -130,21 +130,21 @@ async fn a_files_time_is_imported_with_it() {
     }
 }
 
-async fn refused(a: &Cluster, request: &str, code: u16, words: &str) {
+async fn refused(a: &Cluster, request: &str, code: u16, fragment: &str) {
     let before = lines_with(a, "import_failed");
     let (got, sentence) = match ask(a, "rhio.import", request).await {
         Err(refused) => refused,
         Ok(hash) => panic!("{request}: imported as {hash}"),
     };
-    assert!(got == code && sentence.contains(words), "{request}: {got} {sentence}");
-    // A request that can't even be read names no path.
-    if words != "invalid import request" {
+    assert!(got == code && sentence.contains(fragment), "{request}: {got} {sentence}");
+    // The error for an unparsable request has no path.
+    if fragment != "invalid import request" {
         eventually!(SOON, "a line in the log", lines_with(a, "import_failed") == before + 1);
     }
 }
 
 #[tokio::test]
-async fn what_may_not_be_imported_is_refused_with_a_sentence() {
+async fn forbidden_imports_are_refused_with_a_reason() {
     let (a, b, folder) = importing_pair(Kind::Folder).await;
     let at = |name: &str| folder.path().join(name).display().to_string();
     let secret = write(&folder, "secret", b"secret");
@@ -165,7 +165,7 @@ async fn what_may_not_be_imported_is_refused_with_a_sentence() {
     refused(&a, &at("allowed/../secret"), 403, OUTSIDE).await;
     refused(&a, &at("allowed/folder/../../secret"), 403, OUTSIDE).await;
     refused(&a, &at("allowed-not/file"), 403, OUTSIDE).await;
-    // Nobody learns which other files there are.
+    // The error does not reveal whether a file outside exists.
     refused(&a, &at("nothing"), 403, OUTSIDE).await;
     refused(&a, "/etc/shadow", 403, OUTSIDE).await;
     refused(&a, &at("allowed/nothing"), 404, "file not found").await;
@@ -182,7 +182,7 @@ async fn what_may_not_be_imported_is_refused_with_a_sentence() {
     }
     assert_eq!(keys(&a, "out").await, Vec::<String>::new());
 
-    // What leads inside is inside.
+    // A path that resolves to the inside is allowed.
     assert_eq!(import(&a, &at("allowed/folder/../inside")).await, hash(b"inside"));
     assert_eq!(import(&a, &at("into")).await, hash(b"inside"));
     wait_for_object(&b, "inbox", "inside", b"inside").await;
@@ -197,13 +197,13 @@ async fn without_folders_or_buckets_nothing_is_imported() {
     let path = write(&folder, "file", b"content");
     start(&mut a, &mut b).await;
     refused(&a, &path, 403, "import.dirs").await;
-    // The other one publishes nothing.
+    // `b` publishes nothing.
     refused(&b, &path, 404, "publishes no bucket").await;
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn an_import_into_a_bucket_that_is_missing_says_so() {
+async fn an_import_into_a_missing_bucket_is_reported() {
     let (mut a, mut b, folder) = importing_pair(Kind::Folder).await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_event("bucket-missing");
@@ -235,9 +235,9 @@ async fn many_imports_at_once_all_succeed() {
     finish(a, b).await;
 }
 
-/// A bucket's folder may itself be imported from; and a file under its own key stays what it is.
+/// Imports from a bucket's own folder are allowed. Importing a file under its own key leaves it unchanged.
 #[tokio::test]
-async fn a_file_that_is_the_object_itself_survives_its_import() {
+async fn importing_a_file_onto_itself_keeps_it() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     let out: PathBuf = a.folder().join("out");
     let dir = out.display().to_string();

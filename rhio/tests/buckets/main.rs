@@ -1,4 +1,4 @@
-//! Objects of one cluster's buckets in another's, on S3 servers and in plain folders.
+//! Bucket replication between clusters, on S3 servers and in plain folders.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,19 +14,20 @@ mod capabilities;
 mod compression;
 mod control;
 mod delta;
-mod evidence;
+mod failures;
+mod false_success;
 mod folders;
 mod formats;
 mod idle;
 mod imports;
+mod isolation;
 mod migration;
-mod named;
 mod pairs;
-mod passing;
 mod pipelines;
 mod providers;
 mod published_prefixes;
 mod reads;
+mod referenced_blobs;
 mod repair;
 mod replication;
 mod retry;
@@ -34,7 +35,6 @@ mod semantics;
 mod servers;
 mod sizes;
 mod subscribed_prefixes;
-mod trouble;
 mod verify;
 mod volumes;
 mod watch;

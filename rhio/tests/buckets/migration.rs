@@ -74,7 +74,7 @@ async fn catalog(cluster: &Cluster) -> (String, Vec<Operation>) {
 }
 
 /// The keys that a catalog puts or deletes, sorted.
-fn named(operations: &[Operation]) -> Vec<&str> {
+fn changed_keys(operations: &[Operation]) -> Vec<&str> {
     let changes = operations.iter().flat_map(Operation::entries).filter(|one| !matches!(one, CatalogEntry::Unread(_)));
     let mut keys: Vec<_> = changes.filter_map(|entry| Some(entry.key()?.as_str())).collect();
     keys.sort_unstable();
@@ -126,7 +126,7 @@ async fn fetched_objects_become_replicas(kind: Kind, is_published: bool) {
     wait_for_object(&b, "inbox", "users.rhio.json", b"{}").await;
     let received = counted(&b, r#"rhio_transfer_bytes_total{direction="receive"}"#).await;
     assert!((1.0..1000.0).contains(&received), "{received} bytes were fetched");
-    assert!(!named(&catalog(&a).await.1).iter().any(|key| key.starts_with(".rhio/")));
+    assert!(!changed_keys(&catalog(&a).await.1).iter().any(|key| key.starts_with(".rhio/")));
 
     b.rhio.restart().await;
     put(&a, "out", "d/equal", "updated").await;
@@ -142,7 +142,7 @@ async fn fetched_objects_become_replicas(kind: Kind, is_published: bool) {
     assert_eq!(side_files(&b).await, left);
     if is_published {
         let own = ["corrupt", "incomplete", "other-key", "oversized", "overwritten", "own"];
-        assert_eq!(named(&catalog(&b).await.1), own);
+        assert_eq!(changed_keys(&catalog(&b).await.1), own);
     }
     finish(a, b).await;
 }
@@ -208,7 +208,7 @@ async fn side_files_leave_an_earlier_catalog_without_a_delete() {
 
     start(&mut a, &mut b).await;
     let operations = eventually!(SOON, "a new epoch", Some(catalog(&a).await).filter(|new| new.0 != subject)).1;
-    assert_eq!(named(&operations), ["k"]);
+    assert_eq!(changed_keys(&operations), ["k"]);
     // Subscribers of earlier releases delete what the epoch omits, except in a folder that it hides.
     let mut initial = operations.iter().flat_map(Operation::entries).take_while(|one| **one != CatalogEntry::Complete);
     assert!(initial.any(|entry| matches!(entry, CatalogEntry::Unread(unread) if unread.place() == Some(".rhio"))));

@@ -1,4 +1,5 @@
-//! The same behaviour between different servers. Each pair has a server on either side that no other pair has there.
+//! The same scenarios between different S3 servers. Each server is the source of one pair and the destination of
+//! another.
 
 use common::buckets::{
     Kind, content, delete, get, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
@@ -28,11 +29,11 @@ macro_rules! between_servers {
 }
 
 between_servers!(
-    objects_arrive_with_all_that_belongs_to_them,
-    objects_are_replaced_and_deleted_and_come_again,
-    what_an_app_has_written_over_ours_is_its_own,
-    marks_of_folders_come_and_go,
-    tags_that_are_changed_alone_arrive_untold,
+    objects_arrive_with_all_attributes,
+    objects_are_replaced_deleted_and_recreated,
+    an_overwritten_replica_belongs_to_the_app,
+    folder_markers_are_created_and_deleted,
+    tag_changes_arrive_without_notifications,
 );
 
 /// Two clusters that follow deletes, and their buckets.
@@ -42,7 +43,7 @@ async fn pair(source: Kind, destination: Kind) -> (Cluster, Cluster, Bucket, Buc
     (a, b, out, inbox)
 }
 
-async fn objects_arrive_with_all_that_belongs_to_them(source: Kind, destination: Kind) {
+async fn objects_arrive_with_all_attributes(source: Kind, destination: Kind) {
     let (mut a, mut b, out, inbox) = pair(source, destination).await;
     let labels = [
         ("content-type", "text/csv; charset=utf-8"),
@@ -51,7 +52,7 @@ async fn objects_arrive_with_all_that_belongs_to_them(source: Kind, destination:
         ("x-amz-meta-colour", "red"),
     ];
     let tagged = [&labels[..], &[("x-amz-tagging", "site=edge%207&kind=a")]].concat();
-    // The author reads the second one in pieces.
+    // The author reads the second one in ranges.
     let (large, huge) = (content(1, (17 << 20) + 5), content(2, 65 << 20));
     out.put_with("folder/small", "small", &tagged).await;
     out.put_with("large", large.clone(), &tagged).await;
@@ -70,7 +71,7 @@ async fn objects_arrive_with_all_that_belongs_to_them(source: Kind, destination:
     finish(a, b).await;
 }
 
-async fn objects_are_replaced_and_deleted_and_come_again(source: Kind, destination: Kind) {
+async fn objects_are_replaced_deleted_and_recreated(source: Kind, destination: Kind) {
     let (mut a, mut b, _, inbox) = pair(source, destination).await;
     start(&mut a, &mut b).await;
     put(&a, "out", "stays", "stays").await;
@@ -87,8 +88,8 @@ async fn objects_are_replaced_and_deleted_and_come_again(source: Kind, destinati
     finish(a, b).await;
 }
 
-/// Also where the server leaves our note with its object.
-async fn what_an_app_has_written_over_ours_is_its_own(source: Kind, destination: Kind) {
+/// This holds even if the server keeps rhio's metadata across the overwrite.
+async fn an_overwritten_replica_belongs_to_the_app(source: Kind, destination: Kind) {
     let (mut a, mut b, _, _) = pair(source, destination).await;
     let code = "object-key-taken";
     b.rhio.allow_event(code);
@@ -98,7 +99,7 @@ async fn what_an_app_has_written_over_ours_is_its_own(source: Kind, destination:
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["deleted", "replaced", "stays"]).await;
     sync(&a, &b, "here").await;
-    // As long as ours.
+    // The same length as the replica.
     for key in ["replaced", "deleted"] {
         put(&b, "inbox", key, "app.").await;
     }
@@ -106,7 +107,7 @@ async fn what_an_app_has_written_over_ours_is_its_own(source: Kind, destination:
     delete(&a, "out", "deleted").await;
     b.rhio.wait_for_event(code, SOON).await;
     sync(&a, &b, "said").await;
-    // Longer than deletes wait for more of their kind.
+    // Outlast the delay for batching deletes.
     put(&a, "out", "passing", "passes").await;
     wait_for_object(&b, "inbox", "passing", b"passes").await;
     delete(&a, "out", "passing").await;
@@ -117,15 +118,15 @@ async fn what_an_app_has_written_over_ours_is_its_own(source: Kind, destination:
     finish(a, b).await;
 }
 
-/// What shows a folder in other tools: an empty object that ends with a slash.
-async fn marks_of_folders_come_and_go(source: Kind, destination: Kind) {
+/// A folder marker is an empty object whose key ends with a slash.
+async fn folder_markers_are_created_and_deleted(source: Kind, destination: Kind) {
     let (mut a, mut b, out, _) = pair(source, destination).await;
     out.put("before/", "").await;
     out.put("before/1.jpg", "1").await;
     out.put("empty/", "").await;
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["before/", "before/1.jpg", "empty/"]).await;
-    // The folder seems to have one at the destination when this one comes.
+    // The destination already has an implicit folder when this marker arrives.
     out.put("after/1.jpg", "1").await;
     wait_for_object(&b, "inbox", "after/1.jpg", b"1").await;
     out.put("after/", "").await;
@@ -141,8 +142,8 @@ async fn marks_of_folders_come_and_go(source: Kind, destination: Kind) {
     finish(a, b).await;
 }
 
-/// No listing shows them, and the server sends no notifications. There are more objects than are looked at in one turn.
-async fn tags_that_are_changed_alone_arrive_untold(source: Kind, destination: Kind) {
+/// Listings omit tags, and the server sends no notifications. There are more objects than one rescan checks.
+async fn tag_changes_arrive_without_notifications(source: Kind, destination: Kind) {
     let (mut a, mut b, out, inbox) = pair(source, destination).await;
     let names: Vec<String> = (0..12).map(|number| format!("k{number}")).collect();
     for key in &names {
@@ -166,7 +167,7 @@ async fn tags_that_are_changed_alone_arrive_untold(source: Kind, destination: Ki
 }
 
 #[tokio::test]
-async fn tags_come_and_go_without_the_content() {
+async fn tag_changes_transfer_no_content() {
     let (mut a, mut b, out, inbox) = pair(Kind::S3, Kind::S3).await;
     let proxy = S3Proxy::of(&mut a).await;
     out.put("k", "content").await;

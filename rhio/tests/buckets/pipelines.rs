@@ -1,4 +1,4 @@
-//! What data pipelines do to a bucket: commit markers, objects that keep being replaced or that expire, and renamed folders.
+//! Data pipeline workloads: commit markers, objects that keep being replaced or that expire, and renamed folders.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,12 +51,12 @@ async fn assert_no_table_arrived(b: &Cluster) {
     assert!(!keys.iter().any(|key| TABLES.concat().contains(&key.as_str())), "{keys:?}");
 }
 
-async fn assert_tables_arrive_in_order(heard: &Heard) {
+async fn assert_tables_arrive_in_order(events: &Heard) {
     for table in TABLES {
         for key in table {
-            heard.wait_for(key).await;
+            events.wait_for(key).await;
         }
-        let mut arrived = heard.keys();
+        let mut arrived = events.keys();
         arrived.retain(|key| table.contains(&key.as_str()));
         assert_eq!(arrived, table);
     }
@@ -83,7 +83,7 @@ async fn logged(a: &Cluster, entries: u32, change: impl Future<Output = ()>) {
 
 async fn markers_wait_for_data_that_the_author_is_reading(is_first_sync: bool) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
-    let (proxy, heard) = (S3Proxy::of(&mut a).await, Heard::at(&b).await);
+    let (proxy, events) = (S3Proxy::of(&mut a).await, Heard::at(&b).await);
     proxy.set(|asked| if asked.path.ends_with("/part-0") { Fate::Hold } else { Fate::Pass });
     if is_first_sync {
         write(&a, &TABLES.concat()).await;
@@ -96,7 +96,7 @@ async fn markers_wait_for_data_that_the_author_is_reading(is_first_sync: bool) {
     commit_other_table(&a, &b, "other").await;
     assert_no_table_arrived(&b).await;
     proxy.heal();
-    assert_tables_arrive_in_order(&heard).await;
+    assert_tables_arrive_in_order(&events).await;
     finish(a, b).await;
 }
 
@@ -113,7 +113,7 @@ async fn markers_follow_their_data_in_live_changes() {
 #[tokio::test]
 async fn markers_wait_visibly_for_stuck_data_across_a_restart_and_a_new_epoch() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
-    let (proxy, heard) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
     expect_outages(&mut a);
     let is_stuck = |path: &str| path.ends_with("/part-0");
     proxy.set(
@@ -141,7 +141,7 @@ async fn markers_wait_visibly_for_stuck_data_across_a_restart_and_a_new_epoch() 
     assert_eq!(lines_with(&b, "object_missed"), 0);
     proxy.heal();
     b.rhio.cli_ok(&["resync", "inbox"]).await;
-    assert_tables_arrive_in_order(&heard).await;
+    assert_tables_arrive_in_order(&events).await;
     eventually!(SOON, "nothing to be listed", subscription(&b).await["obstacle_count"] == 0);
     finish(a, b).await;
 }
@@ -150,7 +150,7 @@ async fn markers_wait_visibly_for_stuck_data_across_a_restart_and_a_new_epoch() 
 async fn patterns_replace_the_standard_markers_and_an_empty_list_turns_them_off() {
     for (patterns, early) in [(r#"["*.done"]"#, &["t/_SUCCESS"][..]), ("[]", &["t/1.done", "t/_SUCCESS"])] {
         let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
-        let (proxy, heard) = (S3Proxy::of(&mut a).await, Heard::at(&b).await);
+        let (proxy, events) = (S3Proxy::of(&mut a).await, Heard::at(&b).await);
         // The author knows no markers, and logs the data last.
         a.rhio.rewrite_config(|config| config.publish_bucket_options.push((0, "commit_markers: []".into())));
         b.rhio
@@ -162,8 +162,8 @@ async fn patterns_replace_the_standard_markers_and_an_empty_list_turns_them_off(
         wait_for_keys(&b, "inbox", early).await;
         proxy.heal();
         wait_for_keys(&b, "inbox", &["t/1.done", "t/_SUCCESS", "t/part-0"]).await;
-        eventually!(SOON, "all arrivals", heard.keys().len() == 3);
-        assert_eq!(heard.keys()[early.len()], "t/part-0", "{patterns}");
+        eventually!(SOON, "all arrivals", events.keys().len() == 3);
+        assert_eq!(events.keys()[early.len()], "t/part-0", "{patterns}");
         finish(a, b).await;
     }
 }
@@ -245,19 +245,19 @@ async fn overwrite(a: &Cluster, old: &[&str], new: &[&str]) {
     put(a, "out", SUCCESS, "").await;
 }
 
-fn marker_arrivals(heard: &Heard) -> usize {
-    heard.keys().iter().filter(|key| *key == SUCCESS).count()
+fn marker_arrivals(events: &Heard) -> usize {
+    events.keys().iter().filter(|key| *key == SUCCESS).count()
 }
 
 #[tokio::test]
 async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
-    let (source, proxy, heard) = (S3Proxy::of(&mut a).await, S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let (source, proxy, events) = (S3Proxy::of(&mut a).await, S3Proxy::of(&mut b).await, Heard::at(&b).await);
     let (old, new) = ([SUCCESS, "j/old-0", "j/old-1"], [SUCCESS, "j/new-0", "j/new-1"]);
     write(&a, &["stays"]).await;
     overwrite(&a, &[], &old[1..]).await;
     start(&mut a, &mut b).await;
-    heard.wait_for(SUCCESS).await;
+    events.wait_for(SUCCESS).await;
 
     // The author sees the whole job at once, and cannot read its last part. The marker cannot be deleted yet.
     a.rhio.terminate().await;
@@ -278,7 +278,7 @@ async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
     a.rhio.kill();
     source.heal();
     a.start().await;
-    eventually!(SOON, "the new marker", marker_arrivals(&heard) == 2);
+    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
     assert_eq!(folder(&b).await, new);
     finish(a, b).await;
 }
@@ -286,7 +286,7 @@ async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
 /// `overwrites`: how often the marker has been overwritten after each run. One that was withdrawn is created instead.
 async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize; 3]) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some(deletes)).await;
-    let (proxy, heard) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
     expect_outages(&mut a);
     start(&mut a, &mut b).await;
     sync(&a, &b, "live").await;
@@ -299,10 +299,10 @@ async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize;
     });
     for (run, parts) in (1..).zip([&["j/0"][..], &[], &["j/1"]]) {
         overwrite(&a, &[], parts).await;
-        eventually!(SOON, "the marker", marker_arrivals(&heard) == run);
+        eventually!(SOON, "the marker", marker_arrivals(&events) == run);
         assert_eq!(writes.load(Ordering::Relaxed), overwrites[run - 1]);
     }
-    let arrived: Vec<_> = heard.keys().into_iter().filter(|key| key.starts_with("j/")).collect();
+    let arrived: Vec<_> = events.keys().into_iter().filter(|key| key.starts_with("j/")).collect();
     assert_eq!(arrived, ["j/0", SUCCESS, SUCCESS, "j/1", SUCCESS]);
 
     sync(&a, &b, "settled").await;
@@ -312,7 +312,7 @@ async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize;
     a.nats.restart().await;
     eventually!(SOON, "a new epoch", lines_with(&a, "catalog_complete") == 2);
     commit_other_table(&a, &b, "other").await;
-    assert_eq!((marker_arrivals(&heard), writes.load(Ordering::Relaxed)), (3, overwrites[2]));
+    assert_eq!((marker_arrivals(&events), writes.load(Ordering::Relaxed)), (3, overwrites[2]));
     finish(a, b).await;
 }
 
@@ -331,7 +331,7 @@ async fn versions_keep_arriving(size: usize, rate: &str) {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
     a.rhio.rewrite_config(|config| config.extra = format!("network: {{ max_rate: {rate} }}"));
     b.rhio.allow_text("failed to replicate 'k'");
-    let heard = Heard::at(&b).await;
+    let events = Heard::at(&b).await;
     start(&mut a, &mut b).await;
     sync(&a, &b, "live").await;
     let (mut bytes, mut version) = (content(1, size), 0u32);
@@ -340,7 +340,7 @@ async fn versions_keep_arriving(size: usize, rate: &str) {
         bytes[..4].copy_from_slice(&version.to_be_bytes());
         logged(&a, 1, put(&a, "out", "k", bytes.clone())).await;
         tokio::time::sleep(Duration::from_millis(500)).await;
-        heard.keys().iter().filter(|key| *key == "k").count() >= 2
+        events.keys().iter().filter(|key| *key == "k").count() >= 2
     });
     wait_for_object(&b, "inbox", "k", &bytes).await;
     finish(a, b).await;

@@ -1,5 +1,4 @@
-//! What lacks at a destination and comes back, what is there already, and what can't come: it holds up nothing, and says
-//! why.
+//! Repair of missing replicas, adoption of identical objects, and reporting of objects that cannot be replicated.
 
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use common::{SOON, expect_outages, finish, start};
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
 
-/// Puts the same again as a program would that copies it once more: S3 tells another time only after a second.
+/// Puts the same content again, a second later, because S3 times have whole seconds.
 async fn put_again(a: &Cluster, key: &str, bytes: &[u8]) {
     if let Some(weed) = &a.weed {
         let bucket = weed.bucket("out");
@@ -28,27 +27,27 @@ async fn put_again(a: &Cluster, key: &str, bytes: &[u8]) {
     }
 }
 
-async fn what_was_deleted_here_and_is_put_again_comes_back(kind: Kind) {
+async fn a_repeated_put_restores_a_deleted_replica(kind: Kind) {
     let (mut a, mut b) = bucket_pair(kind).await;
     put(&a, "out", "k", "the same").await;
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "k", b"the same").await;
     sync(&a, &b, "first").await;
-    let heard = Heard::at(&b).await;
+    let events = Heard::at(&b).await;
     delete(&b, "inbox", "k").await;
     put_again(&a, "k", b"the same").await;
     wait_for_object(&b, "inbox", "k", b"the same").await;
-    heard.wait_for("k").await;
-    // Put again although it is there: nothing happens.
+    events.wait_for("k").await;
+    // A repeated put has no effect while the replica exists.
     put_again(&a, "k", b"the same").await;
     sync(&a, &b, "second").await;
-    assert_eq!(heard.keys_through_sync("second").await, ["k", "sync-second-1", "sync-second-2"]);
+    assert_eq!(events.keys_through_sync("second").await, ["k", "sync-second-1", "sync-second-2"]);
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_was_deleted_here_and_is_put_again_comes_back_on_s3() {
-    what_was_deleted_here_and_is_put_again_comes_back(Kind::S3).await;
+async fn a_repeated_put_restores_a_deleted_replica_on_s3() {
+    a_repeated_put_restores_a_deleted_replica(Kind::S3).await;
 }
 
 /// `rhio resync`, as an operator runs it.
@@ -60,7 +59,7 @@ fn resync(cluster: &Cluster, bucket: &str) -> (bool, String) {
     (done.status.success(), String::from_utf8(text).expect("UTF-8"))
 }
 
-async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind) {
+async fn resync_restores_missing_objects(kind: Kind) {
     let (mut a, mut b) = bucket_pair(kind).await;
     keep_arrivals(&b).await;
     let large = content(1, 9 << 20);
@@ -79,7 +78,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
         delete(&b, "inbox", key).await;
     }
     put(&b, "inbox", "mine", "an app's own").await;
-    // Not by itself.
+    // A restart alone restores nothing.
     b.rhio.restart().await;
     sync(&a, &b, "restarted").await;
     assert_eq!(get(&b, "inbox", "large").await, None);
@@ -95,7 +94,7 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
     assert_eq!(get(&b, "inbox", "gone").await, None, "its author has it no more");
     let (done, text) = resync(&b, "out");
     assert!(!done && text.contains("no running subscription matches 'out'"), "{text}");
-    // An app asks.
+    // An application requests the resync.
     delete(&b, "inbox", "mine").await;
     let answer = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
     assert!(answer.contains("1 object is missing"), "{answer}");
@@ -108,13 +107,13 @@ async fn everything_that_lacks_is_brought_again_when_it_is_asked_for(kind: Kind)
 }
 
 #[tokio::test]
-async fn everything_that_lacks_is_brought_again_when_it_is_asked_for_on_s3() {
-    everything_that_lacks_is_brought_again_when_it_is_asked_for(Kind::S3).await;
+async fn resync_restores_missing_objects_on_s3() {
+    resync_restores_missing_objects(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn everything_that_lacks_is_brought_again_when_it_is_asked_for_in_folders() {
-    everything_that_lacks_is_brought_again_when_it_is_asked_for(Kind::Folder).await;
+async fn resync_restores_missing_objects_in_folders() {
+    resync_restores_missing_objects(Kind::Folder).await;
 }
 
 /// The only subscription or publication.
@@ -122,7 +121,7 @@ async fn entry(cluster: &Cluster, list: &str) -> Value {
     cluster.rhio.get("/api/v1/status").await.json()[list][0].clone()
 }
 
-async fn what_is_the_same_on_both_sides_is_adopted(kind: Kind) {
+async fn identical_objects_are_adopted(kind: Kind) {
     let (mut a, mut b) = pair_of(kind, kind, Some("follow")).await;
     b.rhio.allow_event("object-key-taken");
     for number in 0..8 {
@@ -144,7 +143,7 @@ async fn what_is_the_same_on_both_sides_is_adopted(kind: Kind) {
         (&entry["obstacles"][0]["name"], &entry["obstacles"][0]["code"]),
         (&"other".into(), &"object-key-taken".into())
     );
-    // From now on they are the author's.
+    // From now on they follow the author.
     put(&a, "out", "k1", "new").await;
     wait_for_object(&b, "inbox", "k1", b"new").await;
     delete(&a, "out", "k2").await;
@@ -152,30 +151,30 @@ async fn what_is_the_same_on_both_sides_is_adopted(kind: Kind) {
     for key in ["other", "own"] {
         assert_eq!(get(&b, "inbox", key).await.as_deref(), Some(&b"of b"[..]));
     }
-    // So is what was copied on both sides, here with what rhio had noted with the other object.
+    // An object that was copied on both sides is adopted too, although it has the rhio metadata of its original.
     if let (Some(out), Some(inbox)) = (a.bucket("out"), b.bucket("inbox")) {
         for bucket in [&inbox, &out] {
             bucket.copy("k3", "copy").await;
         }
-        let noted = async |key: &str| inbox.head(key).await.expect("it is there").0["x-amz-meta-rhio-for"].clone();
-        eventually!(SOON, "the copy to be the author's", noted("copy").await != noted("k3").await);
+        let marked_for = async |key: &str| inbox.head(key).await.expect("it is there").0["x-amz-meta-rhio-for"].clone();
+        eventually!(SOON, "the copy to be the author's", marked_for("copy").await != marked_for("k3").await);
     }
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_is_the_same_on_both_sides_is_adopted_on_s3() {
-    what_is_the_same_on_both_sides_is_adopted(Kind::S3).await;
+async fn identical_objects_are_adopted_on_s3() {
+    identical_objects_are_adopted(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn what_is_the_same_on_both_sides_is_adopted_in_folders() {
-    what_is_the_same_on_both_sides_is_adopted(Kind::Folder).await;
+async fn identical_objects_are_adopted_in_folders() {
+    identical_objects_are_adopted(Kind::Folder).await;
 }
 
-/// What can't be read to its end may be the same all the same.
+/// A failed read does not show that the objects differ.
 #[tokio::test]
-async fn what_is_the_same_on_both_sides_is_adopted_as_soon_as_it_can_be_read() {
+async fn adoption_is_retried_after_a_failed_read() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     b.rhio.allow_text("failed to read back the stored object");
     let proxy = S3Proxy::of(&mut b).await;
@@ -188,9 +187,9 @@ async fn what_is_the_same_on_both_sides_is_adopted_as_soon_as_it_can_be_read() {
     eventually!(SOON, "the key to be named", {
         let entry = entry(&b, "subscriptions").await;
         let one = &entry["obstacles"][0];
-        let words =
-            one["problem"].as_str().is_some_and(|words| words.contains("failed to read back the stored object"));
-        if words && one["name"] == "k" && entry["lag"]["objects"] == 1 { Ok(()) } else { Err(entry.to_string()) }
+        let matching =
+            one["problem"].as_str().is_some_and(|matching| matching.contains("failed to read back the stored object"));
+        if matching && one["name"] == "k" && entry["lag"]["objects"] == 1 { Ok(()) } else { Err(entry.to_string()) }
     });
     proxy.heal();
     let inbox = b.s3().bucket("inbox");
@@ -203,9 +202,9 @@ async fn what_is_the_same_on_both_sides_is_adopted_as_soon_as_it_can_be_read() {
     finish(a, b).await;
 }
 
-/// Else both would take theirs for the other's, and both would delete it.
+/// Otherwise each side would take its object for a replica, and both would delete it.
 #[tokio::test]
-async fn what_is_the_same_in_two_buckets_that_feed_each_other_stays_on_both_sides() {
+async fn identical_objects_stay_in_two_way_replication() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::Folder).await;
     for cluster in [&mut a, &mut b] {
         cluster.create_bucket("both").await;
@@ -225,7 +224,7 @@ async fn what_is_the_same_in_two_buckets_that_feed_each_other_stays_on_both_side
             wait_for_object(to, "both", &key, b"x").await;
         }
     }
-    // Longer than a delete waits for more of its kind.
+    // Outlast the delay for batching deletes.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     for cluster in [&a, &b] {
         let here = keys(cluster, "both").await;
@@ -234,9 +233,9 @@ async fn what_is_the_same_in_two_buckets_that_feed_each_other_stays_on_both_side
     finish(a, b).await;
 }
 
-/// As one that was moved to an archive.
+/// For example, an archived object.
 #[tokio::test]
-async fn an_object_that_cant_be_read_holds_up_nothing_and_is_named_on_both_sides() {
+async fn an_unreadable_object_is_reported_and_blocks_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
         expect_outages(cluster);
@@ -260,29 +259,29 @@ async fn an_object_that_cant_be_read_holds_up_nothing_and_is_named_on_both_sides
     freeze(&proxy);
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["x", "y"]).await;
-    let told = async |cluster: &Cluster, list: &str| {
+    let wait_for_report = async |cluster: &Cluster, list: &str| {
         eventually!(SOON, format!("'ice' among the {list}"), {
             let entry = entry(cluster, list).await;
             let one = &entry["obstacles"][0];
             let right = entry["lag"]["objects"] == 1 && one["name"] == "ice" && one["code"] == "object-unread";
-            let words = one["problem"].as_str().is_some_and(|words| words.contains("InvalidObjectState"));
-            if right && words { Ok(()) } else { Err(entry.to_string()) }
+            let matching = one["problem"].as_str().is_some_and(|matching| matching.contains("InvalidObjectState"));
+            if right && matching { Ok(()) } else { Err(entry.to_string()) }
         });
     };
-    told(&a, "publications").await;
-    told(&b, "subscriptions").await;
-    // The catalog begins anew after this, and one object went meanwhile.
+    wait_for_report(&a, "publications").await;
+    wait_for_report(&b, "subscriptions").await;
+    // A new catalog epoch starts after this, and one object is deleted meanwhile.
     a.rhio.terminate().await;
     a.nats.restart().await;
     delete(&a, "out", "x").await;
     a.start().await;
     wait_for_keys(&b, "inbox", &["y"]).await;
-    told(&b, "subscriptions").await;
+    wait_for_report(&b, "subscriptions").await;
     assert!(lines_with(&a, LogEvent::containing("failed to read 'ice'")) <= 2, "once for each start");
     let blobs = b.rhio.get("/api/v1/blobs").await.json();
     let ice = blobs.as_array().and_then(|all| all.iter().find(|blob| blob["key"] == "ice")).expect("it is listed");
     assert!(ice["hash"].is_null() && ice["here"] == false && ice["code"] == "object-unread", "{ice}");
-    // It thaws.
+    // The object is restored from the archive.
     proxy.heal();
     put(&a, "out", "ice", "warm").await;
     wait_for_object(&b, "inbox", "ice", b"warm").await;
@@ -293,9 +292,9 @@ async fn an_object_that_cant_be_read_holds_up_nothing_and_is_named_on_both_sides
     finish(a, b).await;
 }
 
-/// As where an object was lost, and the server still lists it.
+/// The server has lost an object, but still lists it.
 #[tokio::test]
-async fn an_object_that_is_listed_and_not_there_is_named_on_both_sides_and_asked_for_rarely() {
+async fn a_listed_but_missing_object_is_reported_and_retried_rarely() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
     a.rhio.allow_events([
         LogEvent::containing("failed to read"),
@@ -330,7 +329,7 @@ async fn an_object_that_is_listed_and_not_there_is_named_on_both_sides_and_asked
     eventually!(SOON, "more listings", listings() > listed + 20);
     assert!(asked() - before <= 5, "{} requests in {} listings", asked() - before, listings() - listed);
     assert_eq!(lines_with(&a, LogEvent::containing("failed to read 'ghost'")), 1);
-    // It goes from the listing, too.
+    // It disappears from the listing too.
     delete(&a, "out", "ghost").await;
     for (cluster, list) in [(&a, "publications"), (&b, "subscriptions")] {
         eventually!(SOON, "nothing to be missing", {
@@ -343,8 +342,8 @@ async fn an_object_that_is_listed_and_not_there_is_named_on_both_sides_and_asked
     finish(a, b).await;
 }
 
-/// One request stores a new object, once it is known that the bucket keeps to conditions. Its author looks at it once more a
-/// while later, in case other attributes were written in the same second.
+/// One request stores a new object, once the bucket is known to honour conditional writes. The author checks it once
+/// more later, in case its attributes changed in the same second.
 #[tokio::test]
 async fn a_new_object_takes_one_request_on_each_side() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
@@ -364,14 +363,14 @@ async fn a_new_object_takes_one_request_on_each_side() {
     finish(a, b).await;
 }
 
-/// As in a bucket of photos, which has no small object to try conditions with.
+/// A bucket of photos, for example, has no small object with which to probe conditional writes.
 #[tokio::test]
-async fn objects_of_a_mebibyte_are_soon_written_without_a_look() {
+async fn mebibyte_objects_are_soon_written_with_one_request() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     let at_b = S3Proxy::of(&mut b).await;
     start(&mut a, &mut b).await;
     let mut requests = 0;
-    // An object is visible before the trial with it has ended.
+    // An object is visible before its probe has ended.
     for number in 0..10 {
         let (key, photo) = (format!("photo-{number}"), content(number, 1 << 20));
         put(&a, "out", &key, photo.clone()).await;
@@ -386,7 +385,7 @@ async fn objects_of_a_mebibyte_are_soon_written_without_a_look() {
 }
 
 #[tokio::test]
-async fn what_an_app_writes_between_a_look_and_a_delete_stays() {
+async fn a_write_between_head_and_delete_is_kept() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let at_b = S3Proxy::of(&mut b).await;
     let is_delete = |asked: &Asked| asked.method == "DELETE" && asked.path.contains("/raced");
@@ -406,7 +405,7 @@ async fn what_an_app_writes_between_a_look_and_a_delete_stays() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_conditions_on_deletes_is_asked_without() {
+async fn a_refused_conditional_delete_is_retried_unconditionally() {
     for (status, code) in [(501, "NotImplemented"), (412, "PreconditionFailed")] {
         let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
         let at_b = S3Proxy::of(&mut b).await;
@@ -426,11 +425,11 @@ async fn a_server_that_refuses_conditions_on_deletes_is_asked_without() {
     }
 }
 
-/// An app edits what came, and writes it back with all the metadata that it had, as many tools do.
+/// An application edits a replica and writes it back with all its metadata, as many tools do.
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn what_an_app_has_edited_is_the_apps_although_it_has_kept_our_notes() {
-    // When a large object is written it is not known what the server will call it.
+async fn an_edited_replica_is_foreign_despite_its_metadata() {
+    // The ETag of a large object is unknown when its metadata is written.
     for (destination, size) in [(Kind::S3, 1_000), (Kind::Versity, 1_000), (Kind::S3, 17 << 20)] {
         let (mut a, mut b) = pair_of(Kind::Folder, destination, Some("follow")).await;
         b.rhio.allow_event("object-key-taken");
@@ -462,7 +461,7 @@ async fn what_an_app_has_edited_is_the_apps_although_it_has_kept_our_notes() {
 }
 
 #[tokio::test]
-async fn a_local_bucket_that_is_replaced_by_an_empty_one_is_filled_again() {
+async fn a_replaced_destination_bucket_is_refilled() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     b.rhio.allow_event("destination_bucket_deleted");
     b.rhio.allow_event("bucket-missing");
@@ -481,7 +480,7 @@ async fn a_local_bucket_that_is_replaced_by_an_empty_one_is_filled_again() {
     for key in keys {
         wait_for_object(&b, "inbox", key, key.as_bytes()).await;
     }
-    // And while nobody looks.
+    // Again, while rhio is down.
     b.rhio.kill();
     replace();
     b.start().await;

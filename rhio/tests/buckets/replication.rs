@@ -1,4 +1,4 @@
-//! What is put into a bucket in one cluster appears in the other's bucket, beside whatever else is there.
+//! Basic bucket replication, beside foreign objects at the destination.
 
 use common::buckets::{
     Kind, bucket_pair, content, delete, get, keep_arrivals, keys, lines_with, linked, pair_of, put, sync,
@@ -10,7 +10,7 @@ use testkit::{Cluster, LogEvent, eventually};
 const LEFT_ALONE: &str = "object-key-taken";
 const MISSING: &str = "bucket-missing";
 
-async fn objects_from_before_and_after_arrive(kind: Kind) {
+async fn existing_and_new_objects_arrive(kind: Kind) {
     let (mut a, mut b) = bucket_pair(kind).await;
     let large = content(1, 20 * 1024 * 1024 + 5);
     put(&a, "out", "before.bin", large.clone()).await;
@@ -24,13 +24,13 @@ async fn objects_from_before_and_after_arrive(kind: Kind) {
 }
 
 #[tokio::test]
-async fn objects_from_before_and_after_arrive_on_s3() {
-    objects_from_before_and_after_arrive(Kind::S3).await;
+async fn existing_and_new_objects_arrive_on_s3() {
+    existing_and_new_objects_arrive(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn objects_from_before_and_after_arrive_in_folders() {
-    objects_from_before_and_after_arrive(Kind::Folder).await;
+async fn existing_and_new_objects_arrive_in_folders() {
+    existing_and_new_objects_arrive(Kind::Folder).await;
 }
 
 #[tokio::test]
@@ -96,7 +96,7 @@ async fn a_foreign_object_is_left_alone(kind: Kind) {
     start(&mut a, &mut b).await;
     let line = b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     assert!(line.message.contains("'taken'"), "{}", line.message);
-    // Nothing that the author does touches it, and it is said once.
+    // No change at the author touches it, and the conflict is reported once.
     sync(&a, &b, "one").await;
     put(&a, "out", "taken", "the author's second").await;
     sync(&a, &b, "two").await;
@@ -107,7 +107,7 @@ async fn a_foreign_object_is_left_alone(kind: Kind) {
     assert_eq!(get(&b, "inbox", "taken").await.as_deref(), Some(&b"foreign"[..]));
     assert_eq!(lines_with(&b, LEFT_ALONE), 1);
 
-    // Once it is gone there is room.
+    // Deleting it frees the key.
     delete(&b, "inbox", "taken").await;
     b.rhio.restart().await;
     wait_for_object(&b, "inbox", "taken", b"the author's second").await;
@@ -125,10 +125,10 @@ async fn a_foreign_object_is_left_alone_in_a_folder() {
     a_foreign_object_is_left_alone(Kind::Folder).await;
 }
 
-/// Many servers copy although there is something already, whatever they are told.
+/// Many servers ignore conditions on a copy, and overwrite the target.
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn a_foreign_object_is_left_alone_where_the_author_has_copied_another_one() {
+async fn a_server_side_copy_spares_a_foreign_object() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, None).await;
     b.rhio.allow_event(LEFT_ALONE);
     start(&mut a, &mut b).await;
@@ -143,7 +143,7 @@ async fn a_foreign_object_is_left_alone_where_the_author_has_copied_another_one(
 }
 
 #[tokio::test]
-async fn a_delete_does_not_take_the_foreign_object_under_its_key() {
+async fn a_delete_spares_a_foreign_object() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     b.rhio.allow_event(LEFT_ALONE);
     put(&b, "inbox", "taken", "foreign").await;
@@ -153,7 +153,7 @@ async fn a_delete_does_not_take_the_foreign_object_under_its_key() {
     start(&mut a, &mut b).await;
     b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
     wait_for_object(&b, "inbox", "landed", b"the author's").await;
-    // An app here takes the author's place.
+    // A local application overwrites the replica.
     put(&b, "inbox", "landed", "foreign now").await;
     for key in ["taken", "landed"] {
         delete(&a, "out", key).await;
@@ -168,7 +168,7 @@ async fn a_delete_does_not_take_the_foreign_object_under_its_key() {
     finish(a, b).await;
 }
 
-async fn an_app_that_overwrites_what_arrived_keeps_its_own(kind: Kind) {
+async fn an_overwritten_replica_belongs_to_the_app(kind: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, kind, None).await;
     b.rhio.allow_event(LEFT_ALONE);
     put(&a, "out", "k", "first").await;
@@ -182,16 +182,16 @@ async fn an_app_that_overwrites_what_arrived_keeps_its_own(kind: Kind) {
 }
 
 #[tokio::test]
-async fn an_app_that_overwrites_what_arrived_keeps_its_own_on_s3() {
-    an_app_that_overwrites_what_arrived_keeps_its_own(Kind::S3).await;
+async fn an_overwritten_replica_belongs_to_the_app_on_s3() {
+    an_overwritten_replica_belongs_to_the_app(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn an_app_that_overwrites_what_arrived_keeps_its_own_in_a_folder() {
-    an_app_that_overwrites_what_arrived_keeps_its_own(Kind::Folder).await;
+async fn an_overwritten_replica_belongs_to_the_app_in_a_folder() {
+    an_overwritten_replica_belongs_to_the_app(Kind::Folder).await;
 }
 
-async fn what_an_app_deletes_after_its_arrival_does_not_come_back(kind: Kind) {
+async fn a_locally_deleted_replica_is_not_restored(kind: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, kind, None).await;
     put(&a, "out", "used", "used").await;
     put(&a, "out", "stays", "stays").await;
@@ -211,23 +211,23 @@ async fn what_an_app_deletes_after_its_arrival_does_not_come_back(kind: Kind) {
     a.rhio.restart().await;
     sync(&a, &b, "killed").await;
     assert_eq!(get(&b, "inbox", "used").await, None);
-    // A new version is another matter.
+    // A new version does arrive.
     put(&a, "out", "used", "again").await;
     wait_for_object(&b, "inbox", "used", b"again").await;
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_an_app_deletes_after_its_arrival_does_not_come_back_on_s3() {
-    what_an_app_deletes_after_its_arrival_does_not_come_back(Kind::S3).await;
+async fn a_locally_deleted_replica_is_not_restored_on_s3() {
+    a_locally_deleted_replica_is_not_restored(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn what_an_app_deletes_after_its_arrival_does_not_come_back_in_a_folder() {
-    what_an_app_deletes_after_its_arrival_does_not_come_back(Kind::Folder).await;
+async fn a_locally_deleted_replica_is_not_restored_in_a_folder() {
+    a_locally_deleted_replica_is_not_restored(Kind::Folder).await;
 }
 
-async fn buckets_that_are_missing_are_said_and_heal(kind: Kind) {
+async fn missing_buckets_are_reported_and_recover(kind: Kind) {
     let (mut a, mut b) = linked(kind, kind).await;
     a.publish_bucket("out");
     b.subscribe_bucket("out", "inbox", &a);
@@ -249,13 +249,13 @@ async fn buckets_that_are_missing_are_said_and_heal(kind: Kind) {
 }
 
 #[tokio::test]
-async fn buckets_that_are_missing_are_said_and_heal_on_s3() {
-    buckets_that_are_missing_are_said_and_heal(Kind::S3).await;
+async fn missing_buckets_are_reported_and_recover_on_s3() {
+    missing_buckets_are_reported_and_recover(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn buckets_that_are_missing_are_said_and_heal_in_folders() {
-    buckets_that_are_missing_are_said_and_heal(Kind::Folder).await;
+async fn missing_buckets_are_reported_and_recover_in_folders() {
+    missing_buckets_are_reported_and_recover(Kind::Folder).await;
 }
 
 async fn remove_bucket(cluster: &Cluster, bucket: &str) {
@@ -265,7 +265,7 @@ async fn remove_bucket(cluster: &Cluster, bucket: &str) {
     }
 }
 
-async fn a_destination_that_is_made_anew_is_filled_again(kind: Kind) {
+async fn a_recreated_destination_is_refilled(kind: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, kind, None).await;
     b.rhio.allow_events([MISSING, "destination_bucket_deleted"]);
     let large = content(1, 9 << 20);
@@ -275,7 +275,7 @@ async fn a_destination_that_is_made_anew_is_filled_again(kind: Kind) {
     wait_for_object(&b, "inbox", "large", &large).await;
     wait_for_object(&b, "inbox", "small", b"small").await;
     remove_bucket(&b, "inbox").await;
-    // Whatever comes next finds it out.
+    // The next write detects it.
     put(&a, "out", "new", "new").await;
     b.rhio.wait_for_event("destination_bucket_deleted", SOON).await;
     b.create_bucket("inbox").await;
@@ -285,17 +285,17 @@ async fn a_destination_that_is_made_anew_is_filled_again(kind: Kind) {
 }
 
 #[tokio::test]
-async fn a_destination_that_is_made_anew_is_filled_again_on_s3() {
-    a_destination_that_is_made_anew_is_filled_again(Kind::S3).await;
+async fn a_recreated_destination_is_refilled_on_s3() {
+    a_recreated_destination_is_refilled(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn a_destination_that_is_made_anew_is_filled_again_in_a_folder() {
-    a_destination_that_is_made_anew_is_filled_again(Kind::Folder).await;
+async fn a_recreated_destination_is_refilled_in_a_folder() {
+    a_recreated_destination_is_refilled(Kind::Folder).await;
 }
 
 #[tokio::test]
-async fn a_source_bucket_that_goes_away_deletes_nothing() {
+async fn a_missing_source_bucket_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     a.rhio.allow_event(MISSING);
     put(&a, "out", "one", "1").await;
@@ -312,7 +312,7 @@ async fn a_source_bucket_that_goes_away_deletes_nothing() {
 }
 
 #[tokio::test]
-async fn a_wrong_secret_is_said_on_either_side_and_deletes_nothing() {
+async fn a_wrong_secret_is_reported_and_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
     put(&a, "out", "k", "v").await;
     start(&mut a, &mut b).await;

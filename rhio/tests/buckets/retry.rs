@@ -45,7 +45,7 @@ fn key(name: &str) -> ObjectKey {
     ObjectKey::new(name).expect("a valid key")
 }
 
-/// The first matching request meets this fate.
+/// Applies `fate` to the first matching request.
 fn once(matches: impl Fn(&Asked) -> bool + Send + 'static, fate: Fate) -> impl Fn(&Asked) -> Fate + Send + 'static {
     first(1, matches, fate)
 }
@@ -119,7 +119,7 @@ async fn a_write_that_gets_a_409_starts_over_with_its_condition() {
 }
 
 #[tokio::test]
-async fn a_passing_refusal_costs_no_metadata_or_tags() {
+async fn a_transient_error_loses_no_metadata_or_tags() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, None).await;
     b.rhio.allow_event("bucket-unavailable");
     let proxy = S3Proxy::of(&mut b).await;
@@ -215,7 +215,7 @@ async fn a_copy_and_a_completion_may_outlast_the_stall_timeout() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_is_down_is_named_without_its_password() {
+async fn an_unreachable_proxy_is_reported_without_its_password() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     // Bound but not listening, so connections are refused.
     let down = TcpSocket::new_v4().expect("a socket");

@@ -1,4 +1,4 @@
-//! What becomes of an object that is overwritten, deleted, made again, or named oddly.
+//! Overwrites, deletes, recreated objects and unusual keys.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ async fn an_overwrite_arrives(kind: Kind) {
     wait_for_object(&b, "inbox", "k", b"first").await;
     put(&a, "out", "k", "longer than the first").await;
     wait_for_object(&b, "inbox", "k", b"longer than the first").await;
-    // Same length, nothing but the content tells.
+    // The same length, so only the content differs.
     put(&a, "out", "k", "longer than the FIRST").await;
     wait_for_object(&b, "inbox", "k", b"longer than the FIRST").await;
-    // Small, in parts, small again.
+    // Small, multipart, small again.
     let large = content(1, 20 << 20);
     put(&a, "out", "k", large.clone()).await;
     wait_for_object(&b, "inbox", "k", &large).await;
@@ -39,11 +39,11 @@ async fn an_overwrite_arrives_in_folders() {
     an_overwrite_arrives(Kind::Folder).await;
 }
 
-/// Counts what a catalog says.
+/// Counts catalog entries.
 const SEALED: &str = "rhio_sealed_messages_total";
 
 #[tokio::test]
-async fn what_is_overwritten_while_the_subscriber_is_away_arrives_as_it_was_last() {
+async fn the_last_version_arrives_after_subscriber_downtime() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     put(&a, "out", "k", "first").await;
     start(&mut a, &mut b).await;
@@ -60,7 +60,7 @@ async fn what_is_overwritten_while_the_subscriber_is_away_arrives_as_it_was_last
     finish(a, b).await;
 }
 
-/// A version's content: its number, and enough to take a while.
+/// A version's content: its number, padded so that the transfer takes a while.
 fn version(number: u32, len: usize) -> Vec<u8> {
     let mut bytes = content(number.into(), len);
     bytes[..4].copy_from_slice(&number.to_be_bytes());
@@ -71,16 +71,16 @@ fn number_of(bytes: &[u8]) -> u32 {
     u32::from_be_bytes(bytes[..4].try_into().expect("four bytes"))
 }
 
-async fn of_many_overwrites_the_last_wins_and_none_older_follows_a_newer_one(kind: Kind) {
+async fn overwrites_never_go_back_and_the_last_wins(kind: Kind) {
     let (mut a, mut b) = bucket_pair(kind).await;
     start(&mut a, &mut b).await;
-    // One in a single piece, one in parts.
+    // One single PUT, one multipart upload.
     for (key, len, versions) in [("small", 2_000, 40), ("large", 9 << 20, 12)] {
         let last = version(versions, len);
         let overwrite = async {
             for number in 1..=versions {
                 put(&a, "out", key, version(number, len)).await;
-                // At changing distances, so that they catch the node at different steps.
+                // Varying intervals hit the node at different steps.
                 tokio::time::sleep(Duration::from_millis(u64::from(number % 7) * 20)).await;
             }
         };
@@ -105,18 +105,17 @@ async fn of_many_overwrites_the_last_wins_and_none_older_follows_a_newer_one(kin
 }
 
 #[tokio::test]
-async fn of_many_overwrites_the_last_wins_and_none_older_follows_a_newer_one_on_s3() {
-    of_many_overwrites_the_last_wins_and_none_older_follows_a_newer_one(Kind::S3).await;
+async fn overwrites_never_go_back_and_the_last_wins_on_s3() {
+    overwrites_never_go_back_and_the_last_wins(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn of_many_overwrites_the_last_wins_and_none_older_follows_a_newer_one_in_folders() {
-    of_many_overwrites_the_last_wins_and_none_older_follows_a_newer_one(Kind::Folder).await;
+async fn overwrites_never_go_back_and_the_last_wins_in_folders() {
+    overwrites_never_go_back_and_the_last_wins(Kind::Folder).await;
 }
 
-/// By default.
 #[tokio::test]
-async fn a_deleted_object_stays_at_the_destination_and_may_come_again() {
+async fn deletes_are_not_followed_by_default() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     put(&a, "out", "k", "first").await;
     start(&mut a, &mut b).await;
@@ -134,7 +133,7 @@ async fn a_deleted_object_stays_at_the_destination_and_may_come_again() {
     finish(a, b).await;
 }
 
-async fn a_delete_is_followed_and_what_comes_again_arrives(kind: Kind) {
+async fn a_deleted_object_can_be_recreated(kind: Kind) {
     let (mut a, mut b) = pair_of(kind, kind, Some("follow")).await;
     let large = content(1, 9 << 20);
     put(&a, "out", "stays", "stays").await;
@@ -148,7 +147,7 @@ async fn a_delete_is_followed_and_what_comes_again_arrives(kind: Kind) {
         delete(&a, "out", key).await;
     }
     wait_for_keys(&b, "inbox", &["stays"]).await;
-    // The same content, and another.
+    // Recreated with the same content, and with different content.
     put(&a, "out", "small", "small").await;
     put(&a, "out", "folder/large", "not so large").await;
     wait_for_object(&b, "inbox", "small", b"small").await;
@@ -157,13 +156,13 @@ async fn a_delete_is_followed_and_what_comes_again_arrives(kind: Kind) {
 }
 
 #[tokio::test]
-async fn a_delete_is_followed_and_what_comes_again_arrives_on_s3() {
-    a_delete_is_followed_and_what_comes_again_arrives(Kind::S3).await;
+async fn a_deleted_object_can_be_recreated_on_s3() {
+    a_deleted_object_can_be_recreated(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn a_delete_is_followed_and_what_comes_again_arrives_in_folders() {
-    a_delete_is_followed_and_what_comes_again_arrives(Kind::Folder).await;
+async fn a_deleted_object_can_be_recreated_in_folders() {
+    a_deleted_object_can_be_recreated(Kind::Folder).await;
 }
 
 #[tokio::test]
@@ -201,11 +200,11 @@ async fn one_content_under_two_keys_is_fetched_once(kind: Kind) {
     let line = b.rhio.wait_for_text("copied the object from a local key", SOON).await;
     let field = |name: &str| line.field(name).and_then(|value| value.as_str()).map(str::to_owned);
     assert_eq!((field("key"), field("from")), (Some("two".to_owned()), Some("one".to_owned())));
-    // Each is an object of its own.
+    // The two objects are independent.
     put(&a, "out", "one", "other").await;
     wait_for_object(&b, "inbox", "one", b"other").await;
     assert!(get(&b, "inbox", "two").await == Some(bytes.clone()));
-    // What an app has changed here is not copied from.
+    // A locally modified replica is not used as a copy source.
     put(&b, "inbox", "two", content(2, 5 << 20)).await;
     put(&a, "out", "three", bytes.clone()).await;
     wait_for_object(&b, "inbox", "three", &bytes).await;
@@ -222,7 +221,7 @@ async fn one_content_under_two_keys_is_fetched_once_in_folders() {
     one_content_under_two_keys_is_fetched_once(Kind::Folder).await;
 }
 
-/// Headers of an object, once they are as wanted.
+/// Waits until an object has the wanted headers, and returns all its headers.
 async fn wait_for_headers(cluster: &Cluster, key: &str, wanted: &[(&str, &str)]) -> Headers {
     eventually!(SOON, format!("the headers of {key}"), {
         match cluster.s3().bucket("inbox").head(key).await {
@@ -236,7 +235,7 @@ async fn wait_for_headers(cluster: &Cluster, key: &str, wanted: &[(&str, &str)])
 }
 
 #[tokio::test]
-async fn content_type_and_metadata_arrive_and_so_does_their_change_alone() {
+async fn content_type_and_metadata_changes_arrive() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     let source = a.s3().bucket("out");
     let first = [
@@ -260,7 +259,7 @@ async fn content_type_and_metadata_arrive_and_so_does_their_change_alone() {
         assert_eq!(headers.get("x-amz-meta-mtime"), Some(&written.unix_timestamp().to_string()));
     }
 
-    // The same content: S3 has nothing but the time, in seconds, to tell that it was written again, and perhaps not even that.
+    // With the same content, S3 shows the rewrite at best in the time, which has whole seconds.
     let second = [("content-type", "text/x-second"), ("x-amz-meta-shape", "round")];
     source.put_with("small", "content", &second).await;
     let headers = wait_for_headers(&b, "small", &second).await;
@@ -269,7 +268,7 @@ async fn content_type_and_metadata_arrive_and_so_does_their_change_alone() {
     finish(a, b).await;
 }
 
-/// Keys that every kind of bucket takes.
+/// Keys that every kind of bucket accepts.
 fn odd_keys() -> Vec<String> {
     let mut keys: Vec<String> = [
         "plain",
@@ -353,7 +352,7 @@ async fn odd_keys_arrive_as_they_are_in_folders() {
     odd_keys_arrive_as_they_are(Kind::Folder, Kind::Folder).await;
 }
 
-/// What SeaweedFS makes of such keys is what arrives.
+/// SeaweedFS alters such keys, and they are replicated as it lists them.
 #[tokio::test]
 async fn keys_that_the_server_changes_arrive_as_it_lists_them() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
@@ -371,11 +370,11 @@ async fn keys_that_the_server_changes_arrive_as_it_lists_them() {
     finish(a, b).await;
 }
 
-/// The author keeps both apart.
-async fn of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(destination: Kind) {
+/// The keys are distinct at the author.
+async fn the_plain_key_wins_a_collision(destination: Kind) {
     let (mut a, mut b) = pair_of(Kind::Folder, destination, Some("follow")).await;
     b.rhio.allow_text("the server normalizes this key to 'a/b'");
-    // How a folder has 'a//b'.
+    // The folder encoding of 'a//b'.
     let doubled = "a/.rhio~/b";
     put(&a, "out", "a/b", "plain").await;
     put(&a, "out", doubled, "doubled").await;
@@ -396,7 +395,7 @@ async fn of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(dest
     missing(&["a//b"]).await;
     delete(&a, "out", doubled).await;
     missing(&[]).await;
-    // Deletes are followed after a while, all at once.
+    // Deletes are applied in a batch, after a delay.
     delete(&a, "out", "sync-other-1").await;
     wait_until_gone(&b, "inbox", "sync-other-1").await;
     assert_eq!(keys(&b, "inbox").await, ["a/b", "sync-other-2"]);
@@ -406,21 +405,21 @@ async fn of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(dest
 
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn of_two_keys_that_are_one_on_versitygw_the_plain_one_is_there() {
-    of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(Kind::Versity).await;
+async fn the_plain_key_wins_a_collision_on_versitygw() {
+    the_plain_key_wins_a_collision(Kind::Versity).await;
 }
 
 #[tokio::test]
-async fn of_two_keys_that_are_one_on_seaweedfs_the_plain_one_is_there() {
-    of_two_keys_that_are_one_at_the_destination_the_plain_one_is_there(Kind::S3).await;
+async fn the_plain_key_wins_a_collision_on_seaweedfs() {
+    the_plain_key_wins_a_collision(Kind::S3).await;
 }
 
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn a_key_that_the_destination_refuses_is_not_missed_once_its_author_has_deleted_it() {
+async fn a_refused_key_is_no_longer_missing_after_its_delete() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Versity, Some("follow")).await;
     b.rhio.allow_text("which a URL cannot address");
-    // How a folder has 'a/./b'.
+    // The folder encoding of 'a/./b'.
     let dotted = "a/.rhio~%2E/b";
     put(&a, "out", dotted, "dotted").await;
     start(&mut a, &mut b).await;

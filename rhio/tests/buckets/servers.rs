@@ -1,5 +1,5 @@
-//! Buckets as operators set them up: with versions, retention, encryption, a policy or a limit. What the server forbids for
-//! now is named with what to do, holds up nothing else, and happens when it may.
+//! Buckets with versioning, retention, encryption, a policy or a quota. A refused operation is reported with a remedy,
+//! blocks nothing else, and is retried until it is allowed.
 
 use std::time::Duration;
 
@@ -10,12 +10,13 @@ use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, finish, start};
 use testkit::{Bucket, Cluster, ObjectServer, eventually};
 
-use crate::trouble::Mount;
+use crate::failures::Mount;
 
-/// More than goes in one request.
+/// Above the multipart threshold of the tests' daemons.
 const LARGE: usize = (9 << 20) + 3;
 
-/// An author with folders, and a subscriber that follows deletes into this bucket of a server's, which is to be created.
+/// An author with folders, and a subscriber that follows deletes into a bucket on this server. The caller creates the
+/// bucket.
 async fn into(server: ObjectServer) -> (Cluster, Cluster, Bucket) {
     let (mut a, mut b) = linked(Kind::Folder, Kind::Folder).await;
     b.keep_in(server);
@@ -26,15 +27,15 @@ async fn into(server: ObjectServer) -> (Cluster, Cluster, Bucket) {
     (a, b, inbox)
 }
 
-/// The same on SeaweedFS.
+/// Like [`into`], on SeaweedFS.
 async fn into_s3() -> (Cluster, Cluster, Bucket) {
     let (a, b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let inbox = b.bucket("inbox").expect("a server");
     (a, b, inbox)
 }
 
-/// Waits until the subscriber lists an object as missing for a reason with this code, and says what to do.
-async fn is_named(b: &Cluster, key: &str, code: &str, remedy: &str) {
+/// Waits until the subscriber lists an object as missing, with this code and remedy.
+async fn wait_for_failure(b: &Cluster, key: &str, code: &str, remedy: &str) {
     eventually!(SOON, format!("'{key}' to be named"), {
         let entry = b.rhio.get("/api/v1/status").await.json()["subscriptions"][0].clone();
         let obstacles = entry["obstacles"].as_array().cloned().unwrap_or_default();
@@ -44,7 +45,7 @@ async fn is_named(b: &Cluster, key: &str, code: &str, remedy: &str) {
     });
 }
 
-async fn objects_come_and_go_where_versions_are_kept((mut a, mut b, inbox): (Cluster, Cluster, Bucket)) {
+async fn replicates_into_a_versioned_bucket(mut a: Cluster, mut b: Cluster, inbox: Bucket) {
     inbox.create().await;
     inbox.keep_versions().await;
     start(&mut a, &mut b).await;
@@ -67,25 +68,28 @@ async fn objects_come_and_go_where_versions_are_kept((mut a, mut b, inbox): (Clu
 }
 
 #[tokio::test]
-async fn objects_come_and_go_where_seaweedfs_keeps_versions() {
-    objects_come_and_go_where_versions_are_kept(into_s3().await).await;
+async fn replicates_into_versioned_seaweedfs() {
+    let (a, b, inbox) = into_s3().await;
+    replicates_into_a_versioned_bucket(a, b, inbox).await;
 }
 
-/// It takes an object that was deleted for one that is there.
+/// versitygw treats a deleted object as existing.
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn objects_come_and_go_where_versitygw_keeps_versions() {
-    objects_come_and_go_where_versions_are_kept(into(ObjectServer::versity_with_versions().await).await).await;
+async fn replicates_into_versioned_versitygw() {
+    let (a, b, inbox) = into(ObjectServer::versity_with_versions().await).await;
+    replicates_into_a_versioned_bucket(a, b, inbox).await;
 }
 
 #[tokio::test]
 #[ignore = "needs MinIO: make test-all"]
-async fn objects_come_and_go_where_minio_keeps_versions() {
-    objects_come_and_go_where_versions_are_kept(into(ObjectServer::minio().await).await).await;
+async fn replicates_into_versioned_minio() {
+    let (a, b, inbox) = into(ObjectServer::minio().await).await;
+    replicates_into_a_versioned_bucket(a, b, inbox).await;
 }
 
 #[tokio::test]
-async fn what_is_taken_back_where_versions_are_kept_is_taken_back_here() {
+async fn a_version_rollback_is_replicated() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
     let out = a.s3().bucket("out");
     out.keep_versions().await;
@@ -97,7 +101,7 @@ async fn what_is_taken_back_where_versions_are_kept_is_taken_back_here() {
     wait_for_object(&b, "inbox", "k", b"the second").await;
     out.delete("k").await;
     wait_until_gone(&b, "inbox", "k").await;
-    // What says that it is deleted, and then the second version.
+    // Removes the delete marker, and then the second version.
     out.take_back("k").await;
     wait_for_object(&b, "inbox", "k", b"the second").await;
     out.take_back("k").await;
@@ -108,9 +112,9 @@ async fn what_is_taken_back_where_versions_are_kept_is_taken_back_here() {
 const LOCKED: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
                       <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
 
-/// S3 wants a checksum before everything that comes into such a bucket.
+/// S3 requires a checksum header on every write to such a bucket.
 #[tokio::test]
-async fn a_bucket_with_retention_that_wants_checksums_gets_objects_of_every_size() {
+async fn a_bucket_with_retention_gets_objects_of_every_size() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::S3).await;
     a.create_bucket("out").await;
     a.publish_bucket("out");
@@ -118,7 +122,7 @@ async fn a_bucket_with_retention_that_wants_checksums_gets_objects_of_every_size
     let inbox = b.s3().bucket("inbox");
     inbox.create_locked().await;
     inbox.set(None, "object-lock", LOCKED).await;
-    // What is above 16 MiB would have its checksum behind it.
+    // Above 16 MiB, the checksum would be sent as a trailer.
     b.rhio.set_env("RHIO_TEST_LARGEST_PUT", "33554432");
     let proxy = S3Proxy::of(&mut b).await;
     proxy.set(|asked| match asked.is_write() && !asked.summed {
@@ -140,10 +144,10 @@ async fn a_bucket_with_retention_that_wants_checksums_gets_objects_of_every_size
     finish(a, b).await;
 }
 
-/// Without versions nothing can take an object's place.
+/// Without versioning, a retained object cannot be replaced.
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
+async fn a_retained_object_is_reported_and_changed_later() {
     let (mut a, mut b, inbox) = into(ObjectServer::versity(&[]).await).await;
     b.rhio.allow_event("object-retained");
     inbox.create_locked().await;
@@ -161,8 +165,8 @@ async fn what_must_not_be_changed_yet_is_named_and_changes_when_it_may() {
     }
     put(&a, "out", "over", "second").await;
     delete(&a, "out", "gone").await;
-    is_named(&b, "over", "object-retained", "wait for the retention period").await;
-    is_named(&b, "gone", "object-retained", "wait for the retention period").await;
+    wait_for_failure(&b, "over", "object-retained", "wait for the retention period").await;
+    wait_for_failure(&b, "gone", "object-retained", "wait for the retention period").await;
     put(&a, "out", "other", "other").await;
     wait_for_object(&b, "inbox", "other", b"other").await;
     assert_eq!(get(&b, "inbox", "over").await.as_deref(), Some(&b"first"[..]));
@@ -214,7 +218,7 @@ async fn objects_arrive_in_a_bucket_that_encrypts_them() {
 }
 
 #[tokio::test]
-async fn only_what_a_policy_forbids_waits_for_it() {
+async fn a_policy_blocks_only_the_operations_it_denies() {
     let (mut a, mut b, inbox) = into_s3().await;
     b.rhio.allow_event("s3-permission");
     let statement = |effect: &str, actions: &str, resources: &str| {
@@ -230,7 +234,7 @@ async fn only_what_a_policy_forbids_waits_for_it() {
     put(&a, "out", "a", "a").await;
     start(&mut a, &mut b).await;
     for key in ["secret/small", "secret/large"] {
-        is_named(&b, key, "s3-permission", "policy").await;
+        wait_for_failure(&b, key, "s3-permission", "policy").await;
     }
     wait_for_object(&b, "inbox", "a", b"a").await;
     sync(&a, &b, "others").await;
@@ -243,7 +247,7 @@ async fn only_what_a_policy_forbids_waits_for_it() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn what_has_no_room_is_named_and_arrives_when_there_is_some() {
+async fn a_full_bucket_is_reported_and_recovers() {
     let disk = Mount::new("48m");
     let (mut a, mut b, inbox) = into(ObjectServer::versity_at(disk.path()).await).await;
     b.rhio.allow_event("bucket-full");
@@ -253,20 +257,20 @@ async fn what_has_no_room_is_named_and_arrives_when_there_is_some() {
     put(&a, "out", "medium", medium.clone()).await;
     put(&a, "out", "large", large.clone()).await;
     start(&mut a, &mut b).await;
-    is_named(&b, "medium", "bucket-full", "free space").await;
-    is_named(&b, "large", "bucket-full", "free space").await;
+    wait_for_failure(&b, "medium", "bucket-full", "free space").await;
+    wait_for_failure(&b, "large", "bucket-full", "free space").await;
     put(&a, "out", "small", "fits").await;
     wait_for_object(&b, "inbox", "small", b"fits").await;
     inbox.delete("ballast").await;
     wait_for_object(&b, "inbox", "medium", &medium).await;
-    // The server needs room for the parts and for what it makes of them.
+    // The server needs space for both the parts and the assembled object.
     wait_for_object(&b, "inbox", "large", &large).await;
     finish(a, b).await;
     drop(disk);
 }
 
 #[tokio::test]
-async fn an_object_and_one_below_its_key_both_arrive_where_both_are_listed() {
+async fn nested_keys_arrive_where_both_are_listed() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, None).await;
     for key in ["d", "d/e"] {
         put(&a, "out", key, key).await;
@@ -276,10 +280,10 @@ async fn an_object_and_one_below_its_key_both_arrive_where_both_are_listed() {
     finish(a, b).await;
 }
 
-/// MinIO would take both `d` and `d/e`, and list the first alone.
+/// MinIO would accept both `d` and `d/e`, but list only the first.
 #[tokio::test]
 #[ignore = "needs MinIO: make test-all"]
-async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_is_gone() {
+async fn a_shadowing_key_is_reported_until_the_conflict_ends() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Minio, Some("follow")).await;
     b.rhio.allow_event("object-unsuitable");
     start(&mut a, &mut b).await;
@@ -287,7 +291,7 @@ async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_
         put(&a, "out", first, first).await;
         wait_for_object(&b, "inbox", first, first.as_bytes()).await;
         put(&a, "out", second, second).await;
-        is_named(&b, second, "object-unsuitable", "rename").await;
+        wait_for_failure(&b, second, "object-unsuitable", "rename").await;
     }
     assert_eq!(keys(&b, "inbox").await, ["c/d/e", "d"]);
     let lag = async || b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["lag"]["objects"].clone();
@@ -299,7 +303,7 @@ async fn an_object_that_would_hide_another_one_or_be_hidden_is_named_until_that_
 
 #[tokio::test]
 #[ignore = "needs MinIO: make test-all"]
-async fn an_object_that_another_one_hides_at_its_author_is_not_deleted() {
+async fn an_object_shadowed_at_the_author_is_not_deleted() {
     let (mut a, mut b) = pair_of(Kind::Minio, Kind::S3, Some("follow")).await;
     for key in ["d/e", "goes"] {
         put(&a, "out", key, key).await;

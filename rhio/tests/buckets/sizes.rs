@@ -7,7 +7,7 @@ use common::{SOON, finish, start};
 use futures_util::StreamExt;
 use testkit::{Cluster, eventually};
 
-/// Bytes of a part of an upload.
+/// The part size of multipart uploads, in bytes.
 const PART: usize = 8 << 20;
 const SIZES: [usize; 18] = [
     0,
@@ -40,11 +40,11 @@ async fn every_size_arrives(kind: Kind) {
     for (number, size) in SIZES.into_iter().enumerate() {
         wait_for_object(&b, "inbox", &format!("size/{size}"), &content(number as u64, size)).await;
     }
-    let told = eventually!(SOON, "all arrivals", {
-        let told = arrivals(&b).await;
-        if told.len() == SIZES.len() { Ok(told) } else { Err(told.len()) }
+    let events = eventually!(SOON, "all arrivals", {
+        let events = arrivals(&b).await;
+        if events.len() == SIZES.len() { Ok(events) } else { Err(events.len()) }
     });
-    for arrival in told {
+    for arrival in events {
         let size = arrival["size"].as_u64().expect("a size") as usize;
         let number = SIZES.iter().position(|known| *known == size).expect("one of them");
         assert_eq!(arrival["key"], format!("size/{size}"));
@@ -54,7 +54,7 @@ async fn every_size_arrives(kind: Kind) {
     finish(a, b).await;
 }
 
-/// Nothing half done is left.
+/// Asserts that no incomplete upload is left.
 async fn assert_no_uploads(cluster: &Cluster) {
     if let Some(weed) = &cluster.weed {
         assert_eq!(weed.bucket("inbox").uploads().await, []);

@@ -175,11 +175,11 @@ async fn changing_a_prefix_fetches_what_is_newly_wanted_and_deletes_nothing() {
     checkpoint(&b, "a/1").await;
     delete(&b, "inbox", "a/consumed").await;
 
-    let heard = Heard::at(&b).await;
+    let received = Heard::at(&b).await;
     subscribe(&mut b, &[(&a, "", "")]);
     b.rhio.reload();
-    heard.wait_for("b/1").await;
-    heard.wait_for("c/1").await;
+    received.wait_for("b/1").await;
+    received.wait_for("c/1").await;
     lags(&b, &[0]).await;
     assert_eq!(keys(&b, "inbox").await, ["a/1", "b/1", "c/1"], "what an app has consumed stays deleted");
 

@@ -25,7 +25,7 @@ fn differences(verification: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_kind_of_difference_is_named_and_nothing_is_written() {
+async fn each_kind_of_difference_is_reported_and_nothing_is_written() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     let proxy = S3Proxy::of(&mut b).await;
     let all = ["edited", "intact", "lost", "rotten", "truncated"];

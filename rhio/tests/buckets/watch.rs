@@ -1,4 +1,4 @@
-//! What follows from listings, notifications, restarts and reloads, and what does not.
+//! Change detection: the effects of listings, notifications, restarts and reloads.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,14 +29,14 @@ async fn wait_for_count(b: &Cluster, count: usize) {
     });
 }
 
-async fn an_empty_listing_deletes_nothing_until_another_object_is_there(kind: Kind) {
+async fn an_empty_listing_holds_deletes(kind: Kind) {
     let (mut a, mut b) = pair_of(kind, Kind::Folder, Some("follow")).await;
     a.rhio.allow_event(EMPTY);
     let objects = fill(&a, 8).await;
     start(&mut a, &mut b).await;
     wait_for_count(&b, 8).await;
     let there = keys(&b, "inbox").await;
-    // What is deleted while others are still there is followed: the node must not look in between.
+    // A delete is followed while other objects remain, so the node must not list in between.
     a.rhio.pause();
     for key in &objects {
         delete(&a, "out", key).await;
@@ -44,11 +44,11 @@ async fn an_empty_listing_deletes_nothing_until_another_object_is_there(kind: Ki
     a.rhio.resume();
     let mark = a.rhio.log_mark();
     a.rhio.wait_for_event(EMPTY, SOON).await;
-    // A node that finds it empty at its start concludes nothing either.
+    // Nor does a node that finds the bucket empty at startup delete anything.
     a.rhio.restart().await;
     a.rhio.wait_for_event_after(mark, EMPTY, SOON).await;
     b.rhio.restart().await;
-    // Longer than a delete waits for more of its kind.
+    // Outlast the delay for batching deletes.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     assert_eq!(keys(&b, "inbox").await, there);
     put(&a, "out", "object-new", "new").await;
@@ -57,23 +57,23 @@ async fn an_empty_listing_deletes_nothing_until_another_object_is_there(kind: Ki
 }
 
 #[tokio::test]
-async fn an_empty_listing_deletes_nothing_until_another_object_is_there_on_s3() {
-    an_empty_listing_deletes_nothing_until_another_object_is_there(Kind::S3).await;
+async fn an_empty_listing_holds_deletes_on_s3() {
+    an_empty_listing_holds_deletes(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn an_empty_listing_deletes_nothing_until_another_object_is_there_in_a_folder() {
-    an_empty_listing_deletes_nothing_until_another_object_is_there(Kind::Folder).await;
+async fn an_empty_listing_holds_deletes_in_a_folder() {
+    an_empty_listing_holds_deletes(Kind::Folder).await;
 }
 
 #[tokio::test]
-async fn a_mass_delete_waits_for_a_word() {
+async fn a_mass_delete_waits_for_confirmation() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     b.rhio.allow_event(HELD);
     let objects = fill(&a, 40).await;
     start(&mut a, &mut b).await;
     wait_for_count(&b, 40).await;
-    // Few are followed at once.
+    // A few deletes are applied at once.
     for key in &objects[..3] {
         delete(&a, "out", key).await;
     }
@@ -86,10 +86,10 @@ async fn a_mass_delete_waits_for_a_word() {
         delete(&a, "out", key).await;
     }
     let line = b.rhio.wait_for_event(HELD, SOON).await;
-    for words in ["30 of 37", "rhio confirm-deletes 'inbox'"] {
-        assert!(line.message.contains(words), "{words} in {}", line.message);
+    for fragment in ["30 of 37", "rhio confirm-deletes 'inbox'"] {
+        assert!(line.message.contains(fragment), "{fragment} in {}", line.message);
     }
-    // The rest goes on, and a restart forgets nothing.
+    // Other changes still arrive, and the hold survives a restart.
     put(&a, "out", "new", "new").await;
     wait_for_object(&b, "inbox", "new", b"new").await;
     b.rhio.restart().await;
@@ -106,7 +106,7 @@ async fn a_mass_delete_waits_for_a_word() {
     left.extend(["new", "sync-held-1", "sync-held-2"]);
     left.sort_unstable();
     wait_for_keys(&b, "inbox", &left).await;
-    // The next few are followed unasked again.
+    // The next few deletes need no confirmation.
     delete(&a, "out", "new").await;
     wait_until_gone(&b, "inbox", "new").await;
     finish(a, b).await;
@@ -163,7 +163,7 @@ async fn no_held_delete_is_applied_after_the_state_stream_is_lost() {
 }
 
 #[tokio::test]
-async fn a_mass_delete_that_is_taken_back_deletes_nothing() {
+async fn a_reverted_mass_delete_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     b.rhio.allow_event(HELD);
     let objects = fill(&a, 30).await;
@@ -199,12 +199,12 @@ async fn two_way(kind: Kind) -> (Cluster, Cluster) {
     (a, b)
 }
 
-async fn two_buckets_that_feed_each_other_do_not_echo(kind: Kind) {
+async fn two_way_replication_does_not_echo(kind: Kind) {
     let (mut a, mut b) = two_way(kind).await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_event("object-key-taken");
     }
-    // Both have something of their own under one key.
+    // Each side has its own object under the same key.
     put(&a, "both", "same", "of a").await;
     put(&b, "both", "same", "of b").await;
     put(&a, "both", "from-a", "1").await;
@@ -213,7 +213,7 @@ async fn two_buckets_that_feed_each_other_do_not_echo(kind: Kind) {
     wait_for_object(&b, "both", "from-a", b"1").await;
     put(&b, "both", "from-b", "2").await;
     wait_for_object(&a, "both", "from-b", b"2").await;
-    // Overwritten where it came from.
+    // Overwritten at its author.
     put(&a, "both", "from-a", "one").await;
     wait_for_object(&b, "both", "from-a", b"one").await;
     // A restart during a write may repeat its event.
@@ -227,7 +227,7 @@ async fn two_buckets_that_feed_each_other_do_not_echo(kind: Kind) {
     }
     assert_eq!(get(&a, "both", "same").await.as_deref(), Some(&b"of a"[..]));
     assert_eq!(get(&b, "both", "same").await.as_deref(), Some(&b"of b"[..]));
-    // What came from there did not go back.
+    // No replica was sent back.
     at_a.wait_for("end-b").await;
     at_b.wait_for("end-a").await;
     assert_eq!(at_a.keys(), ["from-b", "more-b", "end-b"]);
@@ -236,13 +236,13 @@ async fn two_buckets_that_feed_each_other_do_not_echo(kind: Kind) {
 }
 
 #[tokio::test]
-async fn two_buckets_that_feed_each_other_do_not_echo_on_s3() {
-    two_buckets_that_feed_each_other_do_not_echo(Kind::S3).await;
+async fn two_way_replication_does_not_echo_on_s3() {
+    two_way_replication_does_not_echo(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn two_buckets_that_feed_each_other_do_not_echo_in_folders() {
-    two_buckets_that_feed_each_other_do_not_echo(Kind::Folder).await;
+async fn two_way_replication_does_not_echo_in_folders() {
+    two_way_replication_does_not_echo(Kind::Folder).await;
 }
 
 #[tokio::test]
@@ -254,7 +254,7 @@ async fn a_key_may_move_from_one_side_to_the_other() {
     start(&mut a, &mut b).await;
     wait_for_object(&b, "both", "moves", b"of a").await;
     wait_for_object(&a, "both", "stays-b", b"b").await;
-    // Gone at its author, it is still the author's where it arrived, until an app there writes its own.
+    // After the author's delete, the replica still belongs to the author until an application overwrites it.
     delete(&a, "both", "moves").await;
     for round in ["1", "2"] {
         put(&a, "both", round, round).await;
@@ -274,7 +274,7 @@ async fn a_key_may_move_from_one_side_to_the_other() {
     finish(a, b).await;
 }
 
-/// The hash trees that a rhio has: reading an object again leaves one.
+/// The node's outboards. Rehashing an object creates one.
 fn outboards(cluster: &Cluster) -> Vec<String> {
     let dir = PathBuf::from(cluster.rhio.config.blobs_dir.as_ref().expect("a folder"));
     let mut names = Vec::new();
@@ -291,7 +291,7 @@ fn forget_outboards(cluster: &Cluster) {
     std::fs::remove_dir_all(dir).expect("it can be removed");
 }
 
-async fn restarts_read_and_bring_nothing_again(kind: Kind) {
+async fn restarts_rehash_and_fetch_nothing(kind: Kind) {
     let (mut a, mut b) = pair_of(kind, kind, None).await;
     let bytes = content(1, 100_000);
     for key in ["one", "two"] {
@@ -302,7 +302,7 @@ async fn restarts_read_and_bring_nothing_again(kind: Kind) {
     wait_for_count(&b, 3).await;
     sync(&a, &b, "first").await;
     assert_eq!(outboards(&a).len(), 2);
-    let heard = Heard::at(&b).await;
+    let received = Heard::at(&b).await;
     for (round, kill) in [("stopped", false), ("killed", true)] {
         for cluster in [&mut a, &mut b] {
             match kill {
@@ -314,7 +314,7 @@ async fn restarts_read_and_bring_nothing_again(kind: Kind) {
         start(&mut a, &mut b).await;
         sync(&a, &b, round).await;
         let expected = [format!("sync-{round}-1"), format!("sync-{round}-2")];
-        assert_eq!(heard.keys_through_sync(round).await, expected, "after both were {round}");
+        assert_eq!(received.keys_through_sync(round).await, expected, "after both were {round}");
         assert_eq!(outboards(&a), Vec::<String>::new(), "after both were {round}");
     }
     assert_eq!(lines_with(&a, "catalog_started"), 1);
@@ -322,18 +322,18 @@ async fn restarts_read_and_bring_nothing_again(kind: Kind) {
 }
 
 #[tokio::test]
-async fn restarts_read_and_bring_nothing_again_on_s3() {
-    restarts_read_and_bring_nothing_again(Kind::S3).await;
+async fn restarts_rehash_and_fetch_nothing_on_s3() {
+    restarts_rehash_and_fetch_nothing(Kind::S3).await;
 }
 
 #[tokio::test]
-async fn restarts_read_and_bring_nothing_again_in_folders() {
-    restarts_read_and_bring_nothing_again(Kind::Folder).await;
+async fn restarts_rehash_and_fetch_nothing_in_folders() {
+    restarts_rehash_and_fetch_nothing(Kind::Folder).await;
 }
 
-/// The catalog begins anew then, because the server may have forgotten the end of it.
+/// A new catalog epoch starts, because the server may have lost the end of the old one.
 #[tokio::test]
-async fn a_restart_of_nats_reads_and_brings_nothing_again() {
+async fn a_nats_restart_rehashes_and_fetches_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
         expect_outages(cluster);
@@ -344,7 +344,7 @@ async fn a_restart_of_nats_reads_and_brings_nothing_again() {
     start(&mut a, &mut b).await;
     wait_for_count(&b, 3).await;
     sync(&a, &b, "first").await;
-    // What is used here is not brought again, and what goes meanwhile is deleted.
+    // A locally deleted replica is not fetched again, and the author's deletes in the meantime are applied.
     delete(&b, "inbox", "two").await;
     forget_outboards(&a);
     a.nats.restart().await;
@@ -352,9 +352,9 @@ async fn a_restart_of_nats_reads_and_brings_nothing_again() {
     wait_until_gone(&b, "inbox", "gone").await;
     sync(&a, &b, "source").await;
     b.nats.restart().await;
-    let heard = Heard::at(&b).await;
+    let received = Heard::at(&b).await;
     sync(&a, &b, "destination").await;
-    assert_eq!(heard.keys_through_sync("destination").await, ["sync-destination-1", "sync-destination-2"]);
+    assert_eq!(received.keys_through_sync("destination").await, ["sync-destination-1", "sync-destination-2"]);
     assert_eq!(lines_with(&a, "catalog_started"), 2);
     let dir = PathBuf::from(a.rhio.config.blobs_dir.as_ref().expect("a folder"));
     assert!(!dir.exists() || outboards(&a).is_empty(), "nothing was read again");
@@ -363,38 +363,38 @@ async fn a_restart_of_nats_reads_and_brings_nothing_again() {
 }
 
 #[tokio::test]
-async fn an_arrival_is_told_once_and_never_before_the_object_is_there() {
+async fn an_arrival_event_is_sent_once_after_the_write() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     keep_arrivals(&b).await;
     let large = content(1, 9 << 20);
     start(&mut a, &mut b).await;
-    // Whoever hears of it finds it.
+    // The object exists when its event is received.
     let client = b.client().await;
     let mut messages = client.subscribe("rhio.events.object").await.expect("a subscription");
     client.flush().await.expect("the server has it");
     put(&a, "out", "folder/large", large.clone()).await;
-    let heard = tokio::time::timeout(SOON, futures_util::StreamExt::next(&mut messages)).await;
-    let message = heard.expect("in time").expect("a message");
+    let received = tokio::time::timeout(SOON, futures_util::StreamExt::next(&mut messages)).await;
+    let message = received.expect("in time").expect("a message");
     assert!(get(&b, "inbox", "folder/large").await == Some(large.clone()), "it is whole");
-    let told: serde_json::Value = serde_json::from_slice(&message.payload).expect("JSON");
-    let time = told["time"].as_str().expect("a time").to_owned();
+    let announced: serde_json::Value = serde_json::from_slice(&message.payload).expect("JSON");
+    let time = announced["time"].as_str().expect("a time").to_owned();
     let parsed = time::OffsetDateTime::parse(&time, &time::format_description::well_known::Rfc3339);
     let age = time::OffsetDateTime::now_utc() - parsed.expect("a time as RFC 3339 has it");
     assert!(age < time::Duration::minutes(1) && age > -time::Duration::seconds(1), "{time}");
     assert_eq!(
-        told,
+        announced,
         json!({
             "bucket": "inbox", "key": "folder/large", "size": large.len(), "time": time,
             "hash": blake3::hash(&large).to_hex().as_str(),
             "author": a.rhio.public_key(), "remote_bucket": "out",
         })
     );
-    // A crash may have it said again; its id is the same then.
+    // A crash may repeat an event, with the same id.
     for number in 0..5 {
         for index in 0..10 {
             put(&a, "out", &format!("{number}-{index}"), content(number * 10 + index, 3_000)).await;
         }
-        // It dies after more of them each time.
+        // Each kill comes after more objects.
         tokio::time::sleep(Duration::from_millis(100 * number)).await;
         b.rhio.kill();
         b.start().await;
@@ -402,13 +402,13 @@ async fn an_arrival_is_told_once_and_never_before_the_object_is_there() {
     wait_for_count(&b, 51).await;
     sync(&a, &b, "end").await;
     eventually!(SOON, "an event for each object", arrivals(&b).await.len() >= keys(&b, "inbox").await.len());
-    let mut told: Vec<String> =
+    let mut announced: Vec<String> =
         arrivals(&b).await.iter().map(|arrival| arrival["key"].as_str().expect("a key").to_owned()).collect();
-    told.sort();
-    assert_eq!(told, keys(&b, "inbox").await);
-    // And a new version is a new arrival.
+    announced.sort();
+    assert_eq!(announced, keys(&b, "inbox").await);
+    // A new version gets a new event.
     put(&a, "out", "0-0", "changed").await;
-    eventually!(SOON, "one more arrival", arrivals(&b).await.len() == told.len() + 1);
+    eventually!(SOON, "one more arrival", arrivals(&b).await.len() == announced.len() + 1);
     finish(a, b).await;
 }
 
@@ -423,13 +423,13 @@ async fn an_object_that_changes_while_it_is_read_is_read_again() {
     finish(a, b).await;
 }
 
-/// A file that a program writes as it goes, in place.
+/// A program keeps appending to the file in place.
 #[tokio::test]
-async fn a_file_that_grows_arrives_as_it_is_at_last() {
+async fn a_growing_file_arrives_in_its_final_state() {
     use std::io::Write;
 
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    // Said only when it lasts.
+    // Logged only if the failure persists.
     b.rhio.allow_text("failed to replicate 'growing'");
     a.rhio.allow_event("object-unread");
     b.rhio.allow_event("object-unread");
@@ -443,7 +443,7 @@ async fn a_file_that_grows_arrives_as_it_is_at_last() {
         if let Some(found) = get(&b, "inbox", "growing").await {
             assert!(whole.starts_with(&found), "what arrived was there at some time");
         }
-        // A file that grows for a second is what this is about.
+        // The file grows for about a second.
         tokio::time::sleep(Duration::from_millis(30)).await;
     }
     wait_for_object(&b, "inbox", "growing", &whole).await;
@@ -451,7 +451,7 @@ async fn a_file_that_grows_arrives_as_it_is_at_last() {
 }
 
 #[tokio::test]
-async fn a_notification_makes_it_look_at_once() {
+async fn a_notification_triggers_an_immediate_check() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
     a.rhio.rewrite_config(|config| {
         let s3 = config.s3.as_mut().expect("a section");
@@ -474,26 +474,26 @@ async fn a_notification_makes_it_look_at_once() {
         json!({ "EventName": "s3:ObjectCreated:Put", "Key": format!("{bucket}/folder/a b.txt"), "Records": [record] })
     };
     let client = a.client().await;
-    let tell = async |payload: String| {
+    let notify = async |payload: String| {
         client.publish("minio.events", payload.into()).await.expect("it is sent");
         client.flush().await.expect("the server has it");
     };
-    // What it can't use does no harm.
-    tell("no JSON".to_owned()).await;
-    tell(json!({ "Records": [{ "s3": {} }] }).to_string()).await;
-    tell(event("another").to_string()).await;
-    // Time for what must not come.
+    // Invalid notifications are ignored.
+    notify("no JSON".to_owned()).await;
+    notify(json!({ "Records": [{ "s3": {} }] }).to_string()).await;
+    notify(event("another").to_string()).await;
+    // Leave time for an unwanted event.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(keys(&b, "inbox").await, ["before"]);
-    tell(event("out").to_string()).await;
+    notify(event("out").to_string()).await;
     wait_for_object(&b, "inbox", "folder/a b.txt", b"after").await;
     finish(a, b).await;
 }
 
-/// No listing tells of that.
+/// Listings do not show tags.
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn tags_that_are_changed_alone_arrive_where_the_server_tells_of_it() {
+async fn tag_changes_arrive_by_notification() {
     let (mut a, mut b) = linked(Kind::Folder, Kind::S3).await;
     a.keep_in(ObjectServer::versity_telling(&a.nats.url(), "versity.events").await);
     a.rhio.rewrite_config(|config| {

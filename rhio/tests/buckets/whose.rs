@@ -1,5 +1,5 @@
-//! Whose an object is after apps have copied it, and whether it is what its author has: buckets that feed each other,
-//! subscriptions that change, reads that go wrong, files that moved behind a link.
+//! Ownership and integrity of objects after local copies, changed subscriptions, corrupt reads and moves behind a
+//! symlink.
 
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,22 +11,22 @@ use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, finish, start};
 use testkit::{Bucket, eventually};
 
-/// What rhio has noted with an object.
-async fn noted(bucket: &Bucket, key: &str) -> Vec<(String, String)> {
+/// The metadata that rhio has stored with an object.
+async fn rhio_metadata(bucket: &Bucket, key: &str) -> Vec<(String, String)> {
     let (headers, _) = bucket.head(key).await.expect("it is there");
-    let noted: Vec<_> = headers.into_iter().filter(|(name, _)| name.starts_with("x-amz-meta-")).collect();
-    assert!(!noted.is_empty(), "nothing is noted with {key}");
-    noted
+    let metadata: Vec<_> = headers.into_iter().filter(|(name, _)| name.starts_with("x-amz-meta-")).collect();
+    assert!(!metadata.is_empty(), "{key} has no metadata");
+    metadata
 }
 
-/// Writes an object as an app does that keeps such notes.
-async fn put_noted(bucket: &Bucket, key: &str, content: &'static str, noted: &[(String, String)]) {
-    let noted: Vec<_> = noted.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    bucket.put_with(key, content, &noted).await;
+/// Writes an object as an application does that preserves metadata.
+async fn put_with_metadata(bucket: &Bucket, key: &str, content: &'static str, metadata: &[(String, String)]) {
+    let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    bucket.put_with(key, content, &metadata).await;
 }
 
 #[tokio::test]
-async fn what_an_app_makes_of_objects_that_arrived_is_published_as_its_own() {
+async fn local_copies_of_replicas_are_published() {
     let (mut a, mut b) = linked(Kind::S3, Kind::S3).await;
     for cluster in [&mut a, &mut b] {
         cluster.create_bucket("both").await;
@@ -42,17 +42,17 @@ async fn what_an_app_makes_of_objects_that_arrived_is_published_as_its_own() {
     for cluster in [&a, &b] {
         wait_for_keys(cluster, "both", &["of-a", "of-b", "other-of-a"]).await;
     }
-    // What rhio has noted with an object travels with each copy.
-    let noted = noted(&b.s3().bucket("both"), "of-a").await;
+    // Each copy inherits rhio's metadata.
+    let metadata = rhio_metadata(&b.s3().bucket("both"), "of-a").await;
     let ours = a.s3().bucket("both");
-    put_noted(&ours, "of-a", "of-a", &noted).await;
+    put_with_metadata(&ours, "of-a", "of-a", &metadata).await;
     ours.copy("of-b", "copy").await;
     ours.copy("of-b", "moved").await;
     wait_for_object(&b, "both", "copy", b"of-b").await;
     wait_for_object(&b, "both", "moved", b"of-b").await;
     delete(&a, "both", "copy").await;
     wait_until_gone(&b, "both", "copy").await;
-    // By then a delete of the others would have been heard as well.
+    // A delete of the others would have arrived by now.
     for cluster in [&a, &b] {
         assert_eq!(keys(cluster, "both").await, ["moved", "of-a", "of-b", "other-of-a"]);
     }
@@ -60,7 +60,7 @@ async fn what_an_app_makes_of_objects_that_arrived_is_published_as_its_own() {
 }
 
 #[tokio::test]
-async fn what_another_subscription_has_left_in_a_bucket_is_replaced() {
+async fn replicas_of_an_earlier_subscription_are_replaced() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     a.create_bucket("staging").await;
     a.publish_bucket("staging");
@@ -77,20 +77,20 @@ async fn what_another_subscription_has_left_in_a_bucket_is_replaced() {
             wait_for_object(&b, "inbox", key, content.as_bytes()).await;
         }
     }
-    // As after a backup of an earlier state was brought back: rhio's own objects with other content of the same length.
+    // As after restoring an older backup: a replica with different content of the same length.
     let inbox = b.s3().bucket("inbox");
-    let noted = noted(&inbox, "x").await;
+    let metadata = rhio_metadata(&inbox, "x").await;
     put(&a, "out", "x", "newer").await;
     wait_for_object(&b, "inbox", "x", b"newer").await;
     sync(&a, &b, "newer").await;
-    put_noted(&inbox, "x", "right", &noted).await;
+    put_with_metadata(&inbox, "x", "right", &metadata).await;
     assert!(common::buckets::ask(&b, "rhio.resync", "inbox").await.is_ok());
     wait_for_object(&b, "inbox", "x", b"newer").await;
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_a_bucket_gives_wrongly_is_not_signed() {
+async fn a_corrupt_read_is_not_signed() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     let proxy = S3Proxy::of(&mut a).await;
     let is_read = |asked: &common::s3_proxy::Asked| asked.method == "GET" && asked.path.ends_with("/damaged");
@@ -111,7 +111,7 @@ async fn what_a_bucket_gives_wrongly_is_not_signed() {
 async fn what_was_signed_as_the_bucket_gave_it_once_is_signed_again_as_it_is() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     let proxy = S3Proxy::of(&mut a).await;
-    // The version of an object of parts is no sum of its content, so nothing tells that it was read wrongly.
+    // The ETag of a multipart object is no checksum of its content, so the corrupt read goes undetected.
     let read = AtomicUsize::new(0);
     proxy.set(move |asked| match asked.method == "GET" && asked.path.ends_with("/parts") {
         true if read.fetch_add(1, Ordering::Relaxed) == 0 => Fate::Damaged,
@@ -128,7 +128,7 @@ async fn what_was_signed_as_the_bucket_gave_it_once_is_signed_again_as_it_is() {
 }
 
 #[tokio::test]
-async fn files_that_were_moved_behind_a_link_stay_elsewhere() {
+async fn files_moved_behind_a_symlink_are_not_deleted() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     a.rhio.allow_text("is a symbolic link");
     b.rhio.allow_text("is a symbolic link");
@@ -151,14 +151,14 @@ async fn files_that_were_moved_behind_a_link_stay_elsewhere() {
     wait_until_gone(&b, "inbox", "y").await;
     sync(&a, &b, "later").await;
     assert_eq!(get(&b, "inbox", "big/x").await.as_deref(), Some(&b"x"[..]));
-    // When the link goes, too, nothing is left.
+    // Removing the link deletes them.
     fs::remove_file(out.join("big")).expect("it can be removed");
     wait_until_gone(&b, "inbox", "big/x").await;
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn an_author_that_has_lost_its_state_has_nothing_deleted_that_it_cant_see() {
+async fn an_author_without_state_deletes_nothing_it_cannot_see() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
         common::expect_outages(cluster);
@@ -188,7 +188,7 @@ async fn an_author_that_has_lost_its_state_has_nothing_deleted_that_it_cant_see(
 }
 
 #[tokio::test]
-async fn a_folder_that_was_restored_from_a_backup_is_known_again() {
+async fn a_restored_folder_is_recognised() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     common::expect_departures(&mut a);
     for key in ["changed", "deleted", "stays"] {
@@ -197,7 +197,7 @@ async fn a_folder_that_was_restored_from_a_backup_is_known_again() {
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["changed", "deleted", "stays"]).await;
     b.rhio.terminate().await;
-    // Each file becomes another one with the same content and time, as with `cp -a` or `tar`.
+    // Replace each file with a copy of the same content and mtime, as `cp -a` or `tar` does.
     for key in ["changed", "deleted", "stays"] {
         let (file, copy) = (b.folder().join("inbox").join(key), b.folder().join("inbox").join("copy"));
         let time = fs::metadata(&file).and_then(|file| file.modified()).expect("a time");

@@ -188,7 +188,7 @@ async fn replicate(from: &Site, to: &Site) {
     eventually!(SOON, "all multipart uploads to end", inbox.uploads().await.is_empty());
 }
 
-/// Waits until the status of the cluster's subscription names an object with this error code.
+/// Waits until the status of the cluster's subscription lists an object with this error code.
 pub async fn wait_for_obstacle(cluster: &Cluster, key: &str, code: &str) {
     eventually!(SOON, format!("{} to report '{key}' as {code}", cluster.rhio.name()), {
         let entry = cluster.rhio.get("/api/v1/status").await.json()["subscriptions"][0].clone();

@@ -1,5 +1,5 @@
-//! Objects that take hours, can't be read any more, are refused or are there already: others pass them, it is said what is
-//! wrong, and no content moves in vain.
+//! Slow, unreadable, refused or existing objects block no others. Failures are reported, and no content is transferred
+//! needlessly.
 
 use std::fs::{self, File};
 
@@ -16,15 +16,15 @@ async fn entry(cluster: &Cluster, list: &str) -> Value {
     cluster.rhio.get("/api/v1/status").await.json()[list][0].clone()
 }
 
-/// As with the first backups in a bucket.
+/// For example, the first backups in a bucket.
 #[tokio::test]
-async fn small_objects_and_deletes_pass_objects_that_take_hours_to_read() {
+async fn small_objects_and_deletes_overtake_huge_objects() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     put(&a, "out", "goes", "goes").await;
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "goes", b"goes").await;
     for number in 0..40 {
-        // They take no room on the disk.
+        // Sparse files.
         let file = File::create(a.folder().join("out").join(format!("huge-{number}"))).expect("a file");
         file.set_len(1 << 38).expect("it is as long as wanted");
     }
@@ -36,8 +36,9 @@ async fn small_objects_and_deletes_pass_objects_that_take_hours_to_read() {
     finish(a, b).await;
 }
 
-/// As where a lifecycle rule has moved it to an archive. `forgotten`: the author has to read it before it can give it.
-async fn an_object_that_cant_be_read_any_more(forgotten: bool) {
+/// A lifecycle rule has archived an object. With `forgotten`, the author has lost the outboard and must rehash it
+/// first.
+async fn archived_object(forgotten: bool) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
     a.rhio.allow_text("failed to read 'ice'");
     b.rhio.allow_text("failed to replicate 'ice'");
@@ -47,7 +48,7 @@ async fn an_object_that_cant_be_read_any_more(forgotten: bool) {
     put(&a, "out", "x", "x").await;
     a.start().await;
     a.rhio.wait_for_event("catalog_complete", SOON).await;
-    // What was just read is still in memory.
+    // Clear the content cache.
     a.rhio.terminate().await;
     if forgotten {
         fs::remove_dir_all(a.rhio.config.blobs_dir.as_ref().expect("a folder")).expect("it can be removed");
@@ -58,15 +59,15 @@ async fn an_object_that_cant_be_read_any_more(forgotten: bool) {
     });
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "x", b"x").await;
-    for (cluster, list, code, words) in [
+    for (cluster, list, code, expected) in [
         (&a, "publications", "object-archived", "InvalidObjectState"),
         (&b, "subscriptions", "object-unread", "the author cannot read the object"),
     ] {
         eventually!(SOON, format!("'ice' among the {list}"), {
             let entry = entry(cluster, list).await;
             let one = &entry["obstacles"][0];
-            let said = one["problem"].as_str().is_some_and(|said| said.contains(words));
-            if one["name"] == "ice" && one["code"] == code && said { Ok(()) } else { Err(entry.to_string()) }
+            let has_error = one["problem"].as_str().is_some_and(|has_error| has_error.contains(expected));
+            if one["name"] == "ice" && one["code"] == code && has_error { Ok(()) } else { Err(entry.to_string()) }
         });
     }
     proxy.heal();
@@ -78,13 +79,13 @@ async fn an_object_that_cant_be_read_any_more(forgotten: bool) {
 }
 
 #[tokio::test]
-async fn an_object_that_cant_be_read_any_more_is_named_on_both_sides() {
-    an_object_that_cant_be_read_any_more(false).await;
-    an_object_that_cant_be_read_any_more(true).await;
+async fn an_archived_object_is_reported_on_both_sides() {
+    archived_object(false).await;
+    archived_object(true).await;
 }
 
 #[tokio::test]
-async fn content_comes_from_another_object_that_has_it_when_one_cant_be_read() {
+async fn unreadable_content_is_served_from_an_identical_object() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
     a.rhio.allow_events([
         LogEvent::containing("failed to read"),
@@ -98,9 +99,9 @@ async fn content_comes_from_another_object_that_has_it_when_one_cant_be_read() {
     }
     a.start().await;
     a.rhio.wait_for_event("catalog_complete", SOON).await;
-    // What was just read is still in memory.
+    // Clear the content cache.
     a.rhio.terminate().await;
-    // Whichever is looked for first.
+    // Covers both lookup orders.
     let is_forbidden = |path: &str| path.ends_with("/one-a") || path.ends_with("/two-b");
     proxy.set(move |asked| match asked.method == "GET" && is_forbidden(&asked.path) {
         true => Fate::refusal(403, "AccessDenied"),
@@ -111,9 +112,9 @@ async fn content_comes_from_another_object_that_has_it_when_one_cant_be_read() {
     finish(a, b).await;
 }
 
-/// As where a policy forbids one folder.
+/// For example, a policy denies one prefix.
 #[tokio::test]
-async fn deletes_pass_objects_that_nobody_may_look_at() {
+async fn forbidden_objects_do_not_block_deletes() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_events([
@@ -127,7 +128,7 @@ async fn deletes_pass_objects_that_nobody_may_look_at() {
         true => Fate::refusal(403, "AccessDenied"),
         false => Fate::Pass,
     });
-    // They are the first of every listing.
+    // The forbidden keys sort first in every listing.
     for key in ["secret/1", "secret/2", "x", "y"] {
         put(&a, "out", key, key).await;
     }
@@ -138,9 +139,9 @@ async fn deletes_pass_objects_that_nobody_may_look_at() {
     finish(a, b).await;
 }
 
-/// As where one author has a thin link.
+/// For example, one author has a slow link.
 #[tokio::test]
-async fn objects_of_one_author_do_not_wait_for_those_of_a_slow_one() {
+async fn a_slow_author_does_not_block_another() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     let mut slow = cluster("slow", Kind::Folder).await;
     slow.create_bucket("out").await;
@@ -150,17 +151,17 @@ async fn objects_of_one_author_do_not_wait_for_those_of_a_slow_one() {
     b.subscribe_bucket("out", "copy", &slow);
     slow.rhio.rewrite_config(|config| config.extra = "network: { max_rate: 1Mbit/s, compression: never }".to_owned());
     for number in 0..4 {
-        // Each comes in four parts at once, and takes no room on the disk.
+        // Sparse files, each fetched in four concurrent parts.
         let file = File::create(slow.folder().join("out").join(format!("large-{number}"))).expect("a file");
         file.set_len((40 << 20) + number).expect("it is as long as wanted");
     }
     tokio::join!(a.start(), b.start(), slow.start());
-    let under_way = async || b.rhio.get("/api/v1/transfers").await.json().as_array().map_or(0, Vec::len);
-    eventually!(SOON, "all of them to be under way", under_way().await == 4);
+    let in_flight = async || b.rhio.get("/api/v1/transfers").await.json().as_array().map_or(0, Vec::len);
+    eventually!(SOON, "all transfers to be in flight", in_flight().await == 4);
     let other = content(1, 9 << 20);
     put(&a, "out", "other", other.clone()).await;
     wait_for_object(&b, "inbox", "other", &other).await;
-    // An author that stopped first would break off what is under way, and the subscriber would say so.
+    // If the author stopped first, the subscriber would log the aborted transfers.
     finish(a, b).await;
     slow.rhio.finish().await;
 }
@@ -169,7 +170,7 @@ fn is_stuck(asked: &Asked) -> bool {
     asked.is_write() && asked.path.contains("/stuck/")
 }
 
-/// A subscriber whose S3 server refuses so what is in one folder.
+/// A subscriber whose S3 server returns this error for one folder.
 async fn refusing(status: u16, code: &'static str) -> (Cluster, Cluster, S3Proxy) {
     let (a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     b.rhio.allow_text("failed to replicate '");
@@ -179,7 +180,7 @@ async fn refusing(status: u16, code: &'static str) -> (Cluster, Cluster, S3Proxy
 }
 
 #[tokio::test]
-async fn of_what_a_policy_forbids_one_object_is_tried_at_a_time() {
+async fn forbidden_objects_are_retried_one_at_a_time() {
     let (mut a, mut b, proxy) = refusing(403, "AccessDenied").await;
     for number in 0..20 {
         put(&a, "out", &format!("stuck/{number}"), content(number, 5_000)).await;
@@ -196,7 +197,7 @@ async fn of_what_a_policy_forbids_one_object_is_tried_at_a_time() {
 }
 
 #[tokio::test]
-async fn what_has_no_room_is_not_fetched_before_there_is_some() {
+async fn nothing_is_fetched_while_the_destination_is_full() {
     let (mut a, mut b, proxy) = refusing(507, "XMinioStorageFull").await;
     put(&a, "out", "stuck/first", content(0, 5_000)).await;
     start(&mut a, &mut b).await;
@@ -214,13 +215,13 @@ async fn what_has_no_room_is_not_fetched_before_there_is_some() {
     finish(a, b).await;
 }
 
-/// As for a node that has lost its state: a look is enough.
+/// As after a loss of the node's state: the objects are recognised without a transfer.
 #[tokio::test]
-async fn what_is_there_already_is_not_fetched() {
+async fn existing_objects_are_not_fetched() {
     const COUNT: u64 = 400;
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     start(&mut a, &mut b).await;
-    // By now it knows that the bucket writes only where nothing is, when it is told so.
+    // After this, the subscriber knows that the bucket honours `If-None-Match`.
     sync(&a, &b, "first").await;
     let (out, inbox) = (a.s3().bucket("out"), b.s3().bucket("inbox"));
     for bucket in [&inbox, &out] {

@@ -1,5 +1,5 @@
-//! S3 servers and folders that fail for a while: nothing half-written is ever visible, nothing is concluded from an error,
-//! it is said what is wrong, other objects go on, and everything arrives once it can.
+//! Temporary failures of S3 servers and folders. No partial write is visible, and no error causes a delete. Failures
+//! are reported, block no other object, and are retried.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,7 +17,7 @@ use rhio_core::log::operation::Operation;
 use tempfile::TempDir;
 use testkit::{Cluster, LogEvent, S3Section, eventually};
 
-/// What is said of an object that can't be written now.
+/// The log message for a failed write.
 const NOT_YET: &str = "failed to replicate '";
 
 /// An author with folders, and a subscriber whose S3 server can fail.
@@ -27,7 +27,7 @@ async fn failing_destination() -> (Cluster, Cluster, S3Proxy) {
     (a, b, proxy)
 }
 
-/// Writes of "stuck" objects are refused so, everything else is passed on.
+/// Writes of "stuck" objects fail with this error. Other requests pass.
 async fn refused_writes(status: u16, code: &'static str) {
     let (mut a, mut b, proxy) = failing_destination().await;
     b.rhio.allow_text(NOT_YET);
@@ -40,15 +40,15 @@ async fn refused_writes(status: u16, code: &'static str) {
     put(&a, "out", "stuck-small", small.clone()).await;
     put(&a, "out", "stuck-large", large.clone()).await;
     for key in ["stuck-small", "stuck-large"] {
-        let said = format!("{NOT_YET}{key}'");
-        let line = b.rhio.wait_for_text(&said, SOON).await;
+        let prefix = format!("{NOT_YET}{key}'");
+        let line = b.rhio.wait_for_text(&prefix, SOON).await;
         assert!(line.message.contains(code) && line.message.contains(&status.to_string()), "{}", line.message);
     }
-    // Others go on, also those that were put later.
+    // Other objects still arrive, including later ones.
     put(&a, "out", "free", "fine").await;
     wait_for_object(&b, "inbox", "free", b"fine").await;
     assert_eq!(keys(&b, "inbox").await, ["free"]);
-    assert!(lines_with(&b, LogEvent::containing(NOT_YET)) <= 10, "the same trouble is not said again and again");
+    assert!(lines_with(&b, LogEvent::containing(NOT_YET)) <= 10, "repeated failures are not logged each time");
 
     proxy.heal();
     wait_for_object(&b, "inbox", "stuck-small", &small).await;
@@ -58,14 +58,14 @@ async fn refused_writes(status: u16, code: &'static str) {
 }
 
 #[tokio::test]
-async fn an_s3_server_that_is_full() {
+async fn writes_to_a_full_server_are_retried() {
     refused_writes(507, "XMinioStorageFull").await;
     refused_writes(400, "XMinioAdminBucketQuotaExceeded").await;
 }
 
-/// Deleting is what makes room.
+/// Deletes free space.
 #[tokio::test]
-async fn what_the_author_deletes_goes_from_a_server_that_takes_nothing_more() {
+async fn deletes_are_applied_on_a_full_server() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let proxy = S3Proxy::of(&mut b).await;
     put(&a, "out", "stays", "stays").await;
@@ -83,21 +83,21 @@ async fn what_the_author_deletes_goes_from_a_server_that_takes_nothing_more() {
 }
 
 #[tokio::test]
-async fn an_s3_server_that_fails_inside() {
+async fn internal_errors_are_retried() {
     refused_writes(500, "InternalError").await;
 }
 
 #[tokio::test]
-async fn an_s3_server_that_wants_fewer_requests() {
+async fn throttled_writes_are_retried() {
     refused_writes(503, "SlowDown").await;
 }
 
 #[tokio::test]
-async fn an_s3_server_that_can_only_be_read() {
+async fn writes_to_a_read_only_server_are_retried() {
     refused_writes(403, "AccessDenied").await;
 }
 
-/// What is said of a server that refuses everything so.
+/// Checks the reported cause and remedy when every request fails with this error.
 async fn refused_listings(status: u16, code: &'static str, cause: &str, remedy: &str) {
     let (mut a, mut b, proxy) = failing_destination().await;
     b.rhio.allow_text("access to bucket '");
@@ -105,7 +105,7 @@ async fn refused_listings(status: u16, code: &'static str, cause: &str, remedy: 
     proxy.set(move |_| Fate::refusal(status, code));
     start(&mut a, &mut b).await;
     let entry = waits_with(&b, cause, remedy).await;
-    assert!(entry["waits_for"].as_str().is_some_and(|words| !words.is_empty()), "{entry}");
+    assert!(entry["waits_for"].as_str().is_some_and(|fragment| !fragment.is_empty()), "{entry}");
     proxy.heal();
     put(&a, "out", "k", "v").await;
     wait_for_object(&b, "inbox", "k", b"v").await;
@@ -113,14 +113,14 @@ async fn refused_listings(status: u16, code: &'static str, cause: &str, remedy: 
 }
 
 #[tokio::test]
-async fn wrong_keys_no_permission_a_wrong_clock_and_no_bucket_are_told_apart() {
+async fn credential_permission_clock_and_bucket_errors_are_distinguished() {
     refused_listings(403, "InvalidAccessKeyId", "s3-credentials", "'s3.credentials'").await;
     refused_listings(403, "AccessDenied", "s3-permission", "list, read and write").await;
     refused_listings(403, "RequestTimeTooSkewed", "s3-clock", "clock").await;
     refused_listings(404, "NoSuchBucket", "bucket-missing", "create the bucket").await;
 }
 
-/// Uploads can't be begun for this reason, and then they can't be completed. The client makes `attempts` per request.
+/// Starting an upload fails with this error, and then completing it does. The client makes `attempts` per request.
 async fn refused_uploads(status: u16, code: &'static str, attempts: usize) {
     let (mut a, mut b, proxy) = failing_destination().await;
     b.rhio.allow_text(NOT_YET);
@@ -132,7 +132,7 @@ async fn refused_uploads(status: u16, code: &'static str, attempts: usize) {
     put(&a, "out", "large", large.clone()).await;
     start(&mut a, &mut b).await;
     b.rhio.wait_for_text(NOT_YET, SOON).await;
-    // It can be begun, but not completed.
+    // Now only the completion fails.
     proxy.set(move |asked| match asked.is_completion() {
         true => Fate::refusal(status, code),
         false => Fate::Pass,
@@ -148,18 +148,18 @@ async fn refused_uploads(status: u16, code: &'static str, attempts: usize) {
 }
 
 #[tokio::test]
-async fn uploads_that_can_not_be_begun_or_completed() {
+async fn failed_upload_starts_and_completions_are_retried() {
     refused_uploads(500, "InternalError", 5).await;
 }
 
 #[tokio::test]
-async fn what_a_full_s3_server_has_of_a_large_object_is_not_fetched_again() {
+async fn parts_stored_on_a_full_server_are_not_fetched_again() {
     refused_uploads(507, "XMinioStorageFull", 1).await;
 }
 
-/// Of two requests that are under way the server may take the later one first.
+/// The server may reorder two requests in flight.
 #[tokio::test]
-async fn what_is_put_again_while_its_delete_is_under_way_is_written_behind_it() {
+async fn a_put_waits_for_a_delete_in_flight() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let proxy = S3Proxy::of(&mut b).await;
     for key in ["k", "stays"] {
@@ -170,7 +170,7 @@ async fn what_is_put_again_while_its_delete_is_under_way_is_written_behind_it() 
     let is_delete = |asked: &Asked| asked.method == "DELETE" && asked.path.ends_with("/k");
     proxy.set(move |asked| if is_delete(asked) { Fate::Hold } else { Fate::Pass });
     delete(&a, "out", "k").await;
-    eventually!(SOON, "the delete to be under way", proxy.count(is_delete) > 0);
+    eventually!(SOON, "the delete to be in flight", proxy.count(is_delete) > 0);
     let writes = || proxy.count(|asked| asked.is_write() && asked.path.ends_with("/k"));
     let before = writes();
     put(&a, "out", "k", "again").await;
@@ -182,7 +182,7 @@ async fn what_is_put_again_while_its_delete_is_under_way_is_written_behind_it() 
 }
 
 #[tokio::test]
-async fn connections_that_break_in_the_middle_of_a_write() {
+async fn writes_survive_broken_connections() {
     let (mut a, mut b, proxy) = failing_destination().await;
     b.rhio.allow_text(NOT_YET);
     proxy.set(|asked| if asked.is_write() { Fate::Cut } else { Fate::Pass });
@@ -220,7 +220,7 @@ async fn a_slow_s3_server_on_both_sides() {
     finish(a, b).await;
 }
 
-/// Freezes a server while something is under way, until it is certain that its rhio waits for it.
+/// Freezes a server during a transfer, until a request of its rhio is pending.
 async fn paused(author: bool) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
     let proxy = S3Proxy::of(if author { &mut a } else { &mut b }).await;
@@ -240,7 +240,6 @@ async fn paused(author: bool) {
     } else {
         b.s3_mut().pause()
     }
-    // Its rhio waits for it.
     eventually!(SOON, "a request that is not answered", proxy.unanswered() > 0);
     if author {
         a.s3_mut().resume()
@@ -255,12 +254,12 @@ async fn paused(author: bool) {
 }
 
 #[tokio::test]
-async fn the_authors_s3_server_stands_still_for_a_while() {
+async fn the_authors_s3_server_freezes() {
     paused(true).await;
 }
 
 #[tokio::test]
-async fn the_subscribers_s3_server_stands_still_for_a_while() {
+async fn the_subscribers_s3_server_freezes() {
     paused(false).await;
 }
 
@@ -281,7 +280,7 @@ async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
         true => Fate::refusal(500, "InternalError"),
         false => Fate::Pass,
     });
-    // One that the first page would tell of, and one of the second page.
+    // One key from each page.
     for key in ["k0005", "k1015"] {
         delete(&a, "out", key).await;
     }
@@ -290,7 +289,7 @@ async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
     let before = listings();
     eventually!(SOON, "more listings", listings() > before + 3);
     assert_eq!(keys(&b, "inbox").await, all, "something is concluded from half a listing");
-    // What the first page tells of is heard all the same.
+    // Changes on the first page are still replicated.
     put(&a, "out", "a-new", "new").await;
     wait_for_object(&b, "inbox", "a-new", b"new").await;
     proxy.heal();
@@ -329,28 +328,28 @@ async fn a_delete_waits_while_a_second_process_has_stored_later_entries() {
     });
 }
 
-/// Documents in place of a listing, and what is said of each.
-fn no_listings() -> [(&'static str, String); 6] {
+/// Invalid listing responses, each with its expected error.
+fn invalid_listings() -> [(&'static str, String); 6] {
     let listing = |inside: &str| format!("<?xml version=\"1.0\"?><ListBucketResult>{inside}</ListBucketResult>");
     [
-        // The server holds back the rest and does not say how to get it.
+        // Truncated, with no way to continue.
         ("listing is truncated but has no continuation token", listing("<IsTruncated>true</IsTruncated>")),
         (
             "listing is truncated but has no continuation token",
             listing("<IsTruncated>true</IsTruncated><NextContinuationToken></NextContinuationToken>"),
         ),
-        // It is not said whether that is all.
+        // `IsTruncated` is missing.
         ("IsTruncated", listing("<Name>out</Name>")),
-        // No listing at all.
+        // Not a listing at all.
         ("waiting: ", "<html><body>Welcome to nginx!</body></html>".to_owned()),
         ("waiting: ", String::new()),
-        // A whole one, as of a disk that was not mounted.
+        // Complete but empty, as from an unmounted disk.
         ("bucket-lists-empty", listing("<IsTruncated>false</IsTruncated>")),
     ]
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_whole_listing_deletes_nothing() {
+async fn an_invalid_listing_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
     a.rhio.allow_event(LogEvent::waiting());
     let proxy = S3Proxy::of(&mut a).await;
@@ -359,39 +358,39 @@ async fn an_answer_that_is_no_whole_listing_deletes_nothing() {
     }
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["one", "three", "two"]).await;
-    for (number, (words, document)) in no_listings().into_iter().enumerate() {
+    for (number, (fragment, document)) in invalid_listings().into_iter().enumerate() {
         let (mark, seen) = (a.rhio.log_mark(), proxy.count(|asked| asked.is_listing()));
         proxy.set(move |asked| match asked.is_listing() {
             true => Fate::Answer(200, document.clone()),
             false => Fate::Pass,
         });
         // The status shows every failure at once; the log has the first five of a minute.
-        eventually!(SOON, format!("the publication to wait with '{words}'"), {
+        eventually!(SOON, format!("the publication to wait with '{fragment}'"), {
             let entry = a.rhio.get("/api/v1/publications").await.json()[0].clone();
             let state = entry["state"].as_str().unwrap_or_default();
             let state = format!("{state}: {} {}", entry["waits_for"], entry["code"]);
-            if state.starts_with("waiting: ") && state.contains(words) { Ok(()) } else { Err(entry) }
+            if state.starts_with("waiting: ") && state.contains(fragment) { Ok(()) } else { Err(entry) }
         });
         if number < 5 {
-            a.rhio.wait_for_text_after(mark, words, SOON).await;
+            a.rhio.wait_for_text_after(mark, fragment, SOON).await;
         }
         eventually!(SOON, "more listings", proxy.count(|asked| asked.is_listing()) > seen + 3);
-        // Another object's way through shows that the author had its chance to say deletes.
+        // Once another object has arrived, any delete would have been published too.
         proxy.heal();
         sync(&a, &b, &format!("round-{number}")).await;
         let here = keys(&b, "inbox").await;
-        assert!(["one", "three", "two"].iter().all(|key| here.iter().any(|k| k == key)), "{words}: {here:?}");
+        assert!(["one", "three", "two"].iter().all(|key| here.iter().any(|k| k == key)), "{fragment}: {here:?}");
     }
     delete(&a, "out", "two").await;
     wait_until_gone(&b, "inbox", "two").await;
     finish(a, b).await;
 }
 
-/// A small file system of its own. It goes when dropped, which must be after whoever uses it.
+/// A small file system, unmounted on drop. It must outlive its users.
 pub struct Mount(TempDir);
 
 impl Mount {
-    /// Needs the right to mount: there is no other way to a disk that is full and only the test's.
+    /// Needs permission to mount, which is the only way to get a private disk to fill.
     pub fn new(size: &str) -> Self {
         let folder = TempDir::with_prefix("rhio-full-").expect("a folder");
         let mut mount = Command::new("mount");
@@ -424,7 +423,7 @@ async fn a_folder_on_a_full_disk() {
     b.rhio.rewrite_config(|config| config.s3 = Some(S3Section::folder(disk.path())));
     start(&mut a, &mut b).await;
     let arrives = async |key: &str, bytes: &[u8]| {
-        // The bucket is on that disk, not where the others look.
+        // The bucket is on that disk, so the usual helpers cannot find it.
         let path: PathBuf = inbox.join(key);
         eventually!(SOON, format!("'{key}'"), std::fs::read(&path).is_ok_and(|found| found == bytes));
     };
@@ -433,7 +432,8 @@ async fn a_folder_on_a_full_disk() {
         assert!(line.message.contains("No space left on device"), "{}", line.message);
         assert!(!inbox.join(key).exists());
     };
-    // In parts, of which the last would fit, and in one request. What was written is given back, so that what fits arrives.
+    // One multipart upload whose last part would fit, and one single write. Failed writes free their space, so objects
+    // that fit still arrive.
     let (medium, large) = (content(1, 7 << 20), content(2, (9 << 20) + 3));
     for (key, bytes, fits) in [("large", &large, "one"), ("medium", &medium, "two")] {
         put(&a, "out", key, bytes.clone()).await;
@@ -452,7 +452,7 @@ async fn a_folder_on_a_full_disk() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_full_blobs_dir_at_the_author_is_named() {
+async fn a_full_blobs_dir_at_the_author_is_reported() {
     let disk = Mount::new("1m");
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     a.rhio.allow_event("blobs-dir");

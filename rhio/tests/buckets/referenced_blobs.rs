@@ -1,4 +1,4 @@
-//! A message names a blob, and it comes: into the bucket for imports of whoever reads the message.
+//! Blobs that a message references with `Rhio-Blob` are fetched into the subscriber's import bucket.
 
 use common::blob_peer::{Answer, Author, Blob, Manner, Then};
 use common::buckets::{
@@ -9,7 +9,7 @@ use common::{SOON, finish, publish, start, wait_for_records};
 use serde_json::Value;
 use testkit::{Cluster, Node, eventually};
 
-/// `b` reads messages of `a`, and no bucket. What they name goes into `b`'s bucket `landing`.
+/// `b` subscribes to messages of `a`, but to no bucket. Referenced blobs go into `b`'s bucket `landing`.
 async fn pair(source: Kind, destination: Kind) -> (Cluster, Cluster) {
     let (mut a, mut b) = linked(source, destination).await;
     tokio::join!(a.create_bucket("out"), b.create_bucket("landing"));
@@ -30,17 +30,17 @@ async fn name(a: &Cluster, content: &[u8]) -> String {
     hash
 }
 
-/// What apps at `b` were told, in order.
-async fn told(b: &Cluster) -> Vec<Value> {
+/// The blob events published at `b`, in order.
+async fn blob_events(b: &Cluster) -> Vec<Value> {
     let records = common::records(b, "EVENTS").await;
     records.iter().map(|record| serde_json::from_slice(&record.payload).expect("JSON")).collect()
 }
 
-/// Waits until apps are told of this outcome.
+/// Waits for a blob event with this outcome.
 async fn wait_for(b: &Cluster, hash: &str, outcome: &str) -> Value {
     let is_it = |event: &Value| event["hash"] == hash && event["outcome"] == outcome;
-    eventually!(SOON, format!("{outcome}: {hash}"), told(b).await.iter().any(is_it));
-    told(b).await.into_iter().find(is_it).expect("it was there a moment ago")
+    eventually!(SOON, format!("{outcome}: {hash}"), blob_events(b).await.iter().any(is_it));
+    blob_events(b).await.into_iter().find(is_it).expect("it was there a moment ago")
 }
 
 /// Waits until health lists exactly these codes.
@@ -53,7 +53,7 @@ async fn wait_for_problems(cluster: &Cluster, codes: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_blob_that_a_message_names_is_brought() {
+async fn a_referenced_blob_is_fetched() {
     for (source, destination) in [(Kind::S3, Kind::Folder), (Kind::Folder, Kind::S3)] {
         let (mut a, mut b) = pair(source, destination).await;
         start(&mut a, &mut b).await;
@@ -62,15 +62,16 @@ async fn a_blob_that_a_message_names_is_brought() {
             put(&a, "out", &format!("some/{len}"), bytes.clone()).await;
             let hash = name(&a, &bytes).await;
             let event = wait_for(&b, &hash, "stored").await;
-            assert!(get(&b, "landing", &hash).await == Some(bytes), "it is there when that is said");
+            assert!(get(&b, "landing", &hash).await == Some(bytes), "the blob is stored before its event");
             assert_eq!((&event["bucket"], &event["key"]), (&Value::from("landing"), &Value::from(hash.clone())));
             assert_eq!((event["size"].as_u64(), &event["subject"]), (Some(len as u64), &Value::from("s.blob")));
         }
-        // Once more: it is here.
+        // Reference a blob that is already stored.
         let hash = name(&a, &content(1, 1)).await;
         wait_for_records(&b, "S", 6).await;
-        eventually!(SOON, "it to be told again", {
-            told(&b).await.iter().filter(|event| event["hash"] == hash && event["outcome"] == "stored").count() == 2
+        eventually!(SOON, "a second event", {
+            blob_events(&b).await.iter().filter(|event| event["hash"] == hash && event["outcome"] == "stored").count()
+                == 2
         });
         assert_eq!(keys(&b, "landing").await.len(), 5);
         finish(a, b).await;
@@ -78,7 +79,7 @@ async fn a_blob_that_a_message_names_is_brought() {
 }
 
 #[tokio::test]
-async fn a_blob_that_nobody_has_yet_is_brought_when_somebody_has_it_also_after_a_crash() {
+async fn an_unavailable_blob_is_fetched_later_even_after_a_crash() {
     let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
     start(&mut a, &mut b).await;
     let bytes = content(7, 3 << 20);
@@ -93,9 +94,9 @@ async fn a_blob_that_nobody_has_yet_is_brought_when_somebody_has_it_also_after_a
     finish(a, b).await;
 }
 
-/// Killed in the moment in which the blob is noted, and while it is being stored.
+/// The node is killed when it records the reference, and while it stores the blob.
 #[tokio::test]
-async fn a_blob_that_was_named_comes_wherever_the_node_dies() {
+async fn a_referenced_blob_survives_each_crash_point() {
     for point in ["blob-noted", "import-begun", "import-stored"] {
         let (mut a, mut b) = pair(Kind::Folder, Kind::S3).await;
         b.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:1"));
@@ -115,7 +116,7 @@ async fn a_blob_that_was_named_comes_wherever_the_node_dies() {
 }
 
 #[tokio::test]
-async fn an_apps_object_under_the_name_of_a_blob_is_left_alone() {
+async fn a_foreign_object_under_a_blobs_key_is_left_alone() {
     for kind in [Kind::Folder, Kind::S3] {
         let (mut a, mut b) = pair(Kind::Folder, kind).await;
         start(&mut a, &mut b).await;
@@ -142,7 +143,7 @@ async fn an_apps_object_under_the_name_of_a_blob_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_blob_comes_although_a_node_lies_about_its_size() {
+async fn a_blob_arrives_although_a_peer_reports_a_wrong_size() {
     let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
     let mut c = cluster("c", Kind::Folder).await;
     c.create_bucket("out").await;
@@ -150,25 +151,25 @@ async fn a_blob_comes_although_a_node_lies_about_its_size() {
     testkit::link(&mut c, &mut b);
     b.create_bucket("copy").await;
     b.subscribe_bucket("out", "copy", &c);
-    // The message's author is asked first, and does not have it. Of the others the one with the highest key is.
-    let liar = loop {
-        let liar = Peer::beside(&b).await;
-        if liar.public_key() > c.rhio.public_key() {
-            break liar;
+    // The message's author is tried first, and lacks the blob. The peer with the highest key is next.
+    let faulty = loop {
+        let faulty = Peer::beside(&b).await;
+        if faulty.public_key() > c.rhio.public_key() {
+            break faulty;
         }
     };
-    b.rhio.rewrite_config(|config| config.nodes.push(Node { endpoints: Vec::new(), ..liar.as_node() }));
+    b.rhio.rewrite_config(|config| config.nodes.push(Node { endpoints: Vec::new(), ..faulty.as_node() }));
     let bytes = content(3, 200_000);
     put(&c, "out", "x", bytes.clone()).await;
     tokio::join!(a.start(), b.start(), c.start());
     wait_for_object(&b, "copy", "x", &bytes).await;
-    // One byte more: only the end shows it.
+    // One byte too many, which is detected only at the end.
     let lie: Manner = Box::new(|_, response| {
         response[0] ^= 1;
         Then::End
     });
     let blobs = vec![(Blob::new(bytes.clone()).await, lie)];
-    tokio::spawn(Author::new(Answer::new(Vec::new(), Vec::new()), blobs).serve(liar.dial(&b).await));
+    tokio::spawn(Author::new(Answer::new(Vec::new(), Vec::new()), blobs).serve(faulty.dial(&b).await));
     let hash = name(&a, &bytes).await;
     wait_for(&b, &hash, "stored").await;
     wait_for_object(&b, "landing", &hash, &bytes).await;
@@ -176,7 +177,7 @@ async fn a_blob_comes_although_a_node_lies_about_its_size() {
 }
 
 #[tokio::test]
-async fn a_blob_of_a_bucket_that_a_node_may_not_read_does_not_come() {
+async fn a_blob_in_a_forbidden_bucket_is_not_fetched() {
     let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
     a.rhio.set_env("RHIO_PUBLISH__S3_BUCKETS", r#"[{"bucket": "out", "allow": []}]"#);
     start(&mut a, &mut b).await;
@@ -187,7 +188,7 @@ async fn a_blob_of_a_bucket_that_a_node_may_not_read_does_not_come() {
     let event = wait_for(&b, &hash, "waiting").await;
     assert!(event["reason"].as_str().is_some_and(|reason| reason.contains("may read")), "{event}");
     assert_eq!(keys(&b, "landing").await, Vec::<String>::new());
-    // What is no name of a blob is a message like any other.
+    // A message with an invalid blob hash is replicated like any other.
     publish(&a, "s.x", &[("Rhio-Blob", "nothing")], "x").await;
     wait_for_records(&b, "S", 2).await;
     assert_eq!(lines_with(&b, "blob_stored"), 0);
@@ -293,7 +294,8 @@ async fn a_named_blob_that_is_stored_again_deliberately_is_published() {
         std::fs::write(&path, &imported).expect("it is written");
         assert_eq!(ask(&b, "rhio.import", &path.display().to_string()).await.as_ref(), Ok(&hashes[0]));
         wait_for_object(&c, "copy", &hashes[0], &imported).await;
-        // In a folder that can't be told from a restored backup. On S3 the ETag stays, and times have whole seconds.
+        // In a folder, this is indistinguishable from a restored backup. On S3 the ETag stays, and times have whole
+        // seconds.
         if kind == Kind::S3 {
             eventually!(SOON, "the app's copy to be published", {
                 put(&b, "landing", &hashes[1], rewritten.clone()).await;
