@@ -1,4 +1,4 @@
-//! The state stream stays bounded: what the streams no longer hold is pruned, on both sides.
+//! The state stream stays bounded: both sides prune operations whose messages are gone.
 
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -23,7 +23,7 @@ async fn pruning_pair(settings: [Value; 2]) -> (Cluster, Cluster) {
     (a, b)
 }
 
-/// So many messages, whatever their subjects.
+/// Stream settings that keep the last 50 messages, of any subject.
 fn latest() -> Value {
     json!({ "max_msgs": 50 })
 }
@@ -47,7 +47,7 @@ async fn state_stays_bounded_on_both_sides() {
             if (1..=most).contains(&count) { Ok(()) } else { Err(format!("{count} operations are left")) }
         });
     }
-    // What is left is enough to go on, for both.
+    // Both sides can resume from what is left.
     a.rhio.kill();
     b.rhio.kill();
     tokio::join!(a.start(), b.start());
@@ -63,7 +63,7 @@ async fn state_stays_bounded_on_both_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_come_one_by_one_are_committed_together() {
+async fn single_messages_are_committed_in_batches() {
     let (mut a, mut b) = pruning_pair([json!({}), json!({})]).await;
     tokio::join!(a.start(), b.start());
     let mut publisher = a.publisher(&["s.a"]).await;
@@ -77,13 +77,14 @@ async fn messages_that_come_one_by_one_are_committed_together() {
         operations(&b).await.last().is_some_and(|last| last.after().items == 1001)
     });
     let commits = read_stream(&b.client().await, "RHIO", "$RHIO.*.ops.>").await.expect("the state stream").len();
-    // One in 10 ms, and one whenever 32 operations wait.
+    // One commit per 10 ms, and one whenever 32 operations are pending.
     let most = begun.elapsed().as_millis() as usize / 10 + 40;
     assert!(commits <= most, "{commits} commits instead of {most} at most");
 }
 
-/// One key is put once, another one all the time. The state must not tell of more than a part of that, `left` at the subscriber.
-async fn stays_bounded_beside_a_still_key(settings: [Value; 2], left: usize) {
+/// One key is put once, another continuously. The state may cover only a part of those writes: `left` at the
+/// subscriber.
+async fn stays_bounded_with_a_static_key(settings: [Value; 2], left: usize) {
     let (mut a, mut b) = pruning_pair(settings).await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.set_env("RHIO_TEST_FEW_RECORDS", "50");
@@ -110,7 +111,7 @@ async fn stays_bounded_beside_a_still_key(settings: [Value; 2], left: usize) {
             if (1..=left).contains(&count) { Ok(()) } else { Err(format!("{count} operations are left")) }
         });
     }
-    // What was replaced before it could be fetched does not come. Everything else comes once.
+    // Values that were replaced before they were fetched are skipped. All others arrive once.
     let report = a.check("S", "s.>", &b, "S").await.against(&all).await.expect("the stream is there");
     assert!(report.is_clean_so_far(), "{report}");
     assert_no_fork(&[&a, &b]).await;
@@ -120,12 +121,12 @@ async fn stays_bounded_beside_a_still_key(settings: [Value; 2], left: usize) {
 async fn state_stays_bounded_beside_a_key_that_never_changes() {
     let newest = || json!({ "max_msgs_per_subject": 1 });
     // The subscriber keeps the author's last log beside the present one.
-    let at_author = stays_bounded_beside_a_still_key([newest(), json!({})], 700);
-    let at_subscriber = stays_bounded_beside_a_still_key([latest(), newest()], 60);
+    let at_author = stays_bounded_with_a_static_key([newest(), json!({})], 700);
+    let at_subscriber = stays_bounded_with_a_static_key([latest(), newest()], 60);
     tokio::join!(at_author, at_subscriber);
 }
 
-/// Dies while it prunes.
+/// Crashes one side while it prunes.
 async fn dies_pruning(publisher_dies: bool, n: u64) {
     let (mut a, mut b) = pruning_pair([latest(), latest()]).await;
     let victim = if publisher_dies { &mut a } else { &mut b };
@@ -152,6 +153,6 @@ async fn dies_pruning(publisher_dies: bool, n: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dying_while_pruning_does_no_harm() {
+async fn a_crash_while_pruning_is_harmless() {
     tokio::join!(dies_pruning(true, 1), dies_pruning(true, 2), dies_pruning(false, 1), dies_pruning(false, 2));
 }

@@ -1,4 +1,4 @@
-//! Processes die at chosen points and at random; nothing is lost, nothing comes twice, and the order holds.
+//! Crashes at fail points and at random must not lose, duplicate or reorder anything.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,4 +1,4 @@
-//! A process dies between two steps of the invariant, and comes back.
+//! Crashes at each fail point of message replication, and recovery from them.
 
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ enum Side {
 
 use Side::{Publisher, Subscriber};
 
-/// Dies when it passes `name` for the `n`-th time, while messages flow.
+/// Aborts at the `n`-th hit of fail point `name`, while messages flow.
 async fn dies_at(side: Side, name: &str, n: u64) {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     let mut publisher = a.publisher(&["s.a", "s.b.c"]).await.sizes(20..=3000);
-    // Some history, so that catching up is crashed too.
+    // Some history, so that crashes also hit the catch-up.
     publisher.publish(40).await;
     let running = publisher.run(250);
     let doomed = |cluster: &mut Cluster| cluster.rhio.set_env("RHIO_FAILPOINTS", &format!("{name}:{n}"));
@@ -43,7 +43,7 @@ async fn dies_at(side: Side, name: &str, n: u64) {
     settle(&a, &b, "S").await;
 }
 
-/// Several times at once: mostly they wait.
+/// Runs the cases concurrently, because they mostly wait.
 async fn dies_at_each(side: Side, name: &str, times: &[u64]) {
     join_all(times.iter().map(|n| dies_at(side, name, *n))).await;
 }
@@ -59,23 +59,23 @@ macro_rules! points {
 
 points! {
     publisher_dies_after_a_log_was_described: Publisher at "log-described" [1];
-    publisher_dies_after_the_server_was_noted: Publisher at "server-noted" [1];
-    publisher_dies_after_a_charter_was_signed: Publisher at "charter-signed" [1];
+    publisher_dies_after_the_server_was_recorded: Publisher at "server-noted" [1];
+    publisher_dies_after_a_forwarding_grant_was_signed: Publisher at "charter-signed" [1];
     publisher_dies_after_an_operation_was_stored: Publisher at "operation-stored" [1, 2, 7];
     publisher_dies_after_an_operation_was_released: Publisher at "operation-released" [1, 2, 7];
     publisher_dies_after_an_operation_was_sent: Publisher at "operation-sent" [1, 2, 7];
-    publisher_dies_after_it_heard_of_progress: Publisher at "applied-heard" [1, 2, 7];
-    subscriber_dies_after_it_noted_the_log: Subscriber at "descriptor-stored" [1];
+    publisher_dies_after_it_received_progress: Publisher at "applied-heard" [1, 2, 7];
+    subscriber_dies_after_it_recorded_the_log: Subscriber at "descriptor-stored" [1];
     subscriber_dies_after_a_record_was_sent: Subscriber at "record-published" [1, 2, 7, 45];
     subscriber_dies_after_records_were_acknowledged: Subscriber at "records-acknowledged" [1, 2, 7];
     subscriber_dies_after_a_commit_was_sent: Subscriber at "commit-sent" [1, 2, 7];
     subscriber_dies_after_a_commit_was_stored: Subscriber at "commit-stored" [1, 2, 7];
-    subscriber_dies_after_it_told_of_progress: Subscriber at "applied-sent" [1, 2, 7];
+    subscriber_dies_after_it_reported_progress: Subscriber at "applied-sent" [1, 2, 7];
 }
 
-/// What a crash left behind is in disorder; the process dies again while it puts that right.
+/// A crash leaves messages out of order, and the process crashes again during the repair.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn subscriber_dies_while_it_takes_out_what_is_out_of_place() {
+async fn subscriber_dies_while_removing_misordered_messages() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     b.rhio.allow_event("messages_reordering");
@@ -85,7 +85,7 @@ async fn subscriber_dies_while_it_takes_out_what_is_out_of_place() {
     a.start().await;
     b.rhio.spawn().expect("the subscriber starts");
     b.rhio.wait_exit(Duration::from_secs(30)).await.expect("it dies");
-    // As if one in the middle had been refused while the later ones were taken.
+    // As if a message in the middle had been rejected, and the later ones stored.
     let stream = common::stream(&b, "S").await;
     let before = stream.cached_info().state.messages;
     assert!(before > 2, "{before} records were written");
@@ -96,13 +96,13 @@ async fn subscriber_dies_while_it_takes_out_what_is_out_of_place() {
     b.rhio.remove_env("RHIO_FAILPOINTS");
     b.start().await;
     publisher.publish(20).await;
-    // What is there is in disorder until it is taken out.
+    // The stream is out of order until those messages are removed.
     let check = a.check("S", "s.>", &b, "S").await;
     testkit::eventually!(Duration::from_secs(20), "order", check.now().await.is_ok_and(|report| report.is_clean()));
     settle(&a, &b, "S").await;
 }
 
-/// Dies again and again at the same place, at every start.
+/// Crashes at the same fail point on every start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscriber_dies_at_every_start() {
     let (mut a, mut b) = replicating_pair().await;

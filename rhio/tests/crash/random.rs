@@ -1,6 +1,6 @@
-//! Everything dies at random while messages flow in both directions, into one stream on each side.
+//! Random crashes while messages flow in both directions, into one stream on each side.
 //!
-//! `RHIO_CRASH_SECONDS` makes it longer (`make soak SECONDS=600`), `RHIO_CRASH_SEED` makes the same choices again.
+//! `RHIO_CRASH_SECONDS` sets the length (`make soak SECONDS=600`), and `RHIO_CRASH_SEED` repeats the random choices.
 
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,7 @@ impl World {
         self.down.push((part, fault, Instant::now() + length));
     }
 
-    /// Brings back what has been down long enough.
+    /// Restores the components that have been down long enough.
     async fn recover(&mut self, all: bool) {
         let (due, later) = self.down.drain(..).partition(|(_, _, until)| all || *until <= Instant::now());
         self.down = later;
@@ -98,7 +98,7 @@ async fn linked_world() -> World {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_dies_at_random_and_nothing_is_lost_or_comes_twice() {
+async fn random_crashes_lose_and_duplicate_nothing() {
     let seconds = number("RHIO_CRASH_SECONDS").unwrap_or(25);
     let seed = number("RHIO_CRASH_SEED").unwrap_or_else(common::dice::fresh);
     println!("RHIO_CRASH_SEED={seed} RHIO_CRASH_SECONDS={seconds}");
@@ -132,9 +132,9 @@ async fn everything_dies_at_random_and_nothing_is_lost_or_comes_twice() {
     assert_no_fork(&[a, b]).await;
 }
 
-/// Longer than the duplicate window of the local stream, which therefore covers nothing.
+/// The outage outlasts the destination's duplicate window, so NATS deduplicates nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn subscriber_is_killed_with_messages_under_way_to_a_server_that_stands_still() {
+async fn subscriber_is_killed_with_writes_in_flight_to_a_frozen_server() {
     let (mut a, mut b) = pair().await;
     let settings = serde_json::json!({ "duplicate_window": 100_000_000 });
     create_stream(&b.client().await, "D", &["d.>"], settings).await.expect("the stream is created");
@@ -156,7 +156,7 @@ async fn subscriber_is_killed_with_messages_under_way_to_a_server_that_stands_st
         tokio::time::sleep(Duration::from_millis(down)).await;
         b.rhio.spawn().expect("it starts");
         if round % 2 == 0 {
-            // It has begun to connect when the server answers again.
+            // It is connecting when the server resumes.
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         b.nats.resume();
@@ -164,7 +164,7 @@ async fn subscriber_is_killed_with_messages_under_way_to_a_server_that_stands_st
         let report = check.until_clean(Duration::from_secs(30)).await;
         assert_eq!(report.arrived as u64, publisher.sent(), "round {round}");
     }
-    // Time for what must not come.
+    // Leave time for a duplicate to arrive.
     tokio::time::sleep(Duration::from_millis(300)).await;
     check.now().await.expect("both are there").assert_clean();
     assert_no_fork(&[&a, &b]).await;
@@ -177,7 +177,7 @@ async fn servers_are_killed_again_and_again_under_load() {
     let running = a.publisher(&["s.a"]).await.run(1000);
     tokio::join!(a.start(), b.start());
     for round in 0..6 {
-        // Half a second of work between two deaths.
+        // Half a second of work between two kills.
         tokio::time::sleep(Duration::from_millis(500)).await;
         let nats = if round % 2 == 0 { &mut b.nats } else { &mut a.nats };
         nats.kill();

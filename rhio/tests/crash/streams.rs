@@ -1,4 +1,4 @@
-//! Streams that are deleted and created again, and streams that drop what is acknowledged, with crashes in between.
+//! Recreated streams, work queues and interest streams, with crashes in between.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use crate::support::{SETTLED, assert_no_fork, expect_crashes, goes_on, settle_commits};
 use common::{delete_stream, die_before_the_commit, publish, records, replicating_pair, update_stream};
 
-/// Who is down while the source stream is deleted and created again.
+/// Which node is down while the source stream is recreated.
 #[derive(Clone, Copy, Debug)]
 enum Down {
-    Nobody,
+    Neither,
     Publisher,
     Subscriber,
     Both,
@@ -38,7 +38,7 @@ async fn source_is_created_again(down: Down) {
     }
     delete_stream(&a, "S").await;
     a.create_stream("S", &["s.>"]).await;
-    // More than before at once, so that the new stream's numbers pass the old one's.
+    // More messages than before, so that the new stream's sequence passes the old one's.
     publisher.publish(500).await;
     for cluster in [&mut a, &mut b] {
         if !cluster.rhio.is_running() {
@@ -48,7 +48,7 @@ async fn source_is_created_again(down: Down) {
     publisher.publish(20).await;
     let check = a.check("S", "s.>", &b, "S").await;
     let _ = check.until_clean_against(&publisher.acknowledged, SETTLED).await;
-    // And a crash later, when only commits tell.
+    // Another crash, after which only the commits show the position.
     b.rhio.kill();
     a.rhio.kill();
     a.start().await;
@@ -59,12 +59,12 @@ async fn source_is_created_again(down: Down) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_stream_that_is_deleted_and_created_again_is_another_one() {
-    join_all([Down::Nobody, Down::Publisher, Down::Subscriber, Down::Both].map(source_is_created_again)).await;
+async fn a_recreated_source_is_a_new_stream() {
+    join_all([Down::Neither, Down::Publisher, Down::Subscriber, Down::Both].map(source_is_created_again)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_stream_that_is_created_again_while_messages_flow_is_filled_from_the_beginning() {
+async fn a_destination_recreated_under_load_is_refilled() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     let running = a.publisher(&["s.a"]).await.run(300);
@@ -99,7 +99,7 @@ async fn queue(retention: &str, victim: &str, point: &str) {
     cluster.rhio.set_env("RHIO_FAILPOINTS", point);
     let mut publisher = a.publisher(&["s.a"]).await;
     if retention == "interest" {
-        // Nobody is interested before the publisher's consumer is there.
+        // The stream has no interest until the publisher's consumer exists.
         a.rhio.spawn().expect("it starts");
         let stream = common::stream(&a, "S").await;
         eventually!(SETTLED, "the consumer", stream.get_info().await.is_ok_and(|info| info.state.consumer_count > 0));
@@ -127,7 +127,7 @@ async fn queue(retention: &str, victim: &str, point: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_work_queue_is_emptied_into_the_subscriber_whoever_dies() {
+async fn a_work_queue_drains_despite_crashes() {
     join_all([
         queue("workqueue", "a", "operation-stored:2"),
         queue("workqueue", "a", "queue-acknowledged:5"),
@@ -138,7 +138,7 @@ async fn a_work_queue_is_emptied_into_the_subscriber_whoever_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interest_stream_is_emptied_into_the_subscriber_whoever_dies() {
+async fn an_interest_stream_drains_despite_crashes() {
     join_all([
         queue("interest", "a", "operation-stored:3"),
         queue("interest", "a", "queue-acknowledged:5"),
@@ -148,7 +148,7 @@ async fn an_interest_stream_is_emptied_into_the_subscriber_whoever_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_stream_that_keeps_few_messages_gets_none_again_after_a_crash() {
+async fn a_bounded_destination_gets_no_duplicates_after_a_crash() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     update_stream(&b, "S", json!({"max_msgs": 100})).await;
@@ -163,7 +163,7 @@ async fn a_local_stream_that_keeps_few_messages_gets_none_again_after_a_crash() 
     assert_eq!(last, 1001, "each was stored once");
 }
 
-/// Nobody has it durably, so nothing may leave the queue.
+/// No subscriber has stored the messages durably, so none may leave the queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_work_queue_keeps_what_no_subscriber_has_durably() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
@@ -180,13 +180,13 @@ async fn a_work_queue_keeps_what_no_subscriber_has_durably() {
     b.rhio.spawn().expect("it starts");
     b.rhio.wait_exit(Duration::from_secs(30)).await.expect("it dies");
     assert!(b.stream_len("S").await > 0, "records were written");
-    // Time for an acknowledgement that must not come.
+    // Leave time for a premature ack.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(a.stream_len("S").await, 100);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_work_queue_gets_each_message_once_although_the_subscriber_dies() {
+async fn a_destination_queue_gets_each_message_once_across_crashes() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     delete_stream(&b, "S").await;
@@ -203,9 +203,9 @@ async fn a_local_work_queue_gets_each_message_once_although_the_subscriber_dies(
     }
     b.rhio.remove_env("RHIO_FAILPOINTS");
     b.start().await;
-    // The last one says that whatever could come twice has come.
+    // Any duplicate would arrive before this last message.
     publisher.publish(1).await;
-    // A queue can't be read without taking from it, so it is emptied by hand.
+    // A work queue cannot be read without consuming it, so it is emptied by hand.
     let stream = eventually!(
         SETTLED,
         "everything to arrive",
@@ -226,7 +226,7 @@ async fn a_local_work_queue_gets_each_message_once_although_the_subscriber_dies(
     assert_eq!(bodies, expected);
 }
 
-/// A worker that takes everything out of stream S as it comes. Gives what that was.
+/// A worker that consumes stream S continuously. Returns the payloads that it has received.
 async fn work(cluster: &Cluster) -> watch::Receiver<HashSet<Bytes>> {
     let config = pull::Config {
         durable_name: Some("worker".into()),
@@ -248,7 +248,7 @@ async fn work(cluster: &Cluster) -> watch::Receiver<HashSet<Bytes>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_local_work_queue_gets_each_message_once_although_either_side_is_started_again() {
+async fn a_destination_queue_gets_each_message_once_across_restarts() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     delete_stream(&b, "S").await;

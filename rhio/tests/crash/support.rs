@@ -1,4 +1,4 @@
-//! What crash tests and power cuts share.
+//! Helpers of the crash and power cut tests.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use testkit::{Cluster, LogEvent};
 /// How long everything may take to arrive after the last crash.
 pub const SETTLED: Duration = Duration::from_secs(40);
 
-/// What a node may say when others crash around it. Everything else that is loud fails a test.
+/// Log events that crashes may cause. Any other warning or error fails the test.
 const EXPECTED: &[LogEvent<'static>] = &[
     LogEvent::code("peer_connect_failed"),
     LogEvent::code("peer-not-connected"),
@@ -20,7 +20,7 @@ const EXPECTED: &[LogEvent<'static>] = &[
     LogEvent::code("author-publishes-nothing"),
     LogEvent::containing("lost the connection to the destination NATS server"),
     LogEvent::code("nats_disconnected"),
-    // A reader was down for as long as the publisher waits for it.
+    // A subscriber was down for longer than the publisher waits for it.
     LogEvent::code("log_restarted_unconfirmed"),
     LogEvent::code("nats_connect_failed"),
     LogEvent::code("background_task_failed"),
@@ -28,7 +28,7 @@ const EXPECTED: &[LogEvent<'static>] = &[
     LogEvent::startup_retry(),
 ];
 
-/// Lets both nodes say what crashes make them say.
+/// Allows those events on both nodes.
 pub fn expect_crashes(clusters: [&mut Cluster; 2]) {
     for cluster in clusters {
         cluster.rhio.allow_events(EXPECTED.iter().copied());
@@ -46,7 +46,7 @@ pub async fn operations(cluster: &Cluster) -> Vec<Operation> {
     operations
 }
 
-/// Fails the test when two different operations have one name: the log was forked.
+/// Asserts that no two different operations have the same position in a log.
 pub async fn assert_no_fork(clusters: &[&Cluster]) {
     let mut seen = HashMap::new();
     for cluster in clusters {
@@ -58,7 +58,7 @@ pub async fn assert_no_fork(clusters: &[&Cluster]) {
     }
 }
 
-/// Waits until new messages arrive: whoever was away is back, and has more to do than to catch up.
+/// Waits until new messages arrive, which shows that both nodes are back and past the catch-up.
 pub async fn goes_on(to: &Cluster) {
     let stream = common::stream(to, "S").await;
     let before = stream.cached_info().state.last_sequence;
@@ -68,22 +68,22 @@ pub async fn goes_on(to: &Cluster) {
     });
 }
 
-/// Waits until everything arrived, looks once more after a while, and looks for forks.
+/// Waits until everything has arrived, checks again after a delay, and checks for forks.
 pub async fn settle(a: &Cluster, b: &Cluster, stream: &str) {
     let check = a.check(stream, "s.>", b, stream).await;
     let _ = check.until_clean(SETTLED).await;
-    // Time for what must not come.
+    // Leave time for a duplicate to arrive.
     tokio::time::sleep(Duration::from_millis(300)).await;
     check.now().await.expect("both streams are there").assert_clean();
     assert_no_fork(&[a, b]).await;
 }
 
-/// The same with all that was ever acknowledged, for a source that lost some of it.
+/// Like [`settle`], against all acknowledged messages, for a source that lost some.
 pub async fn settle_against(a: &Cluster, b: &Cluster, publisher: &Publisher) {
     assert!(publisher.uncertain.is_empty(), "the source took everything");
     let check = a.check("S", "s.>", b, "S").await;
     let _ = check.until_clean_against(&publisher.acknowledged, SETTLED).await;
-    // Time for what must not come.
+    // Leave time for a duplicate to arrive.
     tokio::time::sleep(Duration::from_millis(300)).await;
     check.against(&publisher.acknowledged).await.expect("the stream is there").assert_clean();
     assert_no_fork(&[a, b]).await;

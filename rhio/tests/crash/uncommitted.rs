@@ -165,7 +165,7 @@ async fn a_purge_while_checkpoints_are_refused_repeats_no_message() {
     send(&a, &["1"]).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 1).await;
-    // Filler takes whatever room is left or freed.
+    // Filler takes any space that is left or freed.
     let limit = b.stream_len("RHIO").await + 20;
     update_stream(&b, "RHIO", json!({"max_msgs": limit, "discard": "new"})).await;
     let context = async_nats::jetstream::new(b.client().await);

@@ -1,4 +1,5 @@
-//! Servers that do not keep what they are sent, and say that they do. What lands is what the author has, or nothing.
+//! S3 servers that acknowledge writes which they did not store correctly. The destination ends up with the author's
+//! content or none.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,10 +12,10 @@ use common::{SOON, start};
 
 /// Bytes of a large object: six parts.
 const LARGE: usize = 5 * PART + 99;
-/// What is said when a bucket does not have what it confirmed.
+/// The error for an acknowledged write that was not stored.
 const NOT_KEPT: &str = "the bucket did not store the data it acknowledged";
 
-/// The first request of a kind meets a fate, all others pass.
+/// Applies `fate` to the first matching request. All others pass.
 fn first(which: impl Fn(&Asked) -> bool + Send + 'static, fate: Fate) -> impl Fn(&Asked) -> Fate + Send + 'static {
     let met = AtomicBool::new(false);
     move |asked| match which(asked) && !met.swap(true, Ordering::SeqCst) {
@@ -23,7 +24,7 @@ fn first(which: impl Fn(&Asked) -> bool + Send + 'static, fate: Fate) -> impl Fn
     }
 }
 
-/// Kills the subscriber, several times, while parts of an object have come half; the server does `rest` with those.
+/// Kills the subscriber several times while parts are half uploaded. `rest` is what the server does with those.
 async fn killed_in_mid_part(a: &mut Cluster, b: &mut Cluster, proxy: &S3Proxy, rest: Rest) {
     for (round, number) in [2, 4, 6].into_iter().enumerate() {
         proxy.set(move |asked| match asked.part() {
@@ -34,7 +35,7 @@ async fn killed_in_mid_part(a: &mut Cluster, b: &mut Cluster, proxy: &S3Proxy, r
             0 => start(a, b).await,
             _ => b.start().await,
         }
-        // Four are under way at once, and another one begins when one is confirmed and noted.
+        // Four parts are in flight. The next starts when one is acknowledged and checkpointed.
         eventually!(SOON, "parts to be stuck", proxy.stuck() == (7 - number as usize).min(4));
         b.rhio.kill();
         eventually!(SOON, "the server to be done with it", proxy.stuck() == 0);
@@ -47,7 +48,7 @@ async fn killed_in_mid_part(a: &mut Cluster, b: &mut Cluster, proxy: &S3Proxy, r
     assert!(proxy.count(|asked| asked.is_reading("large")) >= 1, "what was broken off is read once");
 }
 
-async fn keeps_what_broke_off(other: Other) {
+async fn keeps_interrupted_parts(other: Other) {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
     let proxy = S3Proxy::of(&mut b).await;
@@ -58,18 +59,18 @@ async fn keeps_what_broke_off(other: Other) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_fills_up_parts_that_broke_off_with_zeros() {
-    keeps_what_broke_off(Other::Zeros).await;
+async fn a_server_pads_interrupted_parts_with_zeros() {
+    keeps_interrupted_parts(Other::Zeros).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_keeps_parts_that_broke_off_as_they_came() {
-    keeps_what_broke_off(Other::Short).await;
+async fn a_server_keeps_truncated_parts() {
+    keeps_interrupted_parts(Other::Short).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_has_something_older_for_parts_that_broke_off() {
-    keeps_what_broke_off(Other::Old).await;
+async fn a_server_keeps_stale_data_for_interrupted_parts() {
+    keeps_interrupted_parts(Other::Old).await;
 }
 
 /// A subscriber on this server is killed in the middle of parts.
@@ -100,11 +101,11 @@ async fn the_subscriber_dies_in_mid_part_on_minio() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs versitygw: make test-all"]
-async fn the_subscriber_dies_in_mid_part_where_versions_prove_nothing() {
+async fn the_subscriber_dies_in_mid_part_with_opaque_etags() {
     killed_on(&ObjectServer::versity(&["--data-integrity-etag"]).await).await;
 }
 
-/// Two clusters; the subscriber's server lies once. All the same everything arrives as it is.
+/// The subscriber's server misbehaves once. Everything must still arrive intact.
 async fn lies_once(which: impl Fn(&Asked) -> bool + Send + 'static, fate: Fate) -> (Cluster, Cluster, S3Proxy) {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
@@ -126,8 +127,8 @@ fn small(asked: &Asked) -> bool {
     asked.is_write() && asked.path.ends_with("/small")
 }
 
-/// The same, and it is said.
-async fn lies_and_is_found_out(which: fn(&Asked) -> bool, fate: Fate) {
+/// Like [`lies_once`], and asserts that the fault is reported.
+async fn lies_and_is_detected(which: fn(&Asked) -> bool, fate: Fate) {
     let (_a, b, _proxy) = lies_once(which, fate).await;
     let line = b.rhio.wait_for_text(NOT_KEPT, SOON).await;
     assert!(
@@ -138,35 +139,35 @@ async fn lies_and_is_found_out(which: fn(&Asked) -> bool, fate: Fate) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_keeps_a_part_broken() {
+async fn a_server_corrupts_a_part() {
     for other in [Other::Zeros, Other::Short, Other::Old] {
-        lies_and_is_found_out(second_part, Fate::Keep(other)).await;
+        lies_and_is_detected(second_part, Fate::Keep(other)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_keeps_an_object_broken() {
+async fn a_server_corrupts_an_object() {
     for other in [Other::Zeros, Other::Short, Other::Old] {
-        lies_and_is_found_out(small, Fate::Keep(other)).await;
+        lies_and_is_detected(small, Fate::Keep(other)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_loses_a_part_after_it_confirmed_it() {
-    lies_and_is_found_out(second_part, Fate::Lose).await;
+    lies_and_is_detected(second_part, Fate::Lose).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_confirms_a_completion_that_does_not_happen() {
     let document = "<CompleteMultipartUploadResult><ETag>&quot;0123&quot;</ETag></CompleteMultipartUploadResult>";
-    lies_and_is_found_out(Asked::is_completion, Fate::Answer(200, document.to_owned())).await;
+    lies_and_is_detected(Asked::is_completion, Fate::Answer(200, document.to_owned())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_completes_and_does_not_confirm() {
     let (_a, _b, proxy) = lies_once(Asked::is_completion, Fate::Mute).await;
-    // It is there as soon as it is completed, and read only then.
-    eventually!(SOON, "what nobody confirmed to be read once", proxy.count(|asked| asked.is_reading("large")) >= 1);
+    // The object is visible once it is completed, and is read back only afterwards.
+    eventually!(SOON, "the unconfirmed write to be read back", proxy.count(|asked| asked.is_reading("large")) >= 1);
     assert_eq!(proxy.count(|asked| asked.part().is_some()), 3, "and not sent again");
 }
 
@@ -178,12 +179,12 @@ async fn a_server_completes_twice() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_stores_and_does_not_confirm() {
     let (_a, _b, proxy) = lies_once(small, Fate::Mute).await;
-    // It is there as soon as it is stored, and read only then.
-    eventually!(SOON, "what nobody confirmed to be read once", proxy.count(|asked| asked.is_reading("small")) >= 1);
+    // The object is visible once it is stored, and is read back only afterwards.
+    eventually!(SOON, "the unconfirmed write to be read back", proxy.count(|asked| asked.is_reading("small")) >= 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_checksums_prove_is_not_read() {
+async fn objects_verified_by_checksum_are_not_read_back() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     // A delta transfer would sample the replaced object.
     b.rhio.rewrite_config(|config| config.subscribe_bucket_options.push((0, "delta: false".into())));
@@ -196,15 +197,15 @@ async fn what_checksums_prove_is_not_read() {
     source.settle(&b).await;
     assert!(get(&b, "inbox", "large").await == Some(content(7, LARGE)));
     assert_eq!(proxy.count(|asked| asked.part().is_some()), 6);
-    // Nor is it read to see whose it is before it is replaced.
+    // Nor is it read to check its ownership before an overwrite.
     source.put(&a, "large", 9, 2 * PART + 99).await;
     source.settle(&b).await;
     assert_eq!(proxy.count(|asked| asked.is_reading("large") || asked.is_reading("small")), 0);
 }
 
-/// Not every server keeps to conditions then.
+/// Not every server honours conditions on a completion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_app_has_put_there_during_an_upload_is_found_before_that_is_completed() {
+async fn a_foreign_write_during_an_upload_is_detected_before_completion() {
     const LEFT_ALONE: &str = "object-key-taken";
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
@@ -213,7 +214,7 @@ async fn what_an_app_has_put_there_during_an_upload_is_found_before_that_is_comp
     proxy.set(|asked| if second_part(asked) { Fate::Hold } else { Fate::Pass });
     put(&a, "out", "large", content(7, 2 * PART + 99)).await;
     start(&mut a, &mut b).await;
-    eventually!(SOON, "the upload to be under way", proxy.count(second_part) > 0);
+    eventually!(SOON, "the upload to be in flight", proxy.count(second_part) > 0);
     put(&b, "inbox", "large", "an app's").await;
     proxy.heal();
     b.rhio.wait_for_event(LEFT_ALONE, SOON).await;
@@ -222,9 +223,9 @@ async fn what_an_app_has_put_there_during_an_upload_is_found_before_that_is_comp
     nothing_is_noted(&b).await;
 }
 
-/// It stays, so it must be what the author had.
+/// The replica stays, so it must match what the author had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_became_of_an_upload_is_checked_and_told_although_its_author_deletes_it_meanwhile() {
+async fn an_upload_is_verified_and_announced_despite_a_concurrent_delete() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     expect_crashes([&mut a, &mut b]);
     let proxy = S3Proxy::of(&mut b).await;
@@ -236,21 +237,21 @@ async fn what_became_of_an_upload_is_checked_and_told_although_its_author_delete
     b.rhio.spawn().expect("the subscriber starts");
     b.rhio.wait_exit(SETTLED).await.expect("it dies");
     b.rhio.remove_env("RHIO_FAILPOINTS");
-    let heard = Heard::at(&b).await;
+    let events = Heard::at(&b).await;
     b.start().await;
     eventually!(SOON, "it to be read", proxy.count(|asked| asked.is_reading("large")) > 0);
     delete(&a, "out", "large").await;
-    eventually!(SOON, "the delete to be heard of", {
+    eventually!(SOON, "the delete to be received", {
         let blobs = b.rhio.get("/api/v1/blobs").await.json();
         blobs.as_array().is_some_and(|all| all.iter().all(|blob| blob["key"] != "large"))
     });
     proxy.heal();
-    heard.wait_for("large").await;
+    events.wait_for("large").await;
     nothing_is_noted(&b).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_subscriber_dies_after_it_deleted_what_a_server_kept_broken() {
+async fn the_subscriber_dies_after_deleting_a_corrupt_object() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
     let proxy = S3Proxy::of(&mut b).await;

@@ -1,5 +1,5 @@
-//! Processes and servers die while objects are on their way. Afterwards both buckets hold the same, nothing is left
-//! behind, and nothing was fetched that was there.
+//! Processes and servers crash during object transfers. Afterwards the buckets are equal, nothing is left behind, and
+//! no stored content was fetched again.
 
 mod lying;
 mod points;

@@ -1,4 +1,4 @@
-//! A process dies between two steps of an invariant, and comes back.
+//! Crashes at each fail point of object replication, and recovery from them.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ enum Side {
 use Kind::{Folder, S3};
 use Side::{Publisher, Subscriber};
 
-/// Dies when it passes `name` for the `n`-th time, while objects are on their way.
+/// Aborts at the `n`-th hit of fail point `name`, during object transfers.
 async fn dies_at(side: Side, kind: Kind, name: &str, n: u64) {
     let (mut a, mut b) = bucket_pair(kind).await;
     expect_crashes([&mut a, &mut b]);
@@ -58,27 +58,27 @@ macro_rules! points {
 
 points! {
     publisher_dies_after_a_catalog_was_described: Publisher on Folder at "catalog-described" [1];
-    publisher_dies_after_a_charter_was_signed: Publisher on Folder at "charter-signed" [1];
+    publisher_dies_after_a_forwarding_grant_was_signed: Publisher on Folder at "charter-signed" [1];
     publisher_dies_after_an_object_was_hashed: Publisher on Folder at "object-hashed" [1, 20];
     publisher_dies_after_an_operation_was_stored: Publisher on Folder at "catalog-stored" [1, 2];
     publisher_dies_after_an_operation_was_sent: Publisher on Folder at "catalog-sent" [1, 2];
-    subscriber_dies_after_it_noted_the_catalog: Subscriber on Folder at "catalog-known" [1];
+    subscriber_dies_after_it_recorded_the_catalog: Subscriber on Folder at "catalog-known" [1];
     subscriber_dies_after_it_stored_operations: Subscriber on Folder at "catalog-copied" [1, 2];
     subscriber_dies_in_the_middle_of_an_object: Subscriber on Folder at "bytes-verified" [3, 150];
-    subscriber_dies_after_an_object_landed: Subscriber on Folder at "object-landed" [1, 15];
-    subscriber_dies_after_it_told_of_an_arrival: Subscriber on Folder at "arrival-told" [1, 15];
-    subscriber_dies_after_it_noted_what_landed: Subscriber on Folder at "landing-noted" [1, 5];
+    subscriber_dies_after_an_object_was_stored: Subscriber on Folder at "object-landed" [1, 15];
+    subscriber_dies_after_an_arrival_event: Subscriber on Folder at "arrival-told" [1, 15];
+    subscriber_dies_after_a_checkpoint: Subscriber on Folder at "landing-noted" [1, 5];
     subscriber_dies_after_an_upload_was_intended: Subscriber on S3 at "upload-intended" [1];
-    subscriber_dies_before_an_upload_was_noted: Subscriber on S3 at "upload-begun" [1];
-    subscriber_dies_after_an_upload_was_noted: Subscriber on S3 at "upload-noted" [1];
+    subscriber_dies_before_an_upload_was_recorded: Subscriber on S3 at "upload-begun" [1];
+    subscriber_dies_after_an_upload_was_recorded: Subscriber on S3 at "upload-noted" [1];
     subscriber_dies_after_a_part_was_stored: Subscriber on S3 at "part-stored" [1, 2];
-    subscriber_dies_after_a_part_was_noted: Subscriber on S3 at "part-noted" [1, 3];
+    subscriber_dies_after_a_part_was_recorded: Subscriber on S3 at "part-noted" [1, 3];
     subscriber_dies_after_an_upload_was_completed: Subscriber on S3 at "upload-completed" [1];
     subscriber_dies_after_an_upload_was_checked: Subscriber on S3 at "upload-checked" [1];
     subscriber_dies_in_the_middle_of_a_part: Subscriber on S3 at "bytes-verified" [200];
 }
 
-/// What was removed and not noted is gone already when the subscriber comes back.
+/// The delete was applied but not checkpointed, so the object is already gone at the restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscriber_dies_after_an_object_was_removed() {
     let (mut a, mut b) = pair_of(Folder, Folder, Some("follow")).await;

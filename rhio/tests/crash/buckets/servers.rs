@@ -10,8 +10,8 @@ use common::{SOON, start};
 /// Bytes of the large object.
 const LARGE: usize = 12 * PART + 99;
 
-/// Two clusters. A large object is on its way: parts of it are stored at the destination.
-async fn under_way() -> (Cluster, Cluster, Source) {
+/// Two clusters in the middle of a large transfer, with some parts stored at the destination.
+async fn mid_transfer() -> (Cluster, Cluster, Source) {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     expect_crashes([&mut a, &mut b]);
     let mut source = Source::default();
@@ -22,7 +22,7 @@ async fn under_way() -> (Cluster, Cluster, Source) {
     (a, b, source)
 }
 
-/// Once the large object is there.
+/// The checks that follow the large object's transfer.
 async fn arrived(a: &Cluster, b: &Cluster, mut source: Source) {
     source.put(a, "later", 8, 1000).await;
     source.settle(b).await;
@@ -30,7 +30,7 @@ async fn arrived(a: &Cluster, b: &Cluster, mut source: Source) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_authors_s3_dies_in_mid_transfer() {
-    let (mut a, b, source) = under_way().await;
+    let (mut a, b, source) = mid_transfer().await;
     a.s3_mut().kill();
     a.s3_mut().restart().await;
     arrived(&a, &b, source).await;
@@ -38,7 +38,7 @@ async fn the_authors_s3_dies_in_mid_transfer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_subscribers_s3_dies_in_mid_transfer() {
-    let (a, mut b, source) = under_way().await;
+    let (a, mut b, source) = mid_transfer().await;
     b.s3_mut().kill();
     b.s3_mut().restart().await;
     arrived(&a, &b, source).await;
@@ -46,7 +46,7 @@ async fn the_subscribers_s3_dies_in_mid_transfer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_author_dies_in_mid_transfer() {
-    let (mut a, b, source) = under_way().await;
+    let (mut a, b, source) = mid_transfer().await;
     a.rhio.kill();
     assert!(get(&b, "inbox", "large").await.is_none(), "nothing is visible before it is whole");
     a.start().await;
@@ -55,7 +55,7 @@ async fn the_author_dies_in_mid_transfer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_subscriber_dies_in_mid_transfer_and_fetches_only_what_is_missing() {
-    let (a, mut b, source) = under_way().await;
+    let (a, mut b, source) = mid_transfer().await;
     b.rhio.kill();
     assert!(get(&b, "inbox", "large").await.is_none(), "nothing is visible before it is whole");
     let stored = b.s3().bucket("inbox").parts("large").await as u64;
@@ -64,7 +64,7 @@ async fn the_subscriber_dies_in_mid_transfer_and_fetches_only_what_is_missing() 
     let number = |line: &LogLine, name: &str| line.field(name).and_then(Value::as_u64).expect("a number");
     let line = b.rhio.wait_for_event("upload_resumed", SOON).await;
     let there = number(&line, "there");
-    // What was confirmed to it just when it died is not noted: that much was under way at once.
+    // The parts in flight at the crash may have been acknowledged but not checkpointed.
     assert!(there >= stored.saturating_sub(4) * PART as u64 && there > 0, "{}", line.raw);
     let line = b.rhio.wait_for_event("upload_completed", SOON).await;
     assert_eq!(number(&line, "fetched"), LARGE as u64 - there, "{}", line.raw);
@@ -72,7 +72,7 @@ async fn the_subscriber_dies_in_mid_transfer_and_fetches_only_what_is_missing() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn either_nats_dies_in_mid_transfer() {
-    let (mut a, mut b, source) = under_way().await;
+    let (mut a, mut b, source) = mid_transfer().await;
     b.nats.kill();
     b.nats.restart().await;
     a.nats.kill();

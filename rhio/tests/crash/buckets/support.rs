@@ -1,4 +1,4 @@
-//! What these tests share.
+//! Fixtures of the bucket crash tests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use common::buckets::{self, content};
 
 /// How long everything may take to arrive after the last crash.
 pub const SETTLED: Duration = Duration::from_secs(60);
-/// Bytes of a part.
+/// The part size, in bytes.
 pub const PART: usize = 8 * 1024 * 1024;
 
-/// What a node may say when others crash around it.
+/// Log events that crashes may cause.
 const EXPECTED: &[LogEvent<'static>] = &[
     LogEvent::code("peer_connect_failed"),
     LogEvent::code("peer-not-connected"),
@@ -38,21 +38,21 @@ const EXPECTED: &[LogEvent<'static>] = &[
     LogEvent::code("import_cleanup_failed"),
 ];
 
-/// Lets both nodes say what crashes make them say.
+/// Allows those events on both nodes.
 pub fn expect_crashes(clusters: [&mut Cluster; 2]) {
     for cluster in clusters {
         cluster.rhio.allow_events(EXPECTED.iter().copied());
     }
 }
 
-/// Everything that was put into a bucket last.
+/// The latest version of each object in the source bucket.
 #[derive(Default)]
 pub struct Source {
     pub objects: BTreeMap<String, Vec<u8>>,
 }
 
 impl Source {
-    /// Puts an object whose content is its number's.
+    /// Puts an object whose content is derived from `number`.
     pub async fn put(&mut self, a: &Cluster, key: &str, number: u64, len: usize) {
         let bytes = content(number, len);
         buckets::put(a, "out", key, bytes.clone()).await;
@@ -67,7 +67,7 @@ impl Source {
         }
     }
 
-    /// Changes, new objects.
+    /// Changes objects and adds new ones.
     pub async fn change(&mut self, a: &Cluster) {
         self.put(a, "large", 100, 2 * PART + 4_321).await;
         for number in 20..40 {
@@ -75,7 +75,7 @@ impl Source {
         }
     }
 
-    /// Waits until the other bucket holds exactly this, and looks for what must not be left behind.
+    /// Waits until the destination holds exactly these objects, and checks for leftovers.
     pub async fn settle(&self, b: &Cluster) {
         for (key, bytes) in &self.objects {
             eventually!(SETTLED, format!("'{key}' at the destination"), {
@@ -98,9 +98,9 @@ impl Source {
     }
 }
 
-/// Waits until no upload is noted any more.
+/// Waits until no upload checkpoint is left.
 pub async fn nothing_is_noted(b: &Cluster) {
-    eventually!(SETTLED, "no upload is noted any more", {
+    eventually!(SETTLED, "no upload checkpoint to be left", {
         match read_stream(&b.client().await, "RHIO", "$RHIO.*.upload.*").await {
             Ok(notes) if notes.is_empty() => Ok(()),
             Ok(notes) => Err(format!("there are {}", notes.len())),

@@ -1,10 +1,10 @@
-//! How a power is cut.
+//! Simulates a power cut by restoring an earlier copy of the NATS store.
 
 use testkit::{Cluster, LogEvent, StoreCopy};
 
 use crate::support::expect_crashes;
 
-/// What goes back to what it was.
+/// The part of the store that is rolled back.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum What {
     Whole,
@@ -16,7 +16,7 @@ pub enum What {
 
 pub use What::{Data, State, Whole};
 
-/// Whether rhio runs while it happens.
+/// Whether rhio runs during the cut.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Rhio {
     Runs,
@@ -25,7 +25,7 @@ pub enum Rhio {
 
 pub use Rhio::{Runs, Stopped};
 
-/// Copies what a server holds now.
+/// Copies the server's store.
 pub fn snapshot(cluster: &mut Cluster) -> StoreCopy {
     cluster.nats.pause();
     let copy = cluster.nats.snapshot_store();
@@ -33,7 +33,7 @@ pub fn snapshot(cluster: &mut Cluster) -> StoreCopy {
     copy
 }
 
-/// Makes a server forget what came since.
+/// Rolls the server's store back to `copy`.
 pub async fn cut(cluster: &mut Cluster, copy: &StoreCopy, what: What, rhio: Rhio) {
     if rhio == Stopped {
         cluster.rhio.kill();
@@ -47,14 +47,14 @@ pub async fn cut(cluster: &mut Cluster, copy: &StoreCopy, what: What, rhio: Rhio
     cluster.nats.restart().await;
 }
 
-/// Starts rhio again where it was stopped.
+/// Starts rhio if it is not running.
 pub async fn back(cluster: &mut Cluster) {
     if !cluster.rhio.is_running() {
         cluster.start().await;
     }
 }
 
-/// What power cuts make nodes say.
+/// Allows the log events that power cuts cause.
 pub fn expect_cuts(a: &mut Cluster, b: &mut Cluster) {
     expect_crashes([&mut *a, &mut *b]);
     for cluster in [a, b] {

@@ -51,7 +51,7 @@ async fn two_logs() -> TwoLogs {
     TwoLogs { a, b, publisher, early_a, early_b }
 }
 
-/// The author forgets the second log and the end of the first. Later the subscriber needs both again.
+/// The author loses the second log and the end of the first. Later the subscriber needs both again.
 async fn author_forgets(is_end_kept: bool) {
     let TwoLogs { mut a, mut b, mut publisher, early_a, early_b } = two_logs().await;
     a.rhio.kill();
@@ -81,7 +81,7 @@ async fn an_author_that_recovers_a_later_log_leaves_no_gap_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscriber_that_forgets_between_two_logs_returns_to_the_first() {
+async fn a_subscriber_rolled_back_between_two_logs_returns_to_the_first() {
     let TwoLogs { mut a, mut b, early_b, .. } = two_logs().await;
     hide_open_log(&mut a, &b).await;
     let mark = b.rhio.log_mark();

@@ -1,4 +1,4 @@
-//! JetStream takes back what it acknowledged: the server stops, an older copy of its store is put back, it starts.
+//! JetStream loses acknowledged writes: the server restarts with an older copy of its store.
 
 mod cut;
 mod epochs;

@@ -1,5 +1,5 @@
-//! The publisher's NATS forgets: the log is taken back, never forked; new messages that reuse numbers arrive, and old
-//! ones stay where they arrived.
+//! The publisher's NATS loses writes. The log is recovered from subscribers and never forks. New messages that reuse
+//! sequence numbers arrive, and replicated ones stay.
 
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -35,7 +35,7 @@ async fn running_pair() -> (Cluster, Cluster) {
     (a, b)
 }
 
-/// The subscriber runs and can be asked.
+/// The subscriber is reachable during the recovery.
 async fn forgets(what: What, rhio: Rhio, payloads: Payloads) {
     let (mut a, mut b) = running_pair().await;
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
@@ -45,12 +45,12 @@ async fn forgets(what: What, rhio: Rhio, payloads: Payloads) {
     more(&mut publisher, 60, payloads).await;
     settle_commits(&a, &b).await;
     cut(&mut a, &copy, what, rhio).await;
-    // Fewer than were lost, then more: the numbers are given again.
+    // Fewer messages than were lost, then more, so that sequence numbers are reused.
     more(&mut publisher, 30, payloads).await;
     back(&mut a).await;
     more(&mut publisher, 100, payloads).await;
     settle_against(&a, &b, &publisher).await;
-    // It goes on, over another start.
+    // Replication continues after another restart.
     a.rhio.kill();
     b.rhio.kill();
     tokio::join!(a.start(), b.start());
@@ -59,7 +59,7 @@ async fn forgets(what: What, rhio: Rhio, payloads: Payloads) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publisher_that_forgets_everything_goes_on_in_a_log_that_is_not_forked() {
+async fn losing_the_whole_store_forks_no_log() {
     join_all([
         forgets(Whole, Stopped, Unique),
         forgets(Whole, Runs, Unique),
@@ -70,7 +70,7 @@ async fn a_publisher_that_forgets_everything_goes_on_in_a_log_that_is_not_forked
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publisher_that_forgets_messages_and_not_its_log_sends_the_new_ones() {
+async fn new_messages_arrive_after_the_source_lost_messages() {
     join_all([
         forgets(Data, Stopped, Unique),
         forgets(Data, Runs, Unique),
@@ -81,7 +81,7 @@ async fn a_publisher_that_forgets_messages_and_not_its_log_sends_the_new_ones() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publisher_that_forgets_its_log_takes_it_back() {
+async fn a_lost_log_is_recovered_from_the_subscriber() {
     join_all([
         forgets(State, Stopped, Unique),
         forgets(State, Runs, Unique),
@@ -91,7 +91,7 @@ async fn a_publisher_that_forgets_its_log_takes_it_back() {
     .await;
 }
 
-/// The numbers are given again under load, in the moments in which rhio finds out.
+/// Sequence numbers are reused under load, while rhio detects the loss.
 async fn forgets_under_load(what: What) {
     let (mut a, b) = running_pair().await;
     let mut publisher = a.publisher(&["s.a"]).await;
@@ -108,7 +108,7 @@ async fn forgets_under_load(what: What) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn numbers_that_are_given_again_under_load() {
+async fn sequence_numbers_are_reused_under_load() {
     join_all([forgets_under_load(Whole), forgets_under_load(Data), forgets_under_load(State)]).await;
 }
 
@@ -150,13 +150,13 @@ async fn unreachable(what: What, rhio: Rhio, point: Option<&str>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscriber_that_is_away_meanwhile_finds_a_new_log() {
+async fn an_offline_subscriber_finds_a_new_log() {
     join_all([unreachable(Whole, Stopped, None), unreachable(Whole, Runs, None), unreachable(State, Stopped, None)])
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_written_and_not_committed_does_not_come_again_with_a_new_log() {
+async fn a_new_log_does_not_repeat_uncommitted_writes() {
     join_all([
         unreachable(State, Stopped, Some("records-acknowledged:3")),
         unreachable(State, Runs, Some("record-published:20")),
@@ -195,7 +195,7 @@ async fn state_is_deleted(rhio: Rhio, point: Option<&str>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publisher_whose_state_is_deleted_begins_a_log_and_nothing_comes_twice() {
+async fn deleted_state_starts_a_new_log_without_duplicates() {
     join_all([
         state_is_deleted(Stopped, None),
         state_is_deleted(Runs, None),
@@ -204,9 +204,9 @@ async fn a_publisher_whose_state_is_deleted_begins_a_log_and_nothing_comes_twice
     .await;
 }
 
-/// Anybody may read, so the publisher does not know whom to ask.
+/// Any node may subscribe, so the publisher does not know which ones to query.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_publisher_that_forgets_its_log_begins_another() {
+async fn an_open_publisher_that_loses_its_log_starts_another() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     expect_cuts(&mut a, &mut b);
     for cluster in [&a, &b] {
@@ -230,8 +230,8 @@ async fn an_open_publisher_that_forgets_its_log_begins_another() {
     settle_against(&a, &b, &publisher).await;
 }
 
-/// The publisher dies while it takes operations back.
-async fn dies_taking_back(point: &str) {
+/// The publisher crashes while it recovers operations.
+async fn dies_during_recovery(point: &str) {
     let (mut a, b) = running_pair().await;
     let mut publisher = a.publisher(&["s.a"]).await;
     more(&mut publisher, 20, Unique).await;
@@ -252,17 +252,17 @@ async fn dies_taking_back(point: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dying_while_taking_back_does_no_harm() {
+async fn a_crash_during_log_recovery_is_harmless() {
     join_all(
         ["operation-taken-back:1", "operation-taken-back:5", "server-noted:1", "operation-stored:1"]
-            .map(dies_taking_back),
+            .map(dies_during_recovery),
     )
     .await;
 }
 
-/// The reader that gives operations back dies as soon as it may go on.
+/// The subscriber that returned the operations crashes as soon as it may resume.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_that_dies_after_it_gave_back_what_was_forgotten_goes_on() {
+async fn a_subscriber_resumes_after_a_crash_following_log_recovery() {
     let (mut a, mut b) = running_pair().await;
     let mut publisher = a.publisher(&["s.a"]).await;
     more(&mut publisher, 20, Unique).await;

@@ -1,6 +1,6 @@
-//! Crashes and power cuts at random while messages flow. The source keeps its messages, and everything else may forget.
+//! Random crashes and power cuts while messages flow. Only the source stream never loses writes.
 //!
-//! `RHIO_CRASH_SECONDS` makes it longer (`make soak SECONDS=600`), `RHIO_CRASH_SEED` makes the same choices again.
+//! `RHIO_CRASH_SECONDS` sets the length (`make soak SECONDS=600`), and `RHIO_CRASH_SEED` repeats the random choices.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use crate::support::assert_no_fork;
 use common::dice::{Dice, number};
 use common::{publish, replicating_pair};
 
-/// Copies that can be put back, at most.
+/// The maximum number of store copies that are kept.
 const COPIES: usize = 4;
 
 struct Copies(Vec<StoreCopy>);
@@ -24,7 +24,7 @@ impl Copies {
         self.0.push(snapshot(cluster));
     }
 
-    /// One of them; those that are later never were.
+    /// Picks a copy, and discards the later ones.
     fn pick(&mut self, dice: &mut Dice) -> Option<&StoreCopy> {
         let count = u64::try_from(self.0.len()).expect("a few");
         if count == 0 {
@@ -76,7 +76,7 @@ async fn strike(dice: &mut Dice, a: &mut Cluster, b: &mut Cluster, copies: &mut 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn power_is_cut_at_random_and_nothing_is_lost_or_comes_twice() {
+async fn random_power_cuts_lose_and_duplicate_nothing() {
     let seconds = number("RHIO_CRASH_SECONDS").unwrap_or(20);
     let seed = number("RHIO_CRASH_SEED").unwrap_or_else(common::dice::fresh);
     println!("RHIO_CRASH_SEED={seed} RHIO_CRASH_SECONDS={seconds}");

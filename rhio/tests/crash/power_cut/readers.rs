@@ -1,4 +1,4 @@
-//! Two subscribers, of which one knows more.
+//! Log recovery with two subscribers, one of which is ahead.
 
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -26,19 +26,19 @@ async fn trio() -> (Cluster, Cluster, Cluster) {
 async fn arrives(a: &Cluster, to: &Cluster, expected: &[Record]) {
     let check = a.check("S", "s.>", to, "S").await;
     let _ = check.until_clean_against(expected, SETTLED).await;
-    // Time for what must not come.
+    // Leave time for a duplicate to arrive.
     tokio::time::sleep(Duration::from_millis(300)).await;
     check.against(expected).await.expect("the stream is there").assert_clean();
 }
 
-/// What the one that knows less should have: everything, unless the publisher lost the messages themselves.
+/// What the lagging subscriber should have: everything, unless the publisher lost the messages themselves.
 fn without(publisher: &Publisher, lost: std::ops::Range<usize>, what: What) -> Vec<Record> {
     let kept = |index: &usize| what == State || !lost.contains(index);
     (0..publisher.acknowledged.len()).filter(kept).map(|index| publisher.acknowledged[index].clone()).collect()
 }
 
-/// `c` misses the end; then the publisher forgets it, too.
-async fn one_knows_more(what: What, rhio: Rhio, knowing_is_there: bool) {
+/// `c` misses the end of the log, and then the publisher loses it too.
+async fn one_is_ahead(what: What, rhio: Rhio, knowing_is_there: bool) {
     let (mut a, mut b, mut c) = trio().await;
     tokio::join!(a.start(), b.start(), c.start());
     let mut publisher = a.publisher(&["s.a"]).await;
@@ -54,7 +54,7 @@ async fn one_knows_more(what: What, rhio: Rhio, knowing_is_there: bool) {
     if !knowing_is_there {
         b.rhio.kill();
     }
-    // The one that knows less answers, at any rate.
+    // The lagging subscriber responds in either case.
     a.rhio.kill();
     c.start().await;
     cut(&mut a, &copy, what, rhio).await;
@@ -70,19 +70,19 @@ async fn one_knows_more(what: What, rhio: Rhio, knowing_is_there: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_publisher_takes_back_from_the_one_that_knows_more() {
-    join_all([one_knows_more(State, Stopped, true), one_knows_more(Whole, Runs, true)]).await;
+async fn the_log_is_recovered_from_the_subscriber_that_is_ahead() {
+    join_all([one_is_ahead(State, Stopped, true), one_is_ahead(Whole, Runs, true)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_one_that_knows_more_comes_later() {
-    join_all([one_knows_more(State, Stopped, false), one_knows_more(Whole, Stopped, false)]).await;
+async fn the_subscriber_that_is_ahead_returns_later() {
+    join_all([one_is_ahead(State, Stopped, false), one_is_ahead(Whole, Stopped, false)]).await;
 }
 
-/// The publisher is set back to before a log that one reader has. The other one comes later, and must not take the log's
-/// messages for what never was.
+/// The publisher is rolled back to before a log that one subscriber has. The other connects later, and must count that
+/// log's messages as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_after_a_publisher_was_set_back_hears_what_was_lost() {
+async fn a_late_subscriber_counts_the_losses_of_a_rollback() {
     let (mut a, mut b, mut c) = trio().await;
     tokio::join!(a.start(), b.start());
     let mut publisher = a.publisher(&["s.a"]).await;
@@ -90,7 +90,7 @@ async fn who_comes_after_a_publisher_was_set_back_hears_what_was_lost() {
     settle_commits(&a, &b).await;
     a.rhio.terminate().await;
     let copy = snapshot(&mut a);
-    // Not every reader can be asked, so it begins a log.
+    // One subscriber is unreachable, so a new log starts.
     a.nats.restart().await;
     a.start().await;
     publisher.publish(60).await;

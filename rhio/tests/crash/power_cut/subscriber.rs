@@ -1,4 +1,4 @@
-//! The subscriber's NATS forgets: what was lost is filled in again, and nothing comes twice.
+//! The subscriber's NATS loses writes. They are refilled without duplicates.
 
 use futures_util::future::join_all;
 use serde_json::json;
@@ -23,25 +23,25 @@ async fn forgets(what: What, rhio: Rhio) {
     let running = publisher.run(200);
     cut(&mut b, &copy, what, rhio).await;
     back(&mut b).await;
-    // More comes while it finds out what it forgot.
+    // More messages arrive while it detects the loss.
     goes_on(&b).await;
     running.stop().await;
     settle(&a, &b, "S").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_subscriber_forgets_is_filled_in_again() {
+async fn lost_messages_are_refilled() {
     join_all([(Whole, Runs), (Whole, Stopped), (Data, Runs), (Data, Stopped)].map(|(what, rhio)| forgets(what, rhio)))
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscriber_that_forgets_only_its_state_gets_nothing_twice() {
+async fn losing_only_the_state_causes_no_duplicates() {
     join_all([(State, Runs), (State, Stopped)].map(|(what, rhio)| forgets(what, rhio))).await;
 }
 
-/// Messages of the subscriber's own cluster lie between, and take the places of those that were lost. Twice, so that
-/// what was noted between the two cuts must not be believed.
+/// Local messages are interleaved, and take the sequence numbers of lost ones. There are two cuts, so the checkpoints
+/// between them must not be trusted.
 async fn forgets_twice(what: What, rhio: Rhio) {
     let (mut a, mut b) = replicating_pair().await;
     expect_cuts(&mut a, &mut b);
@@ -92,8 +92,8 @@ async fn two_cuts_with_other_messages_in_between() {
     .await;
 }
 
-/// The subscriber dies while it goes back to where so many messages were there.
-async fn dies_at((point, left): (&str, u64)) {
+/// The subscriber crashes at `point`, while it rewinds to a destination with `left` messages.
+async fn dies_at(point: &str, left: u64) {
     let (mut a, mut b) = replicating_pair().await;
     expect_cuts(&mut a, &mut b);
     tokio::join!(a.start(), b.start());
@@ -118,10 +118,10 @@ async fn dies_at((point, left): (&str, u64)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dying_while_going_back_does_no_harm() {
+async fn a_crash_while_rewinding_is_harmless() {
     let points =
         [("cursor-recommitted:1", 30), ("cursor-forgotten:1", 0), ("record-published:3", 30), ("commit-stored:1", 30)];
-    join_all(points.map(dies_at)).await;
+    join_all(points.map(|(point, left)| dies_at(point, left))).await;
 }
 
 /// The state stream is deleted, with a local stream that holds only the last messages.
@@ -157,7 +157,7 @@ async fn state_is_deleted(rhio: Rhio, limit: Option<i64>) {
             other => Err(format!("{other:?}")),
         }
     });
-    // Time for what must not come.
+    // Leave time for a duplicate to arrive.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let after = stream(&b, "S").await.cached_info().state.last_sequence;
     assert_eq!(after, before + 10, "nothing was written again");
@@ -175,9 +175,9 @@ async fn a_subscriber_whose_state_is_deleted_gets_nothing_twice() {
     .await;
 }
 
-/// Whoever writes first creates the state stream anew. The other subscription still knows the old one.
+/// The first subscription to write recreates the state stream. The other still has the old one's state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscription_that_was_idle_while_the_state_was_deleted_blames_nobody() {
+async fn an_idle_subscription_reports_no_conflict_after_state_deletion() {
     let (mut a, mut b) = replicating_pair().await;
     expect_cuts(&mut a, &mut b);
     tokio::join!(a.create_stream("T", &["t.>"]), b.create_stream("T", &["t.>"]));
@@ -197,9 +197,9 @@ async fn a_subscription_that_was_idle_while_the_state_was_deleted_blames_nobody(
     assert!(!b.rhio.has_event("same-key-twice"));
 }
 
-/// An app sends messages again with the headers that it got them with, as to a stream of dead letters.
+/// An application republishes messages with their headers, as for a dead-letter stream.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_app_has_sent_again_with_our_headers_is_never_taken_out() {
+async fn republished_messages_with_rhio_headers_are_never_removed() {
     let (mut a, mut b) = replicating_pair().await;
     expect_cuts(&mut a, &mut b);
     tokio::join!(a.start(), b.start());
@@ -223,9 +223,9 @@ async fn what_an_app_has_sent_again_with_our_headers_is_never_taken_out() {
     assert_no_fork(&[&a, &b]).await;
 }
 
-/// The local stream holds only the last messages, and forgets all of those whose commits are still there.
+/// The destination holds only the last messages, and loses all those that still have commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_left_the_local_stream_long_ago_does_not_come_again_after_a_cut() {
+async fn evicted_messages_are_not_refilled_after_a_cut() {
     let (mut a, mut b) = replicating_pair().await;
     expect_crashes([&mut a, &mut b]);
     expect_cuts(&mut a, &mut b);
@@ -234,7 +234,7 @@ async fn what_left_the_local_stream_long_ago_does_not_come_again_after_a_cut() {
     tokio::join!(a.start(), b.start());
     let mut publisher = a.publisher(&["s.a"]).await;
     for _ in 0..20 {
-        // At distances, so that there are many operations.
+        // Spaced out, to produce many operations.
         publisher.publish(5).await;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -245,14 +245,14 @@ async fn what_left_the_local_stream_long_ago_does_not_come_again_after_a_cut() {
     });
     let copy = snapshot(&mut b);
     for _ in 0..30 {
-        // At distances, so that there are many operations.
+        // Spaced out, to produce many operations.
         publisher.publish(5).await;
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     testkit::eventually!(SETTLED, "all to arrive", {
         check.against(&last(&publisher.acknowledged)).await.is_ok_and(|report| report.is_clean())
     });
-    // Two prunings, of which there is one each second; only what they left out tells them from none.
+    // Wait for two pruning rounds, one per second. Only what they remove would show that they ran.
     tokio::time::sleep(Duration::from_millis(2500)).await;
     cut(&mut b, &copy, Data, Stopped).await;
     let before = stream(&b, "S").await.cached_info().state.last_sequence;
