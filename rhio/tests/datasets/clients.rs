@@ -258,13 +258,13 @@ async fn the_library_survives_broken_streams_and_notices_wrong_bytes() {
     // A source that fails stores nothing. Reading a folder fails.
     let failing = AsyncReadExt::chain(&big[..], tokio::fs::File::open(home.path()).await.unwrap());
     assert!(matches!(client.upload(failing, Some("out"), "cut", |_| {}).await, Err(Error::File { .. })));
-    let stranger = Client::http(&a.rhio.http_url(), Some("wrong")).unwrap();
-    let refused = stranger.upload(&content(1, 16 << 20)[..], Some("out"), "refused", |_| {}).await;
+    let unauthorized = Client::http(&a.rhio.http_url(), Some("wrong")).unwrap();
+    let refused = unauthorized.upload(&content(1, 16 << 20)[..], Some("out"), "refused", |_| {}).await;
     assert_eq!(refused.as_ref().unwrap_err().status(), Some(401), "{refused:?}");
     put("last", b"").await.unwrap();
     let mut query = Query::new("self/out");
     query.limit = Some(1);
-    let (mut pages, mut keys) = (stranger.pages(query), Vec::new());
+    let (mut pages, mut keys) = (unauthorized.pages(query), Vec::new());
     while let Some(page) = pages.next().await.unwrap() {
         keys.extend(page.objects.into_iter().map(|object| object.key));
     }

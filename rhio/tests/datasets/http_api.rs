@@ -251,8 +251,9 @@ async fn the_nodes_key_opens_the_tunnel_without_http_or_a_token() {
     let (config, target) = (config_of(&a.rhio), Target::default());
     let other_key = folder.path().join("other-key");
     rhio_key::generate(&other_key).unwrap();
-    let stranger = Config { private_key_path: other_key, ..config.clone() };
-    let stranger = tokio::spawn(async move { NodeClient::new(stranger, Target::default()).transport().await.err() });
+    let unauthorized = Config { private_key_path: other_key, ..config.clone() };
+    let unauthorized =
+        tokio::spawn(async move { NodeClient::new(unauthorized, Target::default()).transport().await.err() });
     let keyless = Config { private_key_path: folder.path().join("none"), ..config.clone() };
     let error = NodeClient::new(keyless, target.clone()).transport().await.err().unwrap();
     assert!(error.contains("--private-key-path") && error.contains("--url"), "{error}");
@@ -278,7 +279,7 @@ async fn the_nodes_key_opens_the_tunnel_without_http_or_a_token() {
     assert!(sent < data.len() * 3 / 4, "{sent}");
     assert!(stalled.into_body().bytes(usize::MAX).await.unwrap() == data);
 
-    let error = stranger.await.unwrap().unwrap();
+    let error = unauthorized.await.unwrap().unwrap();
     assert!(error.contains("no response from node") && error.contains("_INBOX.>"), "{error}");
     let interrupted = api.open("GET", "content/self/mine/big", &[], Body::empty()).await.unwrap();
     a.rhio.finish().await;

@@ -99,7 +99,7 @@ async fn a_light_node_lists_the_catalog_without_s3_and_without_the_author() {
 }
 
 #[tokio::test]
-async fn a_reader_that_is_not_admitted_is_told_so() {
+async fn a_denied_subscriber_reports_the_denial() {
     let (mut a, mut c) = tokio::join!(cluster("a", Kind::Folder), Cluster::new("c"));
     testkit::link(&mut a, &mut c);
     subscribe(&mut c, &a, "fetch: on_demand");

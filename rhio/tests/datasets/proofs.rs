@@ -128,7 +128,7 @@ async fn a_proof_names_the_author_and_exactly_the_nodes_that_stored_the_item() {
     }
     // The log keeps its last operation, which still proves the message without its subject.
     assert_eq!(export(&a, "S/4", &other, &[&b]).await["item"]["subject"], Value::Null);
-    let stranger = c.rhio.public_key();
+    let non_signer = c.rhio.public_key();
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 
     std::fs::write(folder.join("content"), "second version").unwrap();
@@ -137,7 +137,7 @@ async fn a_proof_names_the_author_and_exactly_the_nodes_that_stored_the_item() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && [&author, &signer, &hash].iter().all(|part| text.contains(*part)), "{output:?}");
     assert_fails(&verify(folder, &["object", "--author", &signer]), "the author is");
-    assert_fails(&verify(folder, &["object", "--signer", &stranger]), "no receipt of");
+    assert_fails(&verify(folder, &["object", "--signer", &non_signer]), "no receipt of");
     assert_fails(&verify(folder, &["object", "--content", "message"]), "but the object has");
     assert_fails(&verify(folder, &["message", "--content", "content"]), "applies to objects");
     assert_fails(&verify(folder, &["absent"]), "failed to read");

@@ -34,9 +34,9 @@ impl Response {
         assert!(bytes == wanted, "got {} bytes that differ from the {} wanted", bytes.len(), wanted.len());
     }
 
-    async fn expect_error(self, status: u16, words: &str) {
+    async fn expect_error(self, status: u16, fragment: &str) {
         let (got, text) = (self.status, String::from_utf8_lossy(&self.bytes().await).into_owned());
-        assert!(got == status && text.contains(words), "{got}: {text:.300}");
+        assert!(got == status && text.contains(fragment), "{got}: {text:.300}");
     }
 }
 

@@ -126,7 +126,7 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
         }
     }
 
-    // `d` leaves. The others have not heard of that, and then one of them is down.
+    // `d` leaves. The others do not know that yet, and then one of them is down.
     delete(&d, "inbox", deleted).await;
     let (stored, surplus) = (keys(&d, "inbox").await, not_b.len() + not_c.len() + [adopted].len());
     configure(&mut d, &two);
@@ -175,7 +175,7 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
 #[ignore = "needs versitygw: make test-all"]
 async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed() {
     let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::Versity), ("c", Kind::Folder)]).await;
-    let (old, stranger) = (Peer::up_to(Version::V1, &b).await, Peer::beside(&b).await);
+    let (old, outsider) = (Peer::up_to(Version::V1, &b).await, Peer::beside(&b).await);
     let (of_b, of_c, of_old) = (key_of(&b), key_of(&c), old.public_key().parse().unwrap());
     let (alone, both) = (Shard::new([of_b], 1), Shard::new([of_b, of_c], 1));
     let moving = keys_where("moves/", 3, |key| both.owns(&of_c, key));
@@ -183,7 +183,7 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
     for key in &objects {
         put(&a, "out", key, text(key)).await;
     }
-    let mut known = [old.as_node(), stranger.as_node()];
+    let mut known = [old.as_node(), outsider.as_node()];
     known.iter_mut().for_each(|node| node.endpoints.clear());
     a.rhio.rewrite_config(|config| config.nodes.push(known[0].clone()));
     b.rhio.rewrite_config(|config| config.nodes.extend(known));
@@ -198,8 +198,8 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
     eventually!(SOON, "the author's grant", grant().await);
     a.rhio.terminate().await;
 
-    // `b` knows this peer, but the author does not. It cannot tell a bucket that is here from one that is not.
-    let connection = stranger.dial(&b).await;
+    // `b` knows this peer, but the author does not. To the peer, existing and missing buckets look the same.
+    let connection = outsider.dial(&b).await;
     for bucket in ["out", "other"] {
         let version = json!({"key": objects[0], "hash": blake3::hash(text(&objects[0]).as_bytes()).to_string()});
         let request = json!({"author": key_of(&a), "bucket": bucket, "verify": true, "objects": [version]});
@@ -211,7 +211,7 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
     let connections = [connection, old.dial(&b).await];
     configure(&mut b, &Shard::new([of_old], 1));
     waits_with(&b, objects.len(), "shard-member-too-old").await;
-    configure(&mut b, &Shard::new([stranger.public_key().parse().unwrap()], 1));
+    configure(&mut b, &Shard::new([outsider.public_key().parse().unwrap()], 1));
     waits_with(&b, objects.len(), "shard-access-denied").await;
     connections.iter().for_each(|connection| connection.close(CloseCode::Done));
     b.rhio.config.nodes.truncate(2);
@@ -284,11 +284,15 @@ async fn an_object_that_was_adopted_before_the_shard_stays() {
     let successor = Shard::new([key_of(&d)], 1);
     configure(&mut d, &successor);
     tokio::join!(a.start(), b.start(), c.start(), d.start());
-    eventually!(SOON, "all objects", arrivals.iter().all(|heard| objects.iter().all(|key| heard.keys().contains(key))));
+    eventually!(
+        SOON,
+        "all objects",
+        arrivals.iter().all(|events| objects.iter().all(|key| events.keys().contains(key)))
+    );
     a.bucket("out").unwrap().put_with(relabelled, text(relabelled), &[("x-amz-meta-team", "a")]).await;
     put(&a, "out", replaced, "a new version").await;
-    for (member, heard) in [&mut b, &mut c].into_iter().zip(&arrivals) {
-        eventually!(SOON, "the new metadata", heard.keys().iter().filter(|key| *key == relabelled).count() > 1);
+    for (member, events) in [&mut b, &mut c].into_iter().zip(&arrivals) {
+        eventually!(SOON, "the new metadata", events.keys().iter().filter(|key| *key == relabelled).count() > 1);
         wait_for_object(member, "inbox", replaced, b"a new version").await;
         // The mark does not depend on the state stream.
         member.rhio.terminate().await;

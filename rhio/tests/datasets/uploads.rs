@@ -27,7 +27,7 @@ fn outboards(node: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn content_of_unknown_size_is_stored_whole_or_not_at_all_and_its_replica_keeps_the_outboard() {
+async fn an_unsized_upload_is_atomic_and_its_replica_keeps_the_outboard() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
     a.rhio.rewrite_config(|config| config.extra = format!("api: {{ token: {TOKEN} }}\n"));
     start(&mut a, &mut b).await;
