@@ -24,7 +24,7 @@ use tokio::time::timeout;
 fn kinds() -> [(&'static str, &'static str, Value, Value); 4] {
     let kv = json!({"max_msgs_per_subject": 100_000, "allow_rollup_hdrs": true, "deny_delete": true, "discard": "new"});
     [
-        // The previous leader's consumer takes the only place.
+        // The previous leader's consumer takes the only slot.
         ("S", "s", json!({"max_consumers": 1}), json!({})),
         ("W", "w", json!({"retention": "workqueue"}), json!({})),
         ("I", "i", json!({"retention": "interest"}), json!({})),
@@ -224,7 +224,7 @@ async fn a_slow_leader_survives_an_eviction_and_an_evicted_one_removes_nothing()
             bytes += flood.next().await.unwrap().payload.len();
         }
         gate.open();
-        // The response comes behind the flood.
+        // The response arrives after the flood.
         sink.claim("another log").await.unwrap();
         publish(&cluster, "s.x", &[], "old").await;
         remover.purge(&subject, None).await.unwrap();

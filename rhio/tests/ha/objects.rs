@@ -72,7 +72,7 @@ async fn late_requests_of_a_dead_leader_are_repaired_after_a_further_failover() 
     hold_only(&proxy, skip, &[&late[..], &[("PUT", "taken"), ("PUT", "consumed")]].concat(), unconditional()).await;
     let start = Instant::now();
     let (old, _) = b.fail_over(Fault::Kill).await;
-    // These two land at once, and leave their keys suspect.
+    // These two take effect at once, and leave their keys suspect.
     hold_only(&proxy, skip, &late, unconditional()).await;
     wait_until_gone(&b, "inbox", "missing").await;
     println!("deletes resumed {:?} after SIGKILL", start.elapsed());
