@@ -1,5 +1,5 @@
-//! Clusters far apart, on an emulated internet that loses, delays, translates and blocks. Everything arrives once and in
-//! order, whatever happens to the way.
+//! Clusters on an emulated WAN with loss, delay, NAT and firewalls. Everything must arrive once and in order, whatever
+//! happens to the path.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,16 +9,16 @@
     reason = "a test fails by a panic"
 )]
 
+mod bandwidth;
 mod compression;
-mod crowds;
-mod forms;
-mod moves;
+mod handshake_flood;
 mod other_relays;
 mod partitions;
+mod path_changes;
+mod redirects;
 mod relays;
-mod steps;
-mod strangers;
-mod thin;
+mod round_trips;
+mod transport;
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ use common::expect_departures;
 use testkit::Cluster;
 use testkit::wan::Wan;
 
-/// How long it may take after the worst is over until everything has arrived.
+/// The timeout for everything to arrive after the last fault.
 const SOON: Duration = Duration::from_secs(30);
 
-/// The same with folders as buckets: what is put into `out` of `a` goes to `inbox` of `b`.
+/// Like [`pair`], with folder buckets: `out` of `a` replicates to `inbox` of `b`.
 async fn pair_with_buckets(wan: &Wan) -> (Cluster, Cluster) {
     let (a, b) = tokio::join!(Cluster::with_folder_at("a", wan.site(0)), Cluster::with_folder_at("b", wan.site(1)));
     let (mut a, mut b) = introduce(a, b).await;

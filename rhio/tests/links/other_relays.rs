@@ -8,7 +8,7 @@ use testkit::wan::Wan;
 use testkit::{Cluster, IrohRelay, LogEvent, Rhio, RhioBuilder, eventually};
 
 use super::SOON;
-use super::relays::{PORT, apart_with, way};
+use super::relays::{PORT, apart_with, peer_path};
 
 fn released(rhio: RhioBuilder) -> RhioBuilder {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../.servers/released/1b73891/rhio");
@@ -73,7 +73,7 @@ impl Sites {
         let report = self.a.check("S", "s.>", &self.b, "S").await.until_clean(SOON).await;
         report.assert_clean();
         assert_eq!(report.arrived, 500);
-        assert_eq!(way(&self.b).await, ("relayed".to_owned(), format!("{}/", self.url)));
+        assert_eq!(peer_path(&self.b).await, ("relayed".to_owned(), format!("{}/", self.url)));
     }
 }
 

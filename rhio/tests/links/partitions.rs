@@ -1,4 +1,4 @@
-//! Losses, and partitions in every pattern.
+//! Packet loss, and partitions in every pattern.
 
 use std::time::{Duration, Instant};
 
@@ -8,12 +8,12 @@ use testkit::{Cluster, LogEvent, eventually};
 
 use super::{SOON, pair};
 
-/// A link may be silent for so long. A test's machine may be late by another second.
+/// The idle timeout of a link, plus a second for a slow machine.
 const SILENT: Duration = Duration::from_secs(11);
-/// What a node says when a connection is given up.
+/// The event for a closed connection.
 const GONE: &str = "peer_disconnected";
 
-/// Cuts the only way and returns how long it took until both sides had given up their connection.
+/// Cuts the only path, and returns how long both sides took to close their connection.
 async fn give_up(wan: &Wan, a: &Cluster, b: &Cluster) -> Duration {
     let (of_a, of_b) = (a.rhio.log_mark(), b.rhio.log_mark());
     wan.cut(0, 1, true);
@@ -24,7 +24,7 @@ async fn give_up(wan: &Wan, a: &Cluster, b: &Cluster) -> Duration {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_silent_link_without_another_way_is_given_up_and_made_anew() {
+async fn a_silent_link_times_out_and_reconnects() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     wan.set_all(Line::new(20, 50_000_000));
@@ -43,7 +43,7 @@ async fn a_silent_link_without_another_way_is_given_up_and_made_anew() {
     eventually!(SOON, "the transfer to go on", b.stream_len("S").await > before + 50);
     running.stop().await;
     check.until_clean(SOON).await.assert_clean();
-    // The same with nothing to say.
+    // Again, on an idle link.
     let idle = give_up(&wan, &a, &b).await;
     println!("given up after {busy:?} with much to send, after {idle:?} with nothing");
     assert!(busy.max(idle) < SILENT, "given up after {busy:?} and {idle:?}");
@@ -55,7 +55,7 @@ async fn a_silent_link_without_another_way_is_given_up_and_made_anew() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_way_that_loses_in_bursts_and_mixes_up_packets_keeps_order_and_completeness() {
+async fn burst_loss_and_reordering_lose_and_reorder_no_message() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let way =
@@ -71,11 +71,11 @@ async fn a_way_that_loses_in_bursts_and_mixes_up_packets_keeps_order_and_complet
     common::finish(a, b).await;
 }
 
-/// The ways between three sites. Each of the eight patterns cuts some of them; one more lets packets through in one
+/// The paths between three sites. Each of the eight patterns cuts some of them; one more lets packets through in one
 /// direction only.
-const WAYS: [(usize, usize); 3] = [(0, 1), (1, 2), (2, 0)];
+const PATHS: [(usize, usize); 3] = [(0, 1), (1, 2), (2, 0)];
 
-/// What one sends out goes to another.
+/// Replicates the messages of `from` to `to`.
 async fn replicate(from: &mut Cluster, to: &mut Cluster) {
     let subject = format!("{}.>", from.rhio.name());
     to.create_stream("IN", &[&subject]).await;
@@ -86,7 +86,7 @@ async fn replicate(from: &mut Cluster, to: &mut Cluster) {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn three_nodes_go_on_after_partitions_in_every_pattern() {
+async fn three_nodes_recover_from_every_partition_pattern() {
     let wan = Wan::new(3);
     wan.set_all(Line::new(10, 100_000_000));
     let [mut a, mut b, mut c] = {
@@ -94,7 +94,7 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
             tokio::join!(Cluster::at("a", wan.site(0)), Cluster::at("b", wan.site(1)), Cluster::at("c", wan.site(2)));
         [a, b, c]
     };
-    // Each one's messages go to the next one.
+    // Each node replicates to the next.
     for cluster in [&mut a, &mut b, &mut c] {
         cluster.create_stream("OUT", &[&format!("{}.>", cluster.rhio.name())]).await;
         expect_departures(cluster);
@@ -117,22 +117,22 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
     }
     for pattern in 1..8 {
         let mark = a.rhio.log_mark();
-        for (way, (one, other)) in WAYS.into_iter().enumerate() {
+        for (way, (one, other)) in PATHS.into_iter().enumerate() {
             wan.cut(one, other, pattern & (1 << way) != 0);
         }
         if pattern == 1 << 2 {
-            // The connection between `c` and `a` is given up, and made anew when the patterns are over.
+            // The connection between `c` and `a` times out, and is re-established after the last pattern.
             a.rhio.wait_for_event_after(mark, GONE, SOON).await;
         } else {
-            // This is what it is about: the others outlast it.
+            // The other connections must outlast this partition.
             tokio::time::sleep(Duration::from_millis(1200)).await;
         }
     }
-    for (one, other) in WAYS {
+    for (one, other) in PATHS {
         wan.cut(one, other, false);
         wan.set_one_way(one, other, Line { is_cut: true, ..Line::default() });
     }
-    // Nobody hears anybody, for less time than a connection may be silent.
+    // A full partition, shorter than the idle timeout.
     tokio::time::sleep(Duration::from_secs(2)).await;
     wan.set_all(Line::new(10, 100_000_000));
     for publisher in running {
@@ -146,7 +146,7 @@ async fn three_nodes_go_on_after_partitions_in_every_pattern() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_reader_that_is_split_from_its_author_is_fed_by_a_holder_until_they_are_joined() {
+async fn a_replica_serves_a_subscriber_cut_off_from_the_author() {
     let wan = Wan::new(3);
     wan.set_all(Line::new(10, 100_000_000));
     let (mut a, mut b, mut c) =
@@ -168,10 +168,10 @@ async fn a_reader_that_is_split_from_its_author_is_fed_by_a_holder_until_they_ar
     }
     tokio::join!(a.start(), b.start(), c.start());
     let check = a.check("S", "s.>", &c, "S").await;
-    // Whether the reader is cut off from the author, and from the holder.
-    for (step, (author, holder)) in [(false, false), (true, false), (false, true)].into_iter().enumerate() {
+    // Whether the subscriber is cut off from the author, and from the replica.
+    for (step, (author, replica)) in [(false, false), (true, false), (false, true)].into_iter().enumerate() {
         wan.cut(2, 0, author);
-        wan.cut(2, 1, holder);
+        wan.cut(2, 1, replica);
         a.publisher(&["s.x"]).await.publish(100).await;
         common::wait_for_records(&c, "S", 100 * (step + 1)).await;
     }

@@ -1,4 +1,4 @@
-//! Nodes that can't reach each other meet at a relay, which is `rhio relay`.
+//! Nodes without a direct path connect through `rhio relay`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use testkit::{Cluster, LogEvent, NatsOptions, Rhio, RhioBuilder, S3Section, even
 
 use super::SOON;
 
-/// The library looks for a direct way once a minute when nothing tells it of a change.
+/// Without a network change, iroh tries for a direct path once a minute.
 const DIRECT: Duration = Duration::from_secs(75);
 pub const PORT: u16 = 9443;
 
@@ -21,12 +21,12 @@ struct Relay {
     rhio: Rhio,
     certificates: Certificates,
     url: String,
-    /// What each node may send by it.
+    /// The rate limit per node.
     max_rate: Option<&'static str>,
 }
 
 impl Relay {
-    /// For these clusters, at a site. It does not run yet.
+    /// A relay for these clusters, at a site. It does not run yet.
     fn new(site: &Site, nodes: &[&Cluster]) -> Self {
         let address = site.address().to_string();
         let certificates = Certificates::of(&[&address]);
@@ -65,7 +65,7 @@ async fn apart(wan: &Wan, folders: &Path) -> (Cluster, Cluster) {
     apart_with(wan, folders, |_, rhio| rhio).await
 }
 
-/// The same, with a change to the daemon of each name.
+/// Like [`apart`], with a change to each daemon, by name.
 pub async fn apart_with(
     wan: &Wan,
     folders: &Path,
@@ -99,7 +99,7 @@ pub async fn apart_with(
     (a, b)
 }
 
-/// Has a node use these relays. Their authorities go into one file.
+/// Configures the nodes with these relays. Their CA certificates go into one file.
 fn meet_at(clusters: [&mut Cluster; 2], relays: &[&Relay], folder: &Path) {
     let authorities: Vec<_> = relays
         .iter()
@@ -114,8 +114,8 @@ fn meet_at(clusters: [&mut Cluster; 2], relays: &[&Relay], folder: &Path) {
     }
 }
 
-/// Whether the way from a cluster to its peer is `direct` or `relayed`, and its address.
-pub async fn way(cluster: &Cluster) -> (String, String) {
+/// Whether the path from a cluster to its peer is `direct` or `relayed`, and its address.
+pub async fn peer_path(cluster: &Cluster) -> (String, String) {
     let peers: Value = cluster.rhio.get("/api/v1/peers").await.json();
     let text = |key: &str| peers[0][key].as_str().unwrap_or_default().to_owned();
     (text("path"), text("remote_address"))
@@ -123,9 +123,9 @@ pub async fn way(cluster: &Cluster) -> (String, String) {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_over_a_relay() {
+async fn nodes_behind_symmetric_nats_replicate_over_a_relay() {
     let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
-    // No direct way can be found: each router has another port for everybody.
+    // Symmetric NAT maps each destination to another port, so hole punching fails.
     wan.site(0).set_nat(Some(Nat::Symmetric));
     wan.site(1).set_nat(Some(Nat::Symmetric));
     let (mut a, mut b) = apart(&wan, folder.path()).await;
@@ -136,11 +136,11 @@ async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_
     std::fs::write(folder.path().join("a/files/large"), &content).expect("it can be written");
     a.publisher(&["s.x"]).await.publish(2000).await;
     common::start(&mut a, &mut b).await;
-    let landed = folder.path().join("b/files/large");
-    eventually!(SOON, "the object", std::fs::read(&landed).is_ok_and(|found| found == content));
+    let stored = folder.path().join("b/files/large");
+    eventually!(SOON, "the object", std::fs::read(&stored).is_ok_and(|found| found == content));
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
 
-    assert_eq!(way(&b).await, ("relayed".to_owned(), format!("{}/", relay.url)));
+    assert_eq!(peer_path(&b).await, ("relayed".to_owned(), format!("{}/", relay.url)));
     let status = b.rhio.get("/metrics").await.body;
     assert!(status.lines().any(|line| line.starts_with("rhio_peer_relayed{") && line.ends_with(" 1")), "{status}");
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_rhio"));
@@ -155,7 +155,7 @@ async fn nodes_behind_routers_that_let_nobody_in_replicate_messages_and_objects_
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_node_without_udp_uses_a_relay_and_takes_the_direct_way_once_there_is_one() {
+async fn a_node_without_udp_uses_a_relay_until_a_direct_path_exists() {
     let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
     wan.site(1).set_udp(false);
     let (mut a, mut b) = apart(&wan, folder.path()).await;
@@ -165,9 +165,9 @@ async fn a_node_without_udp_uses_a_relay_and_takes_the_direct_way_once_there_is_
     common::start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(100);
     eventually!(SOON, "messages over the relay", b.stream_len("S").await > 100);
-    assert_eq!(way(&b).await.0, "relayed");
+    assert_eq!(peer_path(&b).await.0, "relayed");
     wan.site(1).set_udp(true);
-    eventually!(DIRECT, "a direct way", way(&b).await.0 == "direct");
+    eventually!(DIRECT, "a direct path", peer_path(&b).await.0 == "direct");
     let before = relay.metric("rhio_relay_bytes_total").await;
     let arrived = b.stream_len("S").await;
     eventually!(SOON, "more messages", b.stream_len("S").await > arrived + 300);
@@ -183,7 +183,7 @@ async fn a_node_without_udp_uses_a_relay_and_takes_the_direct_way_once_there_is_
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn nodes_behind_ordinary_routers_find_a_direct_way_with_a_relays_help() {
+async fn nodes_behind_ordinary_nats_find_a_direct_path() {
     let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
     wan.site(0).set_nat(Some(Nat::Steady));
     wan.site(1).set_nat(Some(Nat::Steady));
@@ -193,7 +193,7 @@ async fn nodes_behind_ordinary_routers_find_a_direct_way_with_a_relays_help() {
     relay.rhio.start().await;
     common::start(&mut a, &mut b).await;
     a.publisher(&["s.x"]).await.publish(500).await;
-    eventually!(DIRECT, "a direct way", way(&b).await.0 == "direct");
+    eventually!(DIRECT, "a direct path", peer_path(&b).await.0 == "direct");
     a.publisher(&["s.y"]).await.publish(500).await;
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     common::finish(a, b).await;
@@ -202,7 +202,7 @@ async fn nodes_behind_ordinary_routers_find_a_direct_way_with_a_relays_help() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_comes_back() {
+async fn nodes_fail_over_between_relays_and_wait_for_one_to_return() {
     let (wan, folder) = (Wan::new(4), TempDir::new().expect("a folder"));
     wan.site(0).set_udp(false);
     wan.site(1).set_udp(false);
@@ -214,13 +214,13 @@ async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_come
     common::start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(50);
     eventually!(SOON, "messages over a relay", b.stream_len("S").await > 100);
-    let used = way(&b).await.1;
+    let used = peer_path(&b).await.1;
     let (used, other) = if used.starts_with(&relays[0].url) { (0, 1) } else { (1, 0) };
     relays[used].rhio.terminate().await;
     let before = b.stream_len("S").await;
     eventually!(DIRECT, "messages over the other relay", b.stream_len("S").await > before + 100);
-    eventually!(DIRECT, "the other relay to be named", way(&b).await.1.starts_with(&relays[other].url));
-    // Now there is none, and then the first one again.
+    eventually!(DIRECT, "the other relay to be named", peer_path(&b).await.1.starts_with(&relays[other].url));
+    // Now no relay runs, and then the first returns.
     relays[other].rhio.kill();
     b.rhio.wait_for_event("peer_disconnected", DIRECT).await;
     relays[used].rhio.start().await;
@@ -234,10 +234,10 @@ async fn when_a_relay_ends_nodes_meet_at_another_and_they_wait_for_one_that_come
 mod manual {
     use super::*;
 
-    /// `cargo test -p rhio --test links -- --ignored --nocapture how_fast`
+    /// `cargo test -p rhio --test links -- --ignored --nocapture relay_throughput`
     #[tokio::test]
     #[ignore = "measures"]
-    async fn how_fast_a_link_over_a_relay_is() {
+    async fn relay_throughput() {
         for (delay, loss, max_rate) in [(5, 0.0, None), (25, 0.0, None), (25, 0.005, None), (25, 0.0, Some("20Mbit/s"))]
         {
             let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));

@@ -1,4 +1,4 @@
-//! In which form things travel: in IPv6 packets, and in batches that are made smaller.
+//! IPv6 and batch compression.
 
 use common::buckets::content;
 use testkit::eventually;
@@ -8,7 +8,7 @@ use super::{SOON, pair};
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn nodes_that_have_ipv6_alone_replicate() {
+async fn ipv6_only_nodes_replicate() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let [of_a, _] = [0, 1].map(|n| wan.site(n).take_v6());
@@ -25,7 +25,7 @@ async fn nodes_that_have_ipv6_alone_replicate() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn batches_get_smaller_on_a_thin_link_and_what_does_not_shrink_is_sent_as_it_is() {
+async fn only_compressible_batches_are_compressed_on_a_slow_link() {
     const COUNT: u64 = 150;
     const LEN: usize = 10_000;
     let wan = Wan::new(2);
@@ -33,7 +33,7 @@ async fn batches_get_smaller_on_a_thin_link_and_what_does_not_shrink_is_sent_as_
     wan.set_all(Line::new(30, 8_000_000));
     common::start(&mut a, &mut b).await;
     let mut publisher = a.publisher(&["s.x"]).await;
-    // What the link carries is known after the first of them.
+    // The first message yields a bandwidth estimate.
     publisher.publish_message("s.x", Default::default(), content(0, 200_000)).await;
     eventually!(SOON, "the first message", b.stream_len("S").await == 1);
     let readings = |n: u64| {

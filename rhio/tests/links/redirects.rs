@@ -1,4 +1,4 @@
-//! Readers that their author sends to each other, where there is no way between them.
+//! An author redirects subscribers to each other, but there is no path between them.
 
 use common::{publish, wait_for_commits, wait_for_records};
 use testkit::wan::{Line, Nat, Wan};
@@ -8,7 +8,7 @@ use super::SOON;
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_reader_that_finds_no_way_to_another_one_is_served_by_their_author() {
+async fn a_subscriber_falls_back_to_the_author_when_a_replica_is_unreachable() {
     let wan = Wan::new(3);
     for site in [1, 2] {
         wan.site(site).set_nat(Some(Nat::Symmetric));

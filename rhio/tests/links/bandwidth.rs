@@ -1,4 +1,4 @@
-//! Links that carry little, and links that are to carry no more than they are told.
+//! Slow links and rate limits.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use testkit::{Cluster, eventually};
 
 use super::{SOON, pair, pair_with_buckets};
 
-/// 256 kbit/s and 600 ms there and back.
+/// 256 kbit/s with an RTT of 600 ms.
 fn thin() -> Line {
     Line { queue: Duration::from_secs(1), ..Line::new(300, 256_000) }
 }
@@ -28,14 +28,14 @@ fn assert_connected_once(cluster: &Cluster) {
     assert_eq!(connected, 1, "nothing takes the link for dead");
 }
 
-/// Publishes some messages one by one, and sees each of them arrive soon.
+/// Publishes some messages one by one, and asserts that each arrives promptly.
 async fn assert_few_are_fast(a: &Cluster, b: &Cluster) {
     let mut slowest = Duration::ZERO;
     for count in 1..=10 {
         common::publish(a, "few.x", &[], "now").await;
         let begun = Instant::now();
         eventually!(SOON, "a live message", b.stream_len("few").await == count);
-        // The first one also waits for the publication's log to be asked for.
+        // The first one also waits for the subscriber to request the log.
         if count > 1 {
             slowest = slowest.max(begun.elapsed());
         }
@@ -45,7 +45,7 @@ async fn assert_few_are_fast(a: &Cluster, b: &Cluster) {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_few_live_messages_are_not_held_up_by_a_bulk_on_a_thin_link() {
+async fn a_backlog_does_not_delay_live_messages() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     add(&mut a, &mut b, "few").await;
@@ -56,7 +56,7 @@ async fn a_few_live_messages_are_not_held_up_by_a_bulk_on_a_thin_link() {
     eventually!(SOON, "the bulk to move", wan.carried(0, 1).bytes > 300_000);
     assert_few_are_fast(&a, &b).await;
     assert_connected_once(&b);
-    // Everything ends in the end.
+    // Speed up the link, so that the backlog finishes.
     wan.set_all(Line::new(10, 100_000_000));
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     common::finish(a, b).await;
@@ -64,7 +64,7 @@ async fn a_few_live_messages_are_not_held_up_by_a_bulk_on_a_thin_link() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_few_live_messages_are_not_held_up_by_a_large_object_on_a_thin_link() {
+async fn a_large_object_does_not_delay_live_messages() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair_with_buckets(&wan).await;
     add(&mut a, &mut b, "few").await;
@@ -75,7 +75,7 @@ async fn a_few_live_messages_are_not_held_up_by_a_large_object_on_a_thin_link() 
     common::start(&mut a, &mut b).await;
     eventually!(2 * SOON, "the object to move", wan.carried(0, 1).bytes > 300_000);
     assert_few_are_fast(&a, &b).await;
-    assert!(keys(&b, "inbox").await.is_empty(), "the object was under way all the while");
+    assert!(keys(&b, "inbox").await.is_empty(), "the object was in flight throughout");
     assert_connected_once(&b);
     wan.set_all(Line::new(10, 100_000_000));
     wait_for_object(&b, "inbox", "large", &object).await;
@@ -84,7 +84,7 @@ async fn a_few_live_messages_are_not_held_up_by_a_large_object_on_a_thin_link() 
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn catch_ups_outlast_a_live_burst_that_has_a_thin_link_to_itself() {
+async fn catch_ups_survive_a_live_burst_that_saturates_the_link() {
     const NAMES: [&str; 5] = ["p1", "p2", "p3", "p4", "p5"];
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
@@ -95,12 +95,12 @@ async fn catch_ups_outlast_a_live_burst_that_has_a_thin_link_to_itself() {
     common::publish(&a, "s.x", &[], "first").await;
     a.start().await;
     eventually!(SOON, "all to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= 16.0);
-    // What it does not have in memory any more goes after what is live.
+    // Messages that are no longer in memory have a lower priority than live ones.
     a.rhio.restart().await;
     wan.set_all(thin());
     b.start().await;
     eventually!(SOON, "the first message", b.stream_len("S").await == 1);
-    // 23 seconds' worth, in which nothing else comes. With a silent connection a log is given up after 20.
+    // This saturates the link for 23 s. On a silent connection, a log times out after 20 s.
     a.publisher(&["s.y"]).await.size(50_000).publish(14).await;
     eventually!(2 * SOON, "the burst", b.stream_len("S").await == 15);
     let waiting = b.stream_len("p1").await + b.stream_len("p5").await;
@@ -113,7 +113,7 @@ async fn catch_ups_outlast_a_live_burst_that_has_a_thin_link_to_itself() {
     common::finish(a, b).await;
 }
 
-/// Bytes a second from `a` to `b`, over two seconds.
+/// Bytes per second from `a` to `b`, over two seconds.
 async fn rate(wan: &Wan) -> f64 {
     rate_to(wan, 1).await
 }
@@ -156,23 +156,23 @@ async fn a_rate_for_one_node_slows_down_no_other() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn many_objects_arrive_although_each_gets_only_a_little_at_a_time() {
+async fn concurrent_objects_do_not_time_out_on_a_slow_link() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: \"4Mbit/s\" }".to_owned());
-    // Of those that are sent at once, each waits longer than this for its next 64 KiB.
+    // Each concurrent transfer waits longer than this for its next 64 KiB.
     b.rhio.set_env("RHIO_TEST_STALL_SECONDS", "2");
     for number in 0..40 {
         put(&a, "out", &format!("k{number}"), content(number, 100_000)).await;
     }
     common::start(&mut a, &mut b).await;
     eventually!(SOON, "all objects", keys(&b, "inbox").await.len() == 40);
-    // Which also says that none was given up.
+    // This also checks that no transfer timed out.
     common::finish(a, b).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn what_is_sent_is_kept_below_the_configured_rates_and_a_reload_changes_them() {
+async fn rate_limits_hold_and_can_be_reloaded() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     wan.set_all(Line::new(5, 100_000_000));

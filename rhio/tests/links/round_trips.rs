@@ -1,4 +1,4 @@
-//! How often the two sides wait for each other.
+//! The round trips and bytes that reconnects and small objects cost.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use testkit::{Cluster, eventually};
 
 use super::{SOON, pair, pair_with_buckets};
 
-/// There and back: so long that what the machine itself takes hardly counts.
+/// Long enough to make processing time negligible.
 const ROUND_TRIP: Duration = Duration::from_millis(1000);
-/// What a reconnect may cost, IP headers included. Most of it is the library's handshake, probes and connection ids.
-const MOST_BYTES: u64 = 32_000;
+/// The byte limit for a reconnect, IP headers included. Most of it is the QUIC handshake, probes and connection ids.
+const MAX_BYTES: u64 = 32_000;
 
 /// What a reconnect costs from the subscriber's first packet on. Bytes are those of both directions.
 struct Cost {
@@ -24,7 +24,7 @@ struct Cost {
     bytes_in_three_trips: u64,
 }
 
-/// Ends the subscriber and starts it again this far away, with one message that it lacks.
+/// Restarts the subscriber with this RTT, one message behind.
 async fn reconnect(wan: &Wan, a: &Cluster, b: &mut Cluster, round_trip: Duration) -> Cost {
     b.rhio.terminate().await;
     let held = b.stream_len("S").await;
@@ -54,7 +54,7 @@ async fn reconnect(wan: &Wan, a: &Cluster, b: &mut Cluster, round_trip: Duration
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_reconnect_with_everything_in_common_takes_three_round_trips_and_next_to_nothing() {
+async fn a_reconnect_takes_three_round_trips_and_few_bytes() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     common::start(&mut a, &mut b).await;
@@ -63,12 +63,12 @@ async fn a_reconnect_with_everything_in_common_takes_three_round_trips_and_next_
     let Cost { took, bytes_in_three_trips: moved, .. } = reconnect(&wan, &a, &mut b, ROUND_TRIP).await;
     println!("{:.2} round trips, {moved} bytes", took.as_secs_f64() / ROUND_TRIP.as_secs_f64());
     assert!(took < ROUND_TRIP * 7 / 2, "{took:?}");
-    // At this distance the library sends its full handshake packets again before an answer can be there.
+    // At this RTT, QUIC retransmits its handshake packets before a response can arrive.
     assert!(moved < 38_000, "{moved} bytes");
     let moved = reconnect(&wan, &a, &mut b, ROUND_TRIP / 10).await.bytes;
     println!("{moved} bytes where nothing is sent twice");
-    // 2,000 messages are 500 kB. What is left is the QUIC library's.
-    assert!(moved < MOST_BYTES, "{moved} bytes");
+    // 2,000 messages are 500 kB. What remains is QUIC overhead.
+    assert!(moved < MAX_BYTES, "{moved} bytes");
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     common::finish(a, b).await;
 }
@@ -91,7 +91,7 @@ async fn many_small_objects_do_not_wait_for_each_other() {
     eventually!(SOON, "all of them", keys(&b, "inbox").await.len() == usize::from(COUNT));
     let trips = begun.elapsed().as_secs_f64() / ROUND_TRIP.as_secs_f64();
     println!("{COUNT} objects in {trips:.1} round trips");
-    // 64 at once would take 23.
+    // A concurrency of 64 would take 23.
     assert!(trips < 14.0, "{trips:.1} round trips");
     common::finish(a, b).await;
 }

@@ -1,4 +1,4 @@
-//! Handshakes of strangers, from hundreds of addresses at once.
+//! A handshake flood from unknown peers, on hundreds of addresses at once.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -13,11 +13,11 @@ use testkit::wan::{Line, Wan};
 use super::{SOON, pair};
 
 /// As many as the site has addresses.
-const STRANGERS: usize = 256;
-/// How long they go on, and how often all of them send.
+const SENDERS: usize = 256;
+/// The flood's duration, and the interval at which every address sends.
 const FLOOD: (Duration, Duration) = (Duration::from_secs(6), Duration::from_millis(100));
 
-/// The first packets of so many handshakes, which nobody goes on with.
+/// The Initial packets of `count` handshakes that are never completed.
 async fn first_packets(network_id: &str, count: usize) -> Vec<Vec<u8>> {
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("a port");
     let port = socket.local_addr().expect("an address").port();
@@ -31,8 +31,8 @@ async fn first_packets(network_id: &str, count: usize) -> Vec<Vec<u8>> {
     let mut found = BTreeMap::new();
     let mut buffer = [0; 2048];
     while found.len() < count {
-        let heard = tokio::time::timeout(SOON, socket.recv(&mut buffer)).await.expect("in time");
-        let length = heard.expect("a packet");
+        let received = tokio::time::timeout(SOON, socket.recv(&mut buffer)).await.expect("in time");
+        let length = received.expect("a packet");
         // A long header of the kind Initial: flags, version, and the connection id that the first keys come from.
         if buffer[0] & 0xf0 == 0xc0 {
             let id = buffer[6..6 + usize::from(buffer[5])].to_vec();
@@ -44,7 +44,7 @@ async fn first_packets(network_id: &str, count: usize) -> Vec<Vec<u8>> {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_flood_of_handshakes_from_hundreds_of_addresses_disturbs_no_link() {
+async fn a_handshake_flood_disturbs_no_link() {
     let wan = Wan::new(3);
     let (mut a, mut b) = pair(&wan).await;
     wan.set_all(Line::new(10, 100_000_000));
@@ -53,11 +53,11 @@ async fn a_flood_of_handshakes_from_hundreds_of_addresses_disturbs_no_link() {
     let check = a.check("S", "s.>", &b, "S").await;
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 50));
 
-    let packets = first_packets(&a.rhio.config.network_id, STRANGERS).await;
+    let packets = first_packets(&a.rhio.config.network_id, SENDERS).await;
     let first = u32::from(wan.site(2).add_addresses());
     let sockets: Vec<_> = wan.site(2).inside(|| {
         let address = |n: usize| Ipv4Addr::from(first + n as u32);
-        (0..STRANGERS).map(|n| UdpSocket::bind((address(n), 0)).expect("an address of its own")).collect()
+        (0..SENDERS).map(|n| UdpSocket::bind((address(n), 0)).expect("an address of its own")).collect()
     });
     let target = (wan.site(0).address(), a.rhio.port());
     let (begun, mut arrived) = (Instant::now(), b.stream_len("S").await);
@@ -77,7 +77,7 @@ async fn a_flood_of_handshakes_from_hundreds_of_addresses_disturbs_no_link() {
     check.until_clean(SOON).await.assert_clean();
     let connected = b.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1, "the link went on");
-    // Who is known gets in again.
+    // A known peer can still reconnect.
     b.rhio.restart().await;
     common::publish(&a, "s.x", &[], "after the flood").await;
     check.until_clean(SOON).await.assert_clean();

@@ -1,4 +1,4 @@
-//! The way changes under a link: other addresses, other ports, smaller packets.
+//! Path changes during a connection: new addresses, new ports and a smaller MTU.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use testkit::{Cluster, eventually};
 
 use super::{SOON, pair};
 
-/// Does something to the way in the middle of a transfer. Returns how long nothing arrived after it.
+/// Changes the path in the middle of a transfer. Returns how long delivery stalled.
 async fn disturbed(wan: &Wan, a: &mut Cluster, b: &mut Cluster, change: impl AsyncFnOnce()) -> Duration {
     wan.set_all(Line::new(15, 50_000_000));
     common::start(a, b).await;
@@ -26,7 +26,7 @@ async fn disturbed(wan: &Wan, a: &mut Cluster, b: &mut Cluster, change: impl Asy
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_subscriber_with_a_new_address_goes_on_within_seconds() {
+async fn a_subscriber_with_a_new_address_resumes_within_seconds() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let took = disturbed(&wan, &mut a, &mut b, async || wan.site(1).move_away()).await;
@@ -40,7 +40,7 @@ async fn an_author_with_a_new_address_is_found_again() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let port = a.rhio.port();
-    // What a name would lead to, before and after.
+    // The addresses that a DNS name would resolve to, before and after.
     let moved = |n: u8| format!("198.18.{n}.1:{port}");
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = vec![moved(0), moved(1)]);
     let took = disturbed(&wan, &mut a, &mut b, async || wan.site(0).move_away()).await;
@@ -50,7 +50,7 @@ async fn an_author_with_a_new_address_is_found_again() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn a_router_that_forgets_its_ports_ends_nothing() {
+async fn a_connection_survives_nat_rebinding() {
     let wan = Wan::new(2);
     wan.site(1).set_nat(Some(Nat::Steady));
     let (mut a, mut b) = pair(&wan).await;
@@ -61,13 +61,13 @@ async fn a_router_that_forgets_its_ports_ends_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
-async fn packets_get_smaller_where_large_ones_vanish() {
+async fn packets_shrink_on_an_mtu_black_hole() {
     let wan = Wan::new(2);
     let (mut a, mut b) = pair(&wan).await;
     let hole = Line { largest: 1280, ..Line::new(15, 50_000_000) };
     let took = disturbed(&wan, &mut a, &mut b, async || wan.set_all(hole)).await;
     assert!(took < Duration::from_secs(15), "{took:?}");
-    // The same from the beginning, and a network whose devices take no more.
+    // The same from the start, and with interfaces that have the lower MTU.
     wan.site(1).set_mtu(1280);
     b.rhio.restart().await;
     let mut publisher = a.publisher(&["s.z"]).await.size(20_000);
