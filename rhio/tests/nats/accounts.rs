@@ -1,5 +1,4 @@
-//! What accounts demand and refuse, as hosted ones do: rhio says which setting or limit it is about, while it starts and in
-//! `rhio check`.
+//! Account requirements and limits, as on hosted NATS. rhio names the relevant setting at startup and in `rhio check`.
 
 use std::process::Command;
 
@@ -9,7 +8,7 @@ use nkeys::KeyPair;
 use serde_json::{Value, json};
 use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
 
-/// A server whose clients are users of account A, which is like this. `rhio` is a user of its own.
+/// A server whose clients are users of account A, with these settings. `rhio` has its own user.
 fn server(account: &str, permissions: &str) -> NatsOptions {
     NatsOptions::new().config(&format!(
         "no_auth_user: app\naccounts {{ A {{ {account}, users: [\n  {{ user: app, password: app }}\n  \
@@ -26,7 +25,7 @@ async fn cluster(name: &str, server: NatsOptions) -> Cluster {
     cluster
 }
 
-/// What `rhio check` finds about one thing.
+/// The finding of one check of `rhio check`.
 pub(crate) async fn finding(cluster: &Cluster, check: &str) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
     command.arg("--config").arg(cluster.rhio.config_path()).args(["check", "--json"]);
@@ -36,8 +35,8 @@ pub(crate) async fn finding(cluster: &Cluster, check: &str) -> Value {
     found.into_iter().find(|finding| finding["check"] == check).expect("a finding")
 }
 
-/// Why the state stream can't be had: the account, what rhio's user may do, rhio's settings for it, the code, and words of
-/// what is to be done.
+/// Ways in which creating the state stream fails: the account, rhio's permissions, its state settings, the error code,
+/// and a part of the remedy.
 const REFUSALS: [[&str; 5]; 7] = [
     [
         "jetstream: { max_file: -1, disk_max_stream_bytes: 1MB }",
@@ -55,7 +54,7 @@ const REFUSALS: [[&str; 5]; 7] = [
 ];
 
 #[tokio::test]
-async fn a_state_stream_that_the_account_refuses_names_what_to_change() {
+async fn a_refused_state_stream_is_reported_with_a_remedy() {
     for [account, permissions, settings, code, remedy] in REFUSALS {
         let mut cluster = cluster("a", server(account, permissions)).await;
         if account.contains("max_streams") {
@@ -65,8 +64,8 @@ async fn a_state_stream_that_the_account_refuses_names_what_to_change() {
         cluster.rhio.allow_text("state stream RHIO");
         cluster.rhio.allow_event("config_empty");
         cluster.rhio.spawn().expect("it starts");
-        let said = cluster.rhio.wait_for_event(LogEvent::startup_retry(), SOON).await.message;
-        assert!(said.starts_with("state stream RHIO: ") && said.contains(remedy), "{account}: {said}");
+        let logged = cluster.rhio.wait_for_event(LogEvent::startup_retry(), SOON).await.message;
+        assert!(logged.starts_with("state stream RHIO: ") && logged.contains(remedy), "{account}: {logged}");
         let state = eventually!(SOON, format!("the state to have '{code}'"), {
             let health = match cluster.rhio.try_get("/health").await {
                 Some(answer) => answer.json(),
@@ -80,10 +79,10 @@ async fn a_state_stream_that_the_account_refuses_names_what_to_change() {
             continue;
         }
         let found = finding(&cluster, "state_stream").await;
-        // A single server does not say in advance how many replicas there can be.
+        // A single server does not advertise its replica limit.
         let expected = if code == "state-replicas" { "ok" } else { "fail" };
         assert_eq!(found["result"], expected, "{account}: {found}");
-        assert!(expected == "ok" || found["remedy"].as_str().is_some_and(|said| said.contains(remedy)), "{found}");
+        assert!(expected == "ok" || found["remedy"].as_str().is_some_and(|logged| logged.contains(remedy)), "{found}");
     }
 }
 
@@ -119,7 +118,7 @@ async fn an_account_that_requires_max_bytes_gets_a_state_stream_that_fits() {
     }
 }
 
-/// The guide's first block of code in this language below the recipe's heading.
+/// The guide's first code block in this language below the recipe's heading.
 fn recipe(language: &str) -> &'static str {
     let guide = include_str!("../../../docs/guides/nats.md");
     let (_, recipe) = guide.split_once("## Streams of another account").expect("the recipe");
@@ -154,7 +153,7 @@ async fn a_stream_of_another_account_is_published_as_the_guide_says() {
 }
 
 #[tokio::test]
-async fn a_limit_of_connections_is_named_and_rhio_goes_on_when_it_is_raised() {
+async fn a_connection_limit_is_reported_until_it_is_raised() {
     let server = |max: i64| server(&format!("jetstream: enabled, limits: {{ max_connections: {max} }}"), "");
     let (mut a, mut b) = tokio::join!(cluster("a", server(-1)), cluster("b", server(-1)));
     for cluster in [&a, &b] {
@@ -178,7 +177,7 @@ async fn a_limit_of_connections_is_named_and_rhio_goes_on_when_it_is_raised() {
 }
 
 #[tokio::test]
-async fn an_interest_stream_that_forgets_rhio_is_warned_about() {
+async fn an_interest_stream_that_expires_rhios_consumer_gets_a_warning() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     let limits = json!({"retention": "interest", "consumer_limits": {"inactive_threshold": 30_000_000_000_u64}});
     a.create_stream_with("S", &["s.>"], limits).await;
@@ -188,7 +187,7 @@ async fn an_interest_stream_that_forgets_rhio_is_warned_about() {
     b.subscribe("s.>", "S", &a);
     let found = finding(&a, "publish_stream").await;
     assert_eq!(found["result"], "warn", "{found}");
-    assert!(found["detail"].as_str().is_some_and(|said| said.contains("after 30s of inactivity")), "{found}");
+    assert!(found["detail"].as_str().is_some_and(|logged| logged.contains("after 30s of inactivity")), "{found}");
     a.rhio.allow_event("stream-forgets-consumers");
     start(&mut a, &mut b).await;
     a.rhio.wait_for_event("stream-forgets-consumers", SOON).await;
@@ -199,9 +198,9 @@ async fn an_interest_stream_that_forgets_rhio_is_warned_about() {
     finish(a, b).await;
 }
 
-/// Hosted accounts may have limits for each number of replicas, and none for others. Then a consumer with one can't be had.
+/// Hosted accounts may have limits for some replica counts only. Creating a consumer with one replica then fails.
 #[tokio::test]
-async fn an_account_that_has_room_for_three_replicas_alone_is_enough() {
+async fn an_account_with_only_an_r3_tier_works() {
     let (operator, system, account) = (KeyPair::new_operator(), KeyPair::new_account(), KeyPair::new_account());
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("user.creds");
@@ -230,9 +229,9 @@ async fn an_account_that_has_room_for_three_replicas_alone_is_enough() {
     finish(a, b).await;
 }
 
-/// Nothing tells of them but what becomes of a message.
+/// A subject mapping can only be detected by publishing a message.
 #[tokio::test]
-async fn an_account_that_maps_subjects_gets_one_message_and_is_named() {
+async fn a_subject_mapping_is_reported_after_one_message() {
     for others in [&["s.>", "site1.>"][..], &["s.>"]] {
         let mapping = r#"jetstream: enabled, mappings: { "s.>": "site1.>" }"#;
         let (mut a, mut b) = tokio::join!(Cluster::new("a"), cluster("b", server(mapping, "")));

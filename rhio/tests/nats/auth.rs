@@ -1,5 +1,4 @@
-//! Every way to log in at NATS, for a daemon at work: what it reads with and what it writes with. And no log, at any
-//! level, holds a secret.
+//! Replication with each NATS authentication method and transport. No log, at any level, contains a secret.
 
 use async_nats::{Client, ConnectOptions, jetstream};
 use common::login::{Certificates, creds, operator_mode};
@@ -7,7 +6,7 @@ use common::{SOON, expect_departures, finish, start};
 use nkeys::KeyPair;
 use testkit::{Cluster, NatsOptions, PortLease, create_stream, eventually, link};
 
-/// Sends a message from one cluster whose NATS wants this login to another, and looks for the secrets in the logs.
+/// Replicates a message between clusters that require this login, and searches the logs for the secrets.
 async fn replicates(server: NatsOptions, extra: &str, login: impl Fn() -> Option<ConnectOptions>, secrets: &[&str]) {
     let rhio = |name: &'static str| {
         let extra = extra.to_owned();
@@ -34,7 +33,7 @@ async fn replicates(server: NatsOptions, extra: &str, login: impl Fn() -> Option
     b.subscribe("s.>", "S", &a);
     for cluster in [&mut a, &mut b] {
         expect_departures(cluster);
-        // At this level, libraries say what only they understand.
+        // At this level, libraries log their internals.
         for target in ["\"target\":\"iroh", "\"target\":\"noq", "\"target\":\"netwatch", "\"target\":\"async_nats"] {
             cluster.rhio.allow_text(target);
         }
@@ -47,7 +46,7 @@ async fn replicates(server: NatsOptions, extra: &str, login: impl Fn() -> Option
         records.first().is_some_and(|record| record.payload == "hello")
     });
     for cluster in [&mut a, &mut b] {
-        // At this level the network library warns of a dial that the shutdown of the other side cuts short.
+        // At this level, iroh warns of a dial that the other side's shutdown interrupts.
         cluster.rhio.allow_text("connection establishment failed");
         cluster.rhio.terminate().await;
         let log = std::fs::read_to_string(cluster.rhio.log_path()).expect("there is a log");
@@ -103,7 +102,8 @@ async fn a_client_certificate() {
     replicates(server, &lines, login, &[pem.lines().nth(1).expect("the key")]).await;
 }
 
-/// The largest message that rhio replicates under the default `max_payload`, nearly: many WebSocket frames and TLS records.
+/// Nearly the largest message that rhio replicates under the default `max_payload`: many WebSocket frames and TLS
+/// records.
 const LARGE: usize = 1_000_000;
 
 /// Replicates small and large messages through a restart of the subscriber's server. `site` gives a server's configuration and

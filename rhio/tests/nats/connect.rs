@@ -1,4 +1,4 @@
-//! Every way to log in at a real NATS server, what is said when it does not work, and reconnecting.
+//! Connections to a real NATS server: authentication, TLS, error messages and reconnects.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::raw::servers::Servers;
 use testkit::{NatsOptions, NatsServer, PortLease};
 
-/// What the configuration says about this server: its address, and whatever else is given.
+/// The configuration for this server, with these credentials.
 pub(crate) fn nats(server: &NatsServer, credentials: Option<Credentials>) -> Nats {
     nats_at(&server.address(), credentials)
 }
@@ -23,7 +23,7 @@ fn nats_at(endpoint: &str, credentials: Option<Credentials>) -> Nats {
     Nats { credentials, ..loaded.config.nats }
 }
 
-/// Connects, and sees a message of its own come back. That takes both the library's connection and a raw one.
+/// Connects and echoes a message, which uses both the async-nats connection and a raw one.
 async fn assert_works(config: &Nats) {
     let client = connect(config, "test", ConnectSettings::default()).await.unwrap_or_else(|error| panic!("{error}"));
     assert_echo(&client).await;
@@ -89,7 +89,7 @@ async fn with_an_nkey() {
 }
 
 #[tokio::test]
-async fn with_a_creds_file_which_is_read_again_on_every_connect() {
+async fn the_creds_file_is_reread_on_every_connect() {
     let (operator, system, account) = (KeyPair::new_operator(), KeyPair::new_account(), KeyPair::new_account());
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("user.creds");
@@ -100,7 +100,7 @@ async fn with_a_creds_file_which_is_read_again_on_every_connect() {
     let client = connect(&config, "test", ConnectSettings::default()).await.unwrap();
     assert_echo(&client).await;
 
-    // Another user's file in its place: the running client logs in with that one when it reconnects.
+    // Replace the file with another user's. The running client uses it when it reconnects.
     std::fs::write(&path, creds(&account, &KeyPair::new_user())).unwrap();
     server.restart().await;
     assert_echo_soon(&client).await;
@@ -121,7 +121,7 @@ async fn with_a_creds_file_which_is_read_again_on_every_connect() {
 }
 
 #[tokio::test]
-async fn with_tls_and_a_ca_of_our_own() {
+async fn with_tls_and_a_custom_ca() {
     let certificates = Certificates::new();
     let server = NatsServer::start(NatsOptions::new().config(&certificates.server_config(false))).await;
     let mut config = nats(&server, None);
@@ -135,7 +135,7 @@ async fn with_tls_and_a_ca_of_our_own() {
     assert!(matches!(error, ConnectError::Tls { .. }), "{error:?}");
     assert!(error.to_string().contains(&server.address()) && error.to_string().contains("certificate"), "{error}");
 
-    // Nor is it from one that the system knows.
+    // Nor is it from a system CA.
     config.tls = None;
     assert!(matches!(refusal(&config).await, ConnectError::Tls { .. }));
 }
@@ -153,7 +153,7 @@ async fn with_a_client_certificate() {
 }
 
 #[tokio::test]
-async fn tls_is_never_given_up_for_a_server_without_it() {
+async fn tls_is_never_downgraded() {
     let certificates = Certificates::new();
     let server = NatsServer::start(NatsOptions::new()).await;
     let mut config = nats(&server, Some(Credentials::Token(secret("geheim"))));
@@ -163,21 +163,21 @@ async fn tls_is_never_given_up_for_a_server_without_it() {
     refusal(&config).await;
 }
 
-/// The errors of the library's connection and of a raw one.
+/// The errors of the async-nats connection and of a raw one.
 async fn refusals(config: &Nats) -> [ConnectError; 2] {
     let servers = Servers::new(config.clone());
     let (library, raw) = tokio::join!(refusal(config), rhio_nats::raw::connect::connect(&servers, "test"));
     [library, raw.expect_err("an error")]
 }
 
-async fn assert_tls_fails(config: &Nats, words: &str) {
+async fn assert_tls_fails(config: &Nats, fragment: &str) {
     for error in refusals(config).await {
-        assert!(matches!(&error, ConnectError::Tls { reason, .. } if reason.contains(words)), "{error:?}");
+        assert!(matches!(&error, ConnectError::Tls { reason, .. } if reason.contains(fragment)), "{error:?}");
     }
 }
 
 #[tokio::test]
-async fn handshake_first_works_with_and_without_the_setting_and_its_errors_are_named() {
+async fn handshake_first_is_detected_or_configured_and_its_errors_are_reported() {
     let certificates = Certificates::new();
     // The second server closes a silent connection before the other order is tried.
     for more in ["", "timeout: 0.4"] {
@@ -213,7 +213,7 @@ async fn raw_connections_follow_a_server_that_changes_the_order_of_its_handshake
         server.restart().await;
         rhio_nats::raw::connect::connect(&servers, "test").await.unwrap_or_else(|error| panic!("{first}: {error}"));
     }
-    // What is configured is not given up.
+    // An explicit setting has no fallback.
     config.handshake_first();
     assert_tls_fails(&config, "corrupt message").await;
 }
@@ -234,15 +234,15 @@ async fn a_self_signed_certificate_is_trusted_if_it_is_the_ca_file_and_valid_for
     testkit::eventually!(SOON, "a second connection", client.connects() > 1);
     assert_echo_soon(&client).await;
 
-    for (name, is_expired, words) in [("127.0.0.1", true, "expired"), ("other.example", false, "certificate")] {
+    for (name, is_expired, fragment) in [("127.0.0.1", true, "expired"), ("other.example", false, "certificate")] {
         certificates.self_sign(name, is_expired);
         server.restart().await;
-        assert_tls_fails(&config, words).await;
+        assert_tls_fails(&config, fragment).await;
     }
 }
 
 #[tokio::test]
-async fn websockets_log_in_and_never_give_up_tls() {
+async fn websockets_authenticate_and_never_downgrade_tls() {
     let (certificates, plain, secure) = (Certificates::new(), PortLease::take(), PortLease::take());
     let server = |port: &PortLease, tls: &str| {
         let websocket = format!("websocket {{ listen: \"127.0.0.1:{}\", {tls} }}", port.port());
@@ -265,9 +265,9 @@ async fn websockets_log_in_and_never_give_up_tls() {
 }
 
 #[tokio::test]
-async fn a_login_that_comes_too_late_is_no_refusal() {
+async fn an_authentication_timeout_is_no_refusal() {
     let server = NatsServer::start(NatsOptions::new().config("authorization { token: geheim, timeout: 0.2 }")).await;
-    // A link that holds back what the client sends.
+    // A proxy that delays what the client sends.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = nats_at(&listener.local_addr().unwrap().to_string(), Some(Credentials::Token(secret("geheim"))));
     let address = server.address();
@@ -287,7 +287,7 @@ async fn a_login_that_comes_too_late_is_no_refusal() {
 }
 
 #[tokio::test]
-async fn files_that_are_of_no_use_are_named() {
+async fn unusable_files_are_reported() {
     let certificates = Certificates::new();
     let config = |tls: Tls| Nats { tls: Some(tls), ..nats_at("localhost:1", None) };
     let error = refusal(&config(Tls { ca: Some("/nowhere/ca.pem".into()), client: None })).await.to_string();
@@ -299,7 +299,7 @@ async fn files_that_are_of_no_use_are_named() {
 }
 
 #[tokio::test]
-async fn of_several_servers_one_is_enough() {
+async fn one_reachable_server_is_enough() {
     let server = NatsServer::start(NatsOptions::new()).await;
     let config = nats_at(&format!("127.0.0.1:{},{}", free_port(), server.address()), None);
     for _ in 0..5 {
@@ -308,7 +308,7 @@ async fn of_several_servers_one_is_enough() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_said_clearly() {
+async fn an_unreachable_server_is_reported() {
     let config = nats_at(&format!("127.0.0.1:{}", free_port()), None);
     let error = refusal(&config).await;
     assert!(matches!(error, ConnectError::Unreachable { .. }), "{error:?}");
@@ -318,24 +318,25 @@ async fn nobody_there_is_said_clearly() {
 }
 
 #[tokio::test]
-async fn a_client_finds_its_server_again() {
+async fn a_client_reconnects() {
     let mut server = NatsServer::start(NatsOptions::new()).await;
     let client = connect(&nats(&server, None), "test", ConnectSettings::default()).await.unwrap();
     assert_echo(&client).await;
     server.kill();
-    // Away for longer than the first attempts to find it again take.
+    // The outage outlasts the first reconnect attempts.
     tokio::time::sleep(Duration::from_millis(1500)).await;
     server.restart().await;
     assert_echo_soon(&client).await;
 }
 
 #[tokio::test]
-async fn the_first_connection_may_come_later() {
+async fn the_first_connection_is_retried() {
     let mut server = NatsServer::start(NatsOptions::new()).await;
     server.stop().await;
     let settings = ConnectSettings { retry_on_initial_connect: true, ..ConnectSettings::default() };
-    let client = connect(&nats(&server, None), "test", settings).await.expect("no error, but patience");
-    // Away for the first attempts.
+    let client =
+        connect(&nats(&server, None), "test", settings).await.expect("the connection is retried in the background");
+    // The server is down for the first attempts.
     tokio::time::sleep(Duration::from_millis(300)).await;
     server.restart().await;
     assert_echo_soon(&client).await;
@@ -353,14 +354,14 @@ async fn a_subscription_drops_messages_only_beyond_its_capacity() {
     for _ in 0..20 {
         sender.publish("x", "y".into()).await.unwrap();
     }
-    // It comes behind everything that was sent before it.
+    // This arrives after everything that was sent before it.
     sender.publish("end", "".into()).await.unwrap();
     tokio::time::timeout(SOON, end.next()).await.expect("in time").unwrap();
     let kept = std::iter::from_fn(|| slow.next().now_or_never().flatten()).count();
     assert!((8..20).contains(&kept), "{kept}");
 }
 
-/// A publish that gets an answer, tried until the client is connected again.
+/// Retries the echo until the client has reconnected.
 async fn assert_echo_soon(client: &rhio_nats::client::Client) {
     let connected = async {
         while client.flush().await.is_err() || !client.is_connected() {
@@ -371,7 +372,7 @@ async fn assert_echo_soon(client: &rhio_nats::client::Client) {
     assert_echo(client).await;
 }
 
-/// A port that nobody listens on.
+/// An unused port.
 fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
@@ -392,7 +393,7 @@ impl std::io::Write for Lines {
 }
 
 impl Lines {
-    /// From now on until the guard goes.
+    /// Captures logs until the guard is dropped.
     fn catch(&self, level: &str) -> tracing::subscriber::DefaultGuard {
         use tracing_subscriber::layer::SubscriberExt;
         let filter = rhio::telemetry::logging::LogFilter::parse(level).unwrap().to_string();
@@ -423,7 +424,7 @@ impl Lines {
 }
 
 #[tokio::test]
-async fn what_happens_to_a_connection_is_logged_once_and_without_secrets() {
+async fn connection_events_are_logged_once_and_without_secrets() {
     let lines = Lines::default();
     let _guard = lines.catch("DEBUG");
     let mut server = NatsServer::start(NatsOptions::new().password("me", "geheim")).await;
@@ -439,7 +440,7 @@ async fn what_happens_to_a_connection_is_logged_once_and_without_secrets() {
     server.configure(|options| options.password("me", "geheim"));
     server.restart().await;
     assert_echo_soon(&client).await;
-    // Said by a task of its own, a moment after the connection works.
+    // A separate task logs this, shortly after the reconnect.
     lines.wait_for("nats_reconnected").await;
 
     let text = lines.text();
@@ -453,12 +454,12 @@ async fn what_happens_to_a_connection_is_logged_once_and_without_secrets() {
     ] {
         assert!(text.lines().any(|line| line.contains(code) && line.contains(detail)), "{code} {detail}\n{text}");
     }
-    // It was down twice. Nothing is repeated with every attempt, of which there were many.
+    // There were two outages with many attempts, which must not each be logged.
     assert!(lines.count("WARN") + lines.count("ERROR") <= 5, "{text}");
     assert!(!text.contains("geheim"), "{text}");
 }
 
-/// The library logs what it sends, at the finest level. It leaves out what is secret; should that ever change, this fails.
+/// async-nats logs what it sends at trace level, with secrets redacted. This test fails if that changes.
 #[tokio::test]
 async fn no_level_shows_a_secret() {
     let lines = Lines::default();

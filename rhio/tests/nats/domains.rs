@@ -6,7 +6,7 @@ use testkit::{Cluster, NatsOptions, NatsServer, eventually, link};
 /// Messages in each part of the test.
 const SOME: u64 = 300;
 
-/// A hub with a stream S, and a rhio at a server that is joined to it.
+/// A hub with a stream S, and a rhio at its leaf node.
 async fn hub_and_leaf(name: &str) -> (Cluster, NatsServer) {
     let mut hub = Cluster::with(name, NatsOptions::new().domain("hub").leaf_listener(), |rhio| rhio).await;
     let leaf = NatsServer::start(NatsOptions::new().domain("leaf").leaf_remote(&hub.nats.leaf_url())).await;
@@ -19,8 +19,8 @@ async fn hub_and_leaf(name: &str) -> (Cluster, NatsServer) {
     (hub, leaf)
 }
 
-/// Which server an author relies on for the end of its log, as it has noted.
-async fn vouching(cluster: &Cluster) -> String {
+/// The server that the author has recorded as storing the end of its log.
+async fn recorded_server(cluster: &Cluster) -> String {
     let context = async_nats::jetstream::new(cluster.client().await);
     let state = context.get_stream("RHIO").await.expect("the state stream");
     let subject = format!("$RHIO.{}.server.*", cluster.rhio.public_key());
@@ -29,7 +29,7 @@ async fn vouching(cluster: &Cluster) -> String {
 }
 
 #[tokio::test]
-async fn streams_behind_a_leaf_node_get_everything_once_also_when_their_hub_is_started_anew() {
+async fn streams_behind_a_leaf_node_survive_hub_restarts() {
     let ((mut a, _leaf_a), (mut b, leaf_b)) = tokio::join!(hub_and_leaf("a"), hub_and_leaf("b"));
     link(&mut a, &mut b);
     a.publish("s.>", "S");
@@ -41,7 +41,7 @@ async fn streams_behind_a_leaf_node_get_everything_once_also_when_their_hub_is_s
     let context = async_nats::jetstream::new(leaf_b.client().await);
     assert!(context.get_stream("S").await.is_err(), "nothing is kept at the leaf node");
 
-    // In the middle of the writing, then in the middle of the reading.
+    // Once during writes, then during reads.
     for round in 2..=3 {
         let publishing = publisher.publish(SOME);
         if round == 2 {
@@ -57,10 +57,10 @@ async fn streams_behind_a_leaf_node_get_everything_once_also_when_their_hub_is_s
     let report = a.check("S", "s.>", &b, "S").await.until_clean(SOON).await;
     report.assert_clean();
     assert_eq!(report.arrived as u64, 3 * SOME);
-    // The server next door went on all the while; it is the hub whose memory counts.
+    // The leaf node kept running, but it is the hub that may have lost writes.
     eventually!(SOON, "the author to know that its hub is another one", {
-        let (noted, now) = (vouching(&a).await, a.client().await.server_info().server_id);
-        if noted == now { Ok(()) } else { Err(format!("{noted} is not {now}")) }
+        let (recorded, now) = (recorded_server(&a).await, a.client().await.server_info().server_id);
+        if recorded == now { Ok(()) } else { Err(format!("{recorded} is not {now}")) }
     });
     finish(a, b).await;
 }

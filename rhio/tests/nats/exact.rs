@@ -1,4 +1,4 @@
-//! Messages arrive byte for byte, whatever an app has sent, and none of them holds up the others.
+//! Messages with any bytes arrive unchanged, and none blocks the others.
 
 use bytes::Bytes;
 use common::{SOON, expect_departures, finish, start};
@@ -17,10 +17,10 @@ use rhio_nats::source::{SourceError, SourceStream};
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually, link};
 
-/// What an app sends: subject, block of headers, payload.
+/// A raw message: subject, header block and payload.
 type Sent = (&'static [u8], &'static [u8], &'static [u8]);
 
-/// Everything odd that NATS carries, with plain messages between.
+/// Unusual messages that NATS accepts, with plain ones in between.
 const ODD: [Sent; 19] = [
     (b"s.plain", b"", b"first"),
     (b"s.\xFF", b"", b"a subject that is no text"),
@@ -49,7 +49,7 @@ async fn exchange(cluster: &Cluster) -> Exchange {
     Exchange::open(&Servers::new(settings), "test", 0).await.expect("a connection")
 }
 
-/// Sends these, and gives what became of each: a number in the stream, or the server's refusal.
+/// Sends these, and returns whether each was stored.
 async fn send(cluster: &Cluster, messages: &[Sent]) -> Vec<bool> {
     let mut exchange = exchange(cluster).await;
     let mut stored = Vec::new();
@@ -83,13 +83,13 @@ async fn held(cluster: &Cluster, stream: &str) -> Vec<Single> {
     }
 }
 
-/// What the source must have been, by what arrived.
+/// Reconstructs the source message from its replica.
 fn restored(single: &Single) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
     let (headers, _) = restore(&single.headers).expect("rhio's headers");
     (single.subject.clone().unwrap_or_default(), headers, single.payload.clone())
 }
 
-/// What the source stream has: the server takes the status out of a first line, and changes nothing else.
+/// The source stream's messages. The server removes the status from the first header line, and changes nothing else.
 async fn at_source(cluster: &Cluster) -> Vec<(Vec<u8>, Vec<u8>, Vec<u8>)> {
     let held: Vec<_> = held(cluster, "S").await;
     let all = held.into_iter().map(|single| (single.subject.unwrap_or_default(), single.headers, single.payload));
@@ -124,7 +124,7 @@ async fn odd_pair(settings: serde_json::Value) -> (Cluster, Cluster) {
 }
 
 #[tokio::test]
-async fn whatever_nats_carries_arrives_byte_for_byte_live_and_later() {
+async fn any_message_arrives_unchanged_live_and_on_catch_up() {
     for live in [true, false] {
         let (mut a, mut b) = odd_pair(json!({})).await;
         if live {
@@ -142,12 +142,12 @@ async fn whatever_nats_carries_arrives_byte_for_byte_live_and_later() {
 }
 
 #[tokio::test]
-async fn whatever_a_work_queue_has_arrives_byte_for_byte_also_when_it_is_read_again() {
+async fn any_queue_message_arrives_unchanged_even_when_reread() {
     let (mut a, mut b) = odd_pair(json!({"retention": "workqueue"})).await;
     a.rhio.set_env("RHIO_TEST_ACK_WAIT_SECONDS", "2");
     a.rhio.start().await;
     assert_eq!(send(&a, &ODD).await, [true; ODD.len()]);
-    // Delivered, and not acknowledged: the next run must read them in another way.
+    // Delivered but not acknowledged, so the next run must read them another way.
     eventually!(SOON, "all of it to be sealed", {
         common::counted(&a, "rhio_sealed_messages_total").await >= ODD.len() as f64
     });
@@ -161,49 +161,50 @@ async fn whatever_a_work_queue_has_arrives_byte_for_byte_also_when_it_is_read_ag
     finish(a, b).await;
 }
 
-/// Subjects that are no text, of streams that don't let a single message be read directly and so never tell them.
-const UNTOLD: [Sent; 4] = [
+/// Messages with non-UTF-8 subjects. Without direct gets, a read by sequence does not return such a subject intact.
+const NON_UTF8: [Sent; 4] = [
     (b"s.plain", b"", b"first"),
     (b"s.gr\xF6\xDFe", b"NATS/1.0\r\nA: \xE9\r\n\r\n", b"letters of another alphabet"),
     (b"s.plain", b"", b"between"),
     (b"s.\xFF", b"", b"last"),
 ];
 
-fn parts((subject, headers, payload): Sent) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
+fn parts(sent: Sent) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
+    let (subject, headers, payload) = sent;
     (subject.to_vec(), headers.to_vec(), payload.to_vec())
 }
 
 #[tokio::test]
-async fn a_last_message_whose_subject_is_not_told_keeps_nobody_from_going_on() {
+async fn a_last_message_with_a_non_utf8_subject_blocks_nothing() {
     for retention in ["limits", "workqueue", "interest"] {
         let (mut a, mut b) = odd_pair(json!({"retention": retention, "allow_direct": false})).await;
         a.rhio.start().await;
-        // An interest stream keeps what comes when there is a consumer.
+        // An interest stream keeps messages only once it has a consumer.
         a.rhio
             .wait_for_event(
                 LogEvent::code("replication_active").has("publication").field("subject", "s.>").field("stream", "S"),
                 SOON,
             )
             .await;
-        send(&a, &UNTOLD).await;
+        send(&a, &NON_UTF8).await;
         eventually!(SOON, "all of it to be sealed", {
-            common::counted(&a, "rhio_sealed_messages_total").await >= UNTOLD.len() as f64
+            common::counted(&a, "rhio_sealed_messages_total").await >= NON_UTF8.len() as f64
         });
         // Now it has to be read again.
         a.rhio.restart().await;
         b.rhio.start().await;
-        let found: Vec<_> = arrived(&b, "S", UNTOLD.len()).await.iter().map(restored).collect();
-        assert!(found == UNTOLD.map(parts), "{retention}: {found:?}");
+        let found: Vec<_> = arrived(&b, "S", NON_UTF8.len()).await.iter().map(restored).collect();
+        assert!(found == NON_UTF8.map(parts), "{retention}: {found:?}");
         b.rhio.restart().await;
         a.rhio.restart().await;
-        send(&a, &UNTOLD[..1]).await;
-        arrived(&b, "S", UNTOLD.len() + 1).await;
+        send(&a, &NON_UTF8[..1]).await;
+        arrived(&b, "S", NON_UTF8.len() + 1).await;
         finish(a, b).await;
     }
 }
 
 #[tokio::test]
-async fn a_local_stream_that_does_not_tell_a_subject_is_written_to_after_a_restart() {
+async fn a_destination_with_a_non_utf8_subject_resumes_after_a_restart() {
     for retention in ["limits", "workqueue"] {
         let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
         a.create_stream("S", &["s.>"]).await;
@@ -214,20 +215,20 @@ async fn a_local_stream_that_does_not_tell_a_subject_is_written_to_after_a_resta
         common::expect_departures(&mut b);
         start(&mut a, &mut b).await;
         for round in 1..=3 {
-            send(&a, &UNTOLD).await;
-            eventually!(SOON, "them to arrive", b.stream_len("S").await == round * UNTOLD.len() as u64);
+            send(&a, &NON_UTF8).await;
+            eventually!(SOON, "them to arrive", b.stream_len("S").await == round * NON_UTF8.len() as u64);
             b.rhio.kill();
             b.rhio.start().await;
         }
-        send(&a, &UNTOLD[..1]).await;
-        eventually!(SOON, "the last one", b.stream_len("S").await == 3 * UNTOLD.len() as u64 + 1);
+        send(&a, &NON_UTF8[..1]).await;
+        eventually!(SOON, "the last one", b.stream_len("S").await == 3 * NON_UTF8.len() as u64 + 1);
         finish(a, b).await;
     }
 }
 
-/// What was delivered to a process that ended before it had signed it.
+/// The messages were delivered to a process that exited before signing them.
 #[tokio::test]
-async fn what_a_queue_has_delivered_is_read_again_also_when_its_subject_is_not_told() {
+async fn delivered_queue_messages_with_non_utf8_subjects_are_reread() {
     for retention in ["workqueue", "interest"] {
         let cluster = Cluster::new("a").await;
         cluster.create_stream_with("S", &["s.>"], json!({"retention": retention})).await;
@@ -239,23 +240,23 @@ async fn what_a_queue_has_delivered_is_read_again_also_when_its_subject_is_not_t
             PublicKey::from(SigningKey::from_bytes(&[7; 32]).verifying_key()),
         );
         let mut found = Vec::new();
-        // An interest stream keeps what comes when there is a consumer.
+        // An interest stream keeps messages only once it has a consumer.
         for round in 0..4 {
             let source = SourceStream::open(&client, "S", &filter).await.expect("the stream");
             let mut follower = source.follow(node, SourceSeq(1), &[]).await.expect("a consumer");
             if round == 0 {
-                send(&cluster, &UNTOLD).await;
+                send(&cluster, &NON_UTF8).await;
             }
             found.clear();
-            while found.len() < UNTOLD.len() {
+            while found.len() < NON_UTF8.len() {
                 match tokio::time::timeout(SOON, follower.next()).await.expect("in time") {
                     Ok(delivered) => found.push(delivered.record.expect("a record").expect("it is no other's")),
-                    // A queue delivers it anew to the next one who follows.
+                    // A work queue redelivers it to the next follower.
                     Err(SourceError::Interrupted(_)) if retention == "workqueue" => break,
                     Err(error) => panic!("{retention}: {error}"),
                 }
             }
-            if found.len() == UNTOLD.len() && round > 0 {
+            if found.len() == NON_UTF8.len() && round > 0 {
                 break;
             }
         }
@@ -263,7 +264,7 @@ async fn what_a_queue_has_delivered_is_read_again_also_when_its_subject_is_not_t
             .iter()
             .map(|record| (record.subject().to_vec(), record.headers().to_vec(), record.payload().to_vec()))
             .collect();
-        assert!(found == UNTOLD.map(parts), "{retention}: {found:?}");
+        assert!(found == NON_UTF8.map(parts), "{retention}: {found:?}");
     }
 }
 
@@ -283,10 +284,10 @@ async fn an_odd_message_holds_up_no_other_publication() {
     finish(a, b).await;
 }
 
-/// The local stream keeps the last value of each key, and apps here write the same keys. What came a moment before that must
-/// not be written once more.
+/// The destination keeps the last value of each key, and local applications write the same keys. A value that was
+/// replicated just before must not be written again.
 #[tokio::test]
-async fn an_older_value_never_comes_back_over_a_newer_one_of_an_app_here() {
+async fn a_replicated_value_is_not_rewritten_over_a_newer_local_one() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     a.create_stream("S", &["s.>"]).await;
     b.create_stream_with("S", &["s.>"], serde_json::json!({"max_msgs_per_subject": 1})).await;
@@ -308,7 +309,7 @@ async fn an_older_value_never_comes_back_over_a_newer_one_of_an_app_here() {
             records.iter().filter(|record| record.payload == format!("A{round}")).count() == 10
         });
         write(&here, format!("B{round}")).await;
-        // Behind it comes whatever is written again.
+        // Any repeated write would be followed by this one.
         common::publish(&a, "s.end", &[], round.to_string()).await;
         eventually!(SOON, "the end to arrive", {
             common::records(&b, "S").await.iter().any(|record| record.payload == round.to_string())

@@ -1,11 +1,11 @@
-//! What the server forbids is told in its own words, and mended as soon as it is allowed.
+//! Permission violations are reported with the server's error, and rhio recovers once the permission is granted.
 
 use std::time::Duration;
 
 use common::{SOON, expect_outages, finish, publish, start, stream, texts, wait_for_records, waits_with};
 use testkit::{Cluster, NatsOptions, eventually, link};
 
-/// A server on which rhio may not do something, and every app may do everything.
+/// A server with these restrictions for rhio, and none for applications.
 fn server(forbidden: &str) -> NatsOptions {
     NatsOptions::new().config(&format!(
         "no_auth_user: app\nauthorization {{ users: [\n  {{ user: app, password: app }}\n  \
@@ -24,7 +24,7 @@ async fn cluster(name: &str, server: NatsOptions) -> Cluster {
 }
 
 #[tokio::test]
-async fn a_subject_that_may_not_be_published_is_named_with_the_servers_words() {
+async fn a_denied_subject_is_reported_with_the_servers_error() {
     let forbids = r#"publish: { deny: ["s.secret.>"] }"#;
     let (mut a, mut b) = tokio::join!(cluster("a", server("")), cluster("b", server(forbids)));
     link(&mut a, &mut b);
@@ -36,8 +36,8 @@ async fn a_subject_that_may_not_be_published_is_named_with_the_servers_words() {
     wait_for_records(&b, "S", 1).await;
     publish(&a, "s.secret.x", &[], "second").await;
     let entry = waits_with(&b, "nats-permission", "permission").await;
-    let said = entry["error"].as_str().or(entry["last_error"].as_str()).unwrap_or_default().to_owned();
-    assert!(said.contains("s.secret.x") && said.contains("Permissions Violation"), "{entry}");
+    let reported = entry["error"].as_str().or(entry["last_error"].as_str()).unwrap_or_default().to_owned();
+    assert!(reported.contains("s.secret.x") && reported.contains("Permissions Violation"), "{entry}");
 
     b.nats.configure(|_| server("").name("allowed"));
     b.nats.restart().await;
@@ -50,7 +50,7 @@ async fn a_subject_that_may_not_be_published_is_named_with_the_servers_words() {
 }
 
 #[tokio::test]
-async fn what_was_forbidden_for_a_while_and_is_allowed_again_needs_no_restart() {
+async fn a_restored_permission_needs_no_restart() {
     let (mut a, mut b) = tokio::join!(cluster("a", server("")), cluster("b", server("")));
     link(&mut a, &mut b);
     a.publish("s.>", "S");
@@ -75,10 +75,10 @@ async fn what_was_forbidden_for_a_while_and_is_allowed_again_needs_no_restart() 
 }
 
 #[tokio::test]
-async fn what_comes_behind_a_forbidden_message_is_seen_once() {
+async fn messages_after_a_denied_one_arrive_once() {
     let numbers: Vec<String> = (0..20).map(|number| number.to_string()).collect();
-    // A server says what a user may do, if that may be asked.
-    for (forbidden, is_told) in [(r#""s.secret.>""#, true), (r#""s.secret.>", "$SYS.>""#, false)] {
+    // With access to `$SYS`, rhio can query its permissions.
+    for (forbidden, knows_permissions) in [(r#""s.secret.>""#, true), (r#""s.secret.>", "$SYS.>""#, false)] {
         let forbids = format!("publish: {{ deny: [{forbidden}] }}");
         let (mut a, mut b) = tokio::join!(cluster("a", server("")), cluster("b", server(&forbids)));
         link(&mut a, &mut b);
@@ -90,15 +90,15 @@ async fn what_comes_behind_a_forbidden_message_is_seen_once() {
         }
         start(&mut a, &mut b).await;
         waits_with(&b, "nats-permission", "permission").await;
-        if is_told {
+        if knows_permissions {
             assert_eq!(b.stream_len("S").await, 1, "nothing stands behind it");
         }
 
         b.nats.configure(|_| server("").name("allowed"));
         b.nats.restart().await;
         let mut found = texts(&wait_for_records(&b, "S", 20).await);
-        if !is_told {
-            // What was stored behind it stays, and it comes late.
+        if !knows_permissions {
+            // The later messages stay, so the denied one arrives out of order.
             found.sort_by_key(|text| text.parse::<u32>().expect("a number"));
         }
         assert_eq!(found, numbers);
@@ -141,7 +141,7 @@ async fn a_denied_job_is_not_taken_for_one_of_the_consumed_jobs_before_it() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_may_not_be_asked_is_named_with_the_servers_words() {
+async fn a_denied_pull_is_reported_with_the_servers_error() {
     let forbids = r#"publish: { deny: ["$JS.API.CONSUMER.MSG.NEXT.S.>"] }"#;
     let (mut a, mut b) = tokio::join!(cluster("a", server(forbids)), cluster("b", server("")));
     link(&mut a, &mut b);
@@ -156,7 +156,7 @@ async fn a_consumer_that_may_not_be_asked_is_named_with_the_servers_words() {
 }
 
 #[tokio::test]
-async fn what_ends_a_reader_and_what_keeps_nobody_waiting_is_told_with_the_servers_words_too() {
+async fn a_denied_cleanup_and_a_stale_connection_are_reported() {
     let forbids = server(r#"publish: { deny: ["$JS.API.CONSUMER.DELETE.>"] }"#);
     let impatient = forbids.config("ping_interval: \"1s\"\nping_max: 1");
     let (mut a, mut b) = tokio::join!(cluster("a", impatient), cluster("b", server("")));
@@ -169,11 +169,11 @@ async fn what_ends_a_reader_and_what_keeps_nobody_waiting_is_told_with_the_serve
     wait_for_records(&b, "S", 1).await;
 
     a.rhio.pause();
-    // So long it takes until the server has given up each of its connections.
+    // Long enough for the server to close all its connections as stale.
     tokio::time::sleep(Duration::from_secs(5)).await;
     a.rhio.resume();
-    let words = "waiting: failed to read the stream: lost the connection to NATS: the server closed the connection with an error: Stale";
-    a.rhio.wait_for_text(words, SOON).await;
+    let fragment = "waiting: failed to read the stream: lost the connection to NATS: the server closed the connection with an error: Stale";
+    a.rhio.wait_for_text(fragment, SOON).await;
     let entry = a.rhio.get("/api/v1/publications").await.json()[0].clone();
     assert!(entry["last_error"].is_string() && entry["troubles"]["nats-lost"].is_u64(), "{entry}");
     publish(&a, "s.x", &[], "second").await;
@@ -182,7 +182,7 @@ async fn what_ends_a_reader_and_what_keeps_nobody_waiting_is_told_with_the_serve
 }
 
 #[tokio::test]
-async fn a_stream_that_may_not_be_asked_for_is_named_on_either_side() {
+async fn a_denied_stream_request_is_reported_on_either_side() {
     let forbids =
         |request: &str| server(&format!(r#"publish: {{ deny: ["$JS.API.{request}.S", "$JS.API.{request}.S.>"] }}"#));
     let (a, b) = (cluster("a", forbids("CONSUMER.CREATE")), cluster("b", forbids("STREAM.INFO")));
@@ -199,7 +199,7 @@ async fn a_stream_that_may_not_be_asked_for_is_named_on_either_side() {
 }
 
 #[tokio::test]
-async fn what_the_library_only_knows_to_have_no_answer_is_told_with_the_servers_words() {
+async fn a_denial_is_reported_instead_of_a_timeout() {
     let forbids = r#"publish: { deny: ["$RHIO.>"] }"#;
     let (mut a, mut b) = tokio::join!(cluster("a", server("")), cluster("b", server(forbids)));
     link(&mut a, &mut b);
@@ -211,7 +211,7 @@ async fn what_the_library_only_knows_to_have_no_answer_is_told_with_the_servers_
     assert!(entry.to_string().contains("$RHIO."), "{entry}");
 
     b.rhio.allow_text("NATS authentication failed");
-    // Whoever removes rhio's user is told so, and not that the server is away.
+    // A removed user is reported as an authentication failure, not as an outage.
     b.nats.configure(|_| NatsOptions::new().config("authorization { users: [{ user: app, password: app }] }"));
     b.nats.restart().await;
     waits_with(&b, "nats-credentials", "credentials").await;
@@ -227,10 +227,10 @@ async fn what_the_library_only_knows_to_have_no_answer_is_told_with_the_servers_
 }
 
 #[tokio::test]
-async fn the_permissions_of_the_readme_are_enough_also_with_a_prefix_for_answers() {
+async fn the_documented_permissions_suffice_with_an_inbox_prefix() {
     for prefix in ["_INBOX", "_INBOX_rhio"] {
         let server = |name: &str| {
-            // The key is not known before the cluster is there, so the state stream's subjects are open.
+            // The node's key is not known yet, so all subjects of the state stream are allowed.
             let publish = README_PUBLISH.map(|subject| format!("\"{}\"", subject.replace("_INBOX", prefix))).join(", ");
             let listen =
                 README_SUBSCRIBE.map(|subject| format!("\"{}\"", subject.replace("_INBOX", prefix))).join(", ");
@@ -283,7 +283,7 @@ const README_PUBLISH: [&str; 20] = [
 const README_SUBSCRIBE: [&str; 6] = ["_INBOX.>", "rhio.import", "rhio.deletes", "rhio.resync", "rhio.status", "$SRV.>"];
 
 #[tokio::test]
-async fn an_account_that_wants_a_limit_of_every_stream_gets_one() {
+async fn an_account_may_require_max_bytes() {
     let server = || {
         NatsOptions::new().config(
             "no_auth_user: app\naccounts { A { users: [{ user: app, password: app }], \

@@ -1,4 +1,4 @@
-//! Streams of every kind as sources: what they do beside storing messages keeps nothing away and adds nothing.
+//! Source streams of every kind. Their features neither hide nor add messages.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use testkit::checker::Record;
 use testkit::{Cluster, NatsOptions, eventually, link};
 
-/// Publishes `filter` of `from`, a stream that is there or comes before the start, into a plain stream of `b`.
+/// Replicates `filter` of the stream `from` into a plain stream of `b`. The stream must exist before the start.
 async fn pair(server: NatsOptions, from: &str, filter: &str) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::with("a", server, |rhio| rhio), Cluster::new("b"));
     b.create_stream("S", &[filter]).await;
@@ -41,7 +41,7 @@ async fn twenty_arrive(mut a: Cluster, mut b: Cluster) {
 }
 
 #[tokio::test]
-async fn what_a_stream_does_with_what_it_stores_changes_nothing() {
+async fn storage_and_republish_settings_do_not_affect_replication() {
     for settings in [
         json!({"compression": "s2"}),
         json!({"storage": "memory"}),
@@ -77,14 +77,14 @@ async fn a_mirror_and_a_stream_with_sources_are_published_like_any_other() {
 }
 
 #[tokio::test]
-async fn what_a_stream_holds_and_does_not_capture_any_more_arrives() {
+async fn messages_on_subjects_removed_from_the_stream_arrive() {
     let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
     a.create_stream("S", &["s.>"]).await;
     publish_numbers(&a, 0..10).await;
     update_stream(&a, "S", json!({"subjects": ["elsewhere.>"]})).await;
     start(&mut a, &mut b).await;
     assert_eq!(texts(&wait_for_records(&b, "S", 10).await), numbers(10));
-    // And what it captures again.
+    // So do new messages, once the subject is restored.
     update_stream(&a, "S", json!({"subjects": ["s.>"]})).await;
     publish_numbers(&a, 10..20).await;
     assert_eq!(texts(&wait_for_records(&b, "S", 20).await), numbers(20));
@@ -92,10 +92,10 @@ async fn what_a_stream_holds_and_does_not_capture_any_more_arrives() {
 }
 
 #[tokio::test]
-async fn a_retention_that_is_changed_while_rhio_runs_is_noticed() {
+async fn a_retention_change_at_run_time_is_detected() {
     let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
     a.create_stream("S", &["s.>"]).await;
-    // What a consumer was sent and nobody acknowledged is delivered again after this time.
+    // Unacknowledged messages are redelivered after this time.
     a.rhio.set_env("RHIO_TEST_ACK_WAIT_SECONDS", "1");
     publish_numbers(&a, 0..10).await;
     start(&mut a, &mut b).await;
@@ -114,9 +114,9 @@ async fn a_retention_that_is_changed_while_rhio_runs_is_noticed() {
     finish(a, b).await;
 }
 
-/// A purge may have a stream go on with any number.
+/// A purge can advance a stream to any sequence number.
 #[tokio::test]
-async fn gaps_of_billions_are_passed_on_either_side_and_are_no_losses() {
+async fn huge_sequence_gaps_on_either_side_are_no_losses() {
     let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
     a.create_stream("S", &["s.>"]).await;
     publish_numbers(&a, 0..10).await;
@@ -138,7 +138,7 @@ async fn gaps_of_billions_are_passed_on_either_side_and_are_no_losses() {
 }
 
 #[tokio::test]
-async fn a_purge_in_the_middle_of_reading_takes_nothing_else_away() {
+async fn a_purge_during_a_read_loses_only_the_purged_messages() {
     const COUNT: usize = 20_000;
     let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
     for cluster in [&mut a, &mut b] {
@@ -156,9 +156,9 @@ async fn a_purge_in_the_middle_of_reading_takes_nothing_else_away() {
         let found = common::records(&b, "S").await;
         found.last().is_some_and(|last| last.payload == "end")
     });
-    // Everything from the purge's end on is there, in order, and what lacks is counted.
+    // Everything after the purge arrives in order, and the missing messages are counted.
     let found = common::records(&b, "S").await;
-    let places: Vec<u64> = found.iter().map(place).collect();
+    let places: Vec<u64> = found.iter().map(source_sequence).collect();
     assert!(places.windows(2).all(|pair| pair[0] < pair[1]), "in order, and each once");
     let kept: Vec<u64> = (COUNT as u64 - 999..=COUNT as u64 + 1).collect();
     assert!(places.ends_with(&kept), "{} of {COUNT}", places.len());
@@ -172,7 +172,7 @@ async fn a_purge_in_the_middle_of_reading_takes_nothing_else_away() {
 }
 
 /// The sequence number at the source.
-fn place(record: &Record) -> u64 {
+fn source_sequence(record: &Record) -> u64 {
     let source = record.headers.get("X-Rhio-Source").and_then(|values| values.first()).expect("the header");
     source.split('/').nth(1).and_then(|seq| seq.parse().ok()).expect("a number")
 }
@@ -182,7 +182,7 @@ fn bucket(history: i64) -> Value {
     json!({"max_msgs_per_subject": history, "allow_rollup_hdrs": true, "deny_delete": true, "allow_direct": true})
 }
 
-/// Each subject's last message: what it says, and the operation in its headers.
+/// Each subject's last message: its payload, and the operation in its headers.
 fn last_of_each(records: &[Record]) -> BTreeMap<String, (Bytes, Option<Vec<String>>)> {
     let entry = |record: &Record| {
         let operation = record.headers.get("KV-Operation").cloned();
@@ -233,7 +233,7 @@ async fn an_object_store_has_the_same_objects_at_the_other_end() {
     link(&mut a, &mut b);
     a.publish("$O.O.>", "OBJ_O");
     b.subscribe("$O.O.>", "OBJ_O", &a);
-    // An object is chunks under a subject of its own, and then its description, which takes the place of the last one.
+    // An object is stored as chunks on its own subject, followed by metadata that replaces the previous version's.
     let put = async |a: &Cluster, name: &str, version: u8| {
         for part in 0..3 {
             publish(a, &format!("$O.O.C.{name}{version}"), &[], vec![version + part; 100_000]).await;
@@ -244,7 +244,7 @@ async fn an_object_store_has_the_same_objects_at_the_other_end() {
     put(&a, "one", 1).await;
     start(&mut a, &mut b).await;
     put(&a, "one", 2).await;
-    // What the libraries do with the chunks of what was replaced.
+    // The client libraries purge the replaced version's chunks.
     let source = stream(&a, "OBJ_O").await;
     source.purge().filter("$O.O.C.one1").await.expect("it is purged");
     put(&a, "two", 3).await;
@@ -265,9 +265,9 @@ async fn an_object_store_has_the_same_objects_at_the_other_end() {
     finish(a, b).await;
 }
 
-/// Their headers say how long the payload is that was left out, which is no reason to wait for it.
+/// Their headers give the size of the omitted payload, which must not delay the ack.
 #[tokio::test]
-async fn a_queue_gets_rid_of_messages_that_were_passed_on_without_their_payload() {
+async fn a_queue_of_headers_only_messages_drains() {
     for retention in ["workqueue", "interest"] {
         let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
         a.create_stream_with("S", &["s.>"], json!({"retention": retention})).await;
@@ -289,9 +289,9 @@ async fn a_queue_gets_rid_of_messages_that_were_passed_on_without_their_payload(
     }
 }
 
-/// What says why a server has put an end to a key is only a header where an app has passed it on.
+/// On a message that an application has republished, the marker reason is an ordinary header.
 #[tokio::test]
-async fn a_message_with_the_headers_of_a_keys_end_arrives() {
+async fn a_message_with_delete_marker_headers_arrives() {
     for retention in ["workqueue", "limits"] {
         let (mut a, mut b) = pair(NatsOptions::new(), "S", "s.>").await;
         a.create_stream_with("S", &["s.>"], json!({"retention": retention, "allow_msg_ttl": true})).await;

@@ -46,7 +46,7 @@ async fn all_arrives(a: &Cluster, b: &Cluster, destination: &str, count: u64) {
     assert_eq!(b.stream_len(destination).await, count);
 }
 
-/// Waits until `b` has met a loop so many more times.
+/// Waits until `b` has detected a loop `more` more times.
 async fn retries(b: &Cluster, more: u64) {
     let met = async || b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["last_error_at"].clone();
     for _ in 0..more {
@@ -125,7 +125,7 @@ async fn a_loop_stops_replication_before_the_history_until_exports_are_denied() 
 }
 
 #[tokio::test]
-async fn a_loop_is_found_under_another_stream_name_and_at_a_hub_that_cannot_be_asked() {
+async fn a_loop_is_found_under_another_stream_name_without_hub_api_access() {
     looping(None, Some("leaf"), "COPY", "stream 'S', which may be its source").await;
 }
 

@@ -1,4 +1,4 @@
-//! Limits of streams, accounts and servers: rhio asks for no more than they allow.
+//! rhio stays within the limits of streams, accounts and servers.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -52,13 +52,13 @@ async fn a_stream_that_limits_its_consumers_is_read() {
 }
 
 #[tokio::test]
-async fn a_work_queue_that_limits_what_is_unacknowledged_is_read() {
+async fn a_work_queue_with_max_ack_pending_is_read() {
     let settings = json!({"retention": "workqueue", "consumer_limits": {"max_ack_pending": 10}});
     arrive_before_and_after_the_start(NatsOptions::new(), settings).await;
 }
 
 #[tokio::test]
-async fn a_server_that_limits_requests_and_what_is_unacknowledged_is_read() {
+async fn a_server_with_request_and_ack_limits_is_read() {
     let server = || NatsOptions::new().jetstream("  limits { max_request_batch: 10, max_ack_pending: 20 }");
     arrive_before_and_after_the_start(server(), json!({})).await;
     arrive_before_and_after_the_start(server(), json!({"retention": "workqueue"})).await;
@@ -79,9 +79,9 @@ async fn an_account_that_limits_consumers_and_streams_is_read() {
     }
 }
 
-/// What it holds is dropped now and then, as the streams forget their messages; here it is full before that.
+/// The state is pruned periodically, as the streams drop messages. Here it fills up before that.
 #[tokio::test]
-async fn a_state_stream_that_is_full_makes_room_and_replication_goes_on() {
+async fn a_full_state_stream_is_pruned_and_replication_continues() {
     let (mut a, mut b) = pair(NatsOptions::new(), json!({"max_msgs": 100})).await;
     common::update_stream(&b, "S", json!({"max_msgs": 100})).await;
     for cluster in [&mut a, &mut b] {
@@ -166,7 +166,7 @@ async fn a_full_queue_drains_after_a_restart_with_the_reserve_used_up() {
 }
 
 #[tokio::test]
-async fn a_message_above_the_limit_of_its_server_arrives_where_the_other_side_takes_it() {
+async fn a_message_above_the_source_limit_arrives_if_the_destination_accepts_it() {
     const LARGE: usize = 5 * 1024 * 1024;
     let (mut a, mut b) = tokio::join!(
         Cluster::with("a", NatsOptions::new().max_payload(2 * LARGE), |rhio| rhio),
@@ -196,7 +196,7 @@ async fn a_message_above_the_limit_of_its_server_arrives_where_the_other_side_ta
     finish(a, b).await;
 }
 
-/// Everything arrives in order and once, also for a consumer that reads along, and few lines are loud.
+/// Asserts that everything arrives once and in order, also for a live consumer, with few warnings.
 async fn overrun(server: NatsOptions, destination: Value, count: u64) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::with("b", server, |rhio| rhio));
     a.create_stream("S", &["s.>"]).await;
@@ -223,16 +223,16 @@ async fn overrun(server: NatsOptions, destination: Value, count: u64) {
 }
 
 #[tokio::test]
-async fn a_server_that_drops_what_comes_too_fast_gets_it_more_slowly() {
+async fn writes_slow_down_when_the_server_drops_them() {
     let server = || NatsOptions::new().jetstream("  max_buffered_msgs: 200");
     overrun(server(), json!({}), 30_000).await;
-    // Where every record has an answer of its own.
+    // Here each record is acknowledged separately.
     overrun(server(), json!({"max_msg_size": 100_000}), 10_000).await;
     // Less than a burst.
     overrun(NatsOptions::new().jetstream("  max_buffered_msgs: 50"), json!({}), 3_000).await;
 }
 
-/// So many subscriptions catch up into one stream. Returns how often one began anew in mid writing.
+/// This many subscriptions catch up into one stream. Returns how often one restarted in the middle of a write.
 async fn share_a_stream(server: NatsOptions, subscriptions: usize) -> usize {
     const COUNT: u64 = 12_000;
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::with("b", server, |rhio| rhio));
@@ -243,7 +243,7 @@ async fn share_a_stream(server: NatsOptions, subscriptions: usize) -> usize {
         a.publish(subject, "S");
         b.subscribe(subject, "S", &a);
     }
-    // The trial of the queue may cost another subscription a write to the state stream.
+    // Probing the ingest queue may cost another subscription a write to the state stream.
     b.rhio.allow_event(LogEvent::waiting());
     a.publisher(&subjects.iter().map(String::as_str).collect::<Vec<_>>()).await.publish(COUNT).await;
     start(&mut a, &mut b).await;
@@ -268,7 +268,7 @@ async fn subscriptions_into_one_stream_do_not_interrupt_each_other() {
     assert_eq!(share_a_stream(NatsOptions::new(), 30).await, 0);
 }
 
-/// How many messages the server stores in this time, one after the other.
+/// How many messages the server stores sequentially in this time.
 async fn stored_within(cluster: &Cluster, time: Duration) -> u64 {
     const SOME: u32 = 50;
     cluster.create_stream("T", &["t.x"]).await;
@@ -301,24 +301,24 @@ async fn interrupt_while_it_stores(is_killed: bool) {
     } else {
         a.rhio.restart().await;
     }
-    // This one comes behind whatever could come twice.
+    // Any duplicate would arrive before this message.
     publisher.publish(1).await;
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_a_slow_server_has_not_stored_yet_is_not_sent_again() {
+async fn writes_queued_at_a_slow_server_are_not_resent() {
     tokio::join!(interrupt_while_it_stores(true), interrupt_while_it_stores(false));
 }
 
 #[tokio::test]
-async fn a_server_with_room_for_few_bytes_gets_few_at_a_time() {
+async fn writes_respect_a_small_server_buffer() {
     overrun(NatsOptions::new().jetstream("  max_buffered_size: 300000"), json!({}), 20_000).await;
 }
 
 #[tokio::test]
-async fn a_last_message_that_is_nearly_all_that_may_wait_for_a_reader_keeps_nobody_from_going_on() {
+async fn a_last_message_near_max_pending_blocks_nothing() {
     let server = || NatsOptions::new().config("max_payload: 100KB\nmax_pending: 100KB");
     let (mut a, mut b) =
         tokio::join!(Cluster::with("a", server(), |rhio| rhio), Cluster::with("b", server(), |rhio| rhio));
@@ -341,7 +341,7 @@ async fn a_last_message_that_is_nearly_all_that_may_wait_for_a_reader_keeps_nobo
 }
 
 #[tokio::test]
-async fn a_server_that_lets_little_wait_for_a_reader_is_asked_for_little() {
+async fn reads_respect_a_small_max_pending() {
     let server = NatsOptions::new().config("max_payload: 64KB\nmax_pending: 100KB");
     let (mut a, mut b) = pair(server, json!({})).await;
     expect_outages(&mut a);

@@ -1,4 +1,4 @@
-//! What does not come is counted, on both sides, with its reason.
+//! Lost messages are counted on both sides, by cause.
 
 use async_nats::jetstream;
 use common::{SOON, finish, publish, start, stream, texts, wait_for_records};
@@ -7,11 +7,11 @@ use testkit::{Cluster, LogEvent, eventually, link};
 
 /// A stream S at both ends, published under `filter`.
 async fn pair(subjects: &[&str], filter: &str, settings: Value) -> (Cluster, Cluster) {
-    pair_of(subjects, (filter, filter), settings).await
+    pair_of(subjects, filter, filter, settings).await
 }
 
-/// The same, subscribed under another filter.
-async fn pair_of(subjects: &[&str], (filter, wanted): (&str, &str), settings: Value) -> (Cluster, Cluster) {
+/// Like [`pair`], with the subscription filter `wanted`.
+async fn pair_of(subjects: &[&str], filter: &str, wanted: &str, settings: Value) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     a.create_stream_with("S", subjects, settings).await;
     b.create_stream("S", subjects).await;
@@ -29,23 +29,23 @@ async fn publish_numbers(cluster: &Cluster, count: usize) {
     }
 }
 
-/// What the publication and the subscription say of losses.
-async fn told(a: &Cluster, b: &Cluster) -> [Value; 2] {
+/// The loss counters of the publication and the subscription.
+async fn loss_reports(a: &Cluster, b: &Cluster) -> [Value; 2] {
     let of = async |cluster: &Cluster, list: &str| {
         cluster.rhio.get(&format!("/api/v1/{list}")).await.json()[0]["losses"].clone()
     };
     [of(a, "publications").await, of(b, "subscriptions").await]
 }
 
-/// That nobody knows how many messages went before they were signed, but not more than so many.
-fn unclear(at_most: u64) -> Value {
+/// The report for an unknown number of messages lost before signing, with this upper bound.
+fn unknown_loss(at_most: u64) -> Value {
     let unknown = Value::Null;
     json!({
         "gone_before_signing": unknown, "gone_before_fetching": 0, "not_replicable": 0, "at_least": 0, "at_most": at_most
     })
 }
 
-/// What the publication and the subscription say was lost: before signing, before fetching, not replicable.
+/// The losses of the publication and the subscription: before signing, before fetching, not replicable.
 async fn losses(a: &Cluster, b: &Cluster) -> [[u64; 3]; 2] {
     let mut both = [[0; 3]; 2];
     for (of, (cluster, list)) in both.iter_mut().zip([(a, "publications"), (b, "subscriptions")]) {
@@ -59,13 +59,13 @@ async fn losses(a: &Cluster, b: &Cluster) -> [[u64; 3]; 2] {
 }
 
 #[tokio::test]
-async fn what_a_stream_dropped_before_rhio_ever_ran_is_counted_as_gone() {
+async fn messages_dropped_before_the_first_start_count_as_gone() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"max_msgs": 100})).await;
     publish_numbers(&a, 1000).await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 100).await;
     eventually!(SOON, "both to count", losses(&a, &b).await == [[900, 0, 0]; 2]);
-    // That nothing waits to be sealed any more, the author tells apart from the messages.
+    // The author reports its signing lag separately from the messages.
     eventually!(SOON, "no lag", {
         let lag = b.rhio.get("/api/v1/subscriptions").await.json()[0]["lag"].clone();
         if lag["messages"] == 0 && lag["bytes"] == 0 { Ok(()) } else { Err(lag.to_string()) }
@@ -79,7 +79,7 @@ async fn what_a_stream_dropped_before_rhio_ever_ran_is_counted_as_gone() {
         cluster.rhio.wait_for_event("messages_skipped", SOON).await;
         eventually!(SOON, "it to be healthy", cluster.rhio.get("/health").await.json()["status"] == "Running");
     }
-    // What is known of it survives a restart, and is not counted a second time.
+    // The count survives a restart, and is not doubled.
     b.rhio.restart().await;
     publish(&a, "s.x", &[], "behind").await;
     wait_for_records(&b, "S", 101).await;
@@ -88,13 +88,13 @@ async fn what_a_stream_dropped_before_rhio_ever_ran_is_counted_as_gone() {
 }
 
 #[tokio::test]
-async fn what_went_before_rhio_came_is_counted_while_nothing_new_comes() {
+async fn earlier_losses_are_counted_on_an_idle_stream() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({})).await;
     publish_numbers(&a, 100).await;
     stream(&a, "S").await.purge().await.expect("it is purged");
     start(&mut a, &mut b).await;
     eventually!(SOON, "the author to count", losses(&a, &b).await == [[100, 0, 0], [0; 3]]);
-    // Its subscribers hear it with the next message, and nobody counts it twice.
+    // Subscribers learn of it with the next message, and neither side counts it twice.
     publish(&a, "s.x", &[], "behind").await;
     wait_for_records(&b, "S", 1).await;
     eventually!(SOON, "both to count", losses(&a, &b).await == [[100, 0, 0]; 2]);
@@ -102,7 +102,7 @@ async fn what_went_before_rhio_came_is_counted_while_nothing_new_comes() {
 }
 
 #[tokio::test]
-async fn what_was_purged_and_deleted_while_rhio_was_down_is_counted_as_gone() {
+async fn purges_and_deletes_during_downtime_count_as_gone() {
     let (mut a, mut b) = pair(&["s.>", "other"], ">", json!({})).await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_event("messages-lost");
@@ -123,7 +123,7 @@ async fn what_was_purged_and_deleted_while_rhio_was_down_is_counted_as_gone() {
 }
 
 #[tokio::test]
-async fn what_a_queue_lost_while_rhio_was_down_is_counted_as_gone() {
+async fn queue_losses_during_downtime_count_as_gone() {
     for retention in ["workqueue", "interest"] {
         let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"retention": retention})).await;
         for cluster in [&mut a, &mut b] {
@@ -149,7 +149,7 @@ async fn what_a_queue_lost_while_rhio_was_down_is_counted_as_gone() {
 }
 
 #[tokio::test]
-async fn numbers_that_a_stream_never_had_or_had_under_other_subjects_are_no_losses() {
+async fn unused_sequences_and_other_subjects_are_no_losses() {
     for (settings, filter, stored) in [
         (json!({"first_seq": 5_000_000_000_u64}), "s.>", 20),
         (json!({"max_msgs_per_subject": 3}), "s.>", 3),
@@ -165,22 +165,22 @@ async fn numbers_that_a_stream_never_had_or_had_under_other_subjects_are_no_loss
 }
 
 #[tokio::test]
-async fn where_nobody_can_tell_whose_they_were_losses_are_unknown_and_bounded() {
+async fn losses_on_unknown_subjects_are_reported_as_a_bound() {
     let (mut a, mut b) = pair(&["s.>"], "s.x", json!({"max_msgs": 10})).await;
     publish_numbers(&a, 30).await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 10).await;
-    eventually!(SOON, "the author to say so", told(&a, &b).await[0] == unclear(20));
+    eventually!(SOON, "the author to report it", loss_reports(&a, &b).await[0] == unknown_loss(20));
     // To the subscriber those were history, unlike the next ones.
     common::wait_for_commits(&b, 10).await;
     common::expect_departures(&mut b);
     a.rhio.terminate().await;
     publish_numbers(&a, 30).await;
     a.start().await;
-    eventually!(SOON, "the author to say so again", told(&a, &b).await[0] == unclear(20));
+    eventually!(SOON, "the author to report it again", loss_reports(&a, &b).await[0] == unknown_loss(20));
     wait_for_records(&b, "S", 20).await;
     publish(&a, "s.x", &[], "behind").await;
-    eventually!(SOON, "the subscriber to hear it", told(&a, &b).await[1] == unclear(20));
+    eventually!(SOON, "the subscriber to report it", loss_reports(&a, &b).await[1] == unknown_loss(20));
     for (cluster, entry) in [(&a, "publication"), (&b, "subscription")] {
         let metrics = cluster.rhio.get("/metrics").await.body;
         let bound = format!("rhio_{entry}_lost_messages_at_most{{");
@@ -193,8 +193,8 @@ async fn where_nobody_can_tell_whose_they_were_losses_are_unknown_and_bounded() 
 }
 
 #[tokio::test]
-async fn what_a_queue_dropped_before_rhio_had_a_consumer_is_unknown_and_bounded() {
-    // What nobody has a consumer for is not kept; and others may have worked off what a queue with a limit does not have.
+async fn queue_losses_before_rhios_consumer_are_reported_as_a_bound() {
+    // An interest stream keeps nothing without a consumer. Other consumers may have taken what a bounded queue lacks.
     for (settings, left) in
         [(json!({"retention": "interest"}), 0), (json!({"retention": "workqueue", "max_msgs": 10}), 10)]
     {
@@ -202,29 +202,29 @@ async fn what_a_queue_dropped_before_rhio_had_a_consumer_is_unknown_and_bounded(
         publish_numbers(&a, 30).await;
         start(&mut a, &mut b).await;
         wait_for_records(&b, "S", left).await;
-        eventually!(SOON, "the author to say so", told(&a, &b).await[0] == unclear(30 - left as u64));
+        eventually!(SOON, "the author to report it", loss_reports(&a, &b).await[0] == unknown_loss(30 - left as u64));
         publish(&a, "s.x", &[], "behind").await;
         common::wait_for_commits(&b, u32::try_from(left).unwrap() + 1).await;
-        assert_eq!(told(&a, &b).await[1]["at_most"], 0, "it predates the subscription");
+        assert_eq!(loss_reports(&a, &b).await[1]["at_most"], 0, "it predates the subscription");
         finish(a, b).await;
     }
 }
 
 #[tokio::test]
-async fn what_was_purged_among_others_messages_is_unknown_and_bounded() {
+async fn a_purge_of_mixed_subjects_is_reported_as_a_bound() {
     let (mut a, mut b) = pair(&["s.>"], "s.x", json!({})).await;
     publish(&a, "s.other", &[], "before").await;
     publish_numbers(&a, 10).await;
     publish(&a, "s.other", &[], "behind").await;
     stream(&a, "S").await.purge().filter("s.x").await.expect("it is purged");
     start(&mut a, &mut b).await;
-    eventually!(SOON, "the author to say so", told(&a, &b).await[0] == unclear(10));
+    eventually!(SOON, "the author to report it", loss_reports(&a, &b).await[0] == unknown_loss(10));
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn what_others_worked_off_a_queue_is_no_loss_of_a_part() {
-    let (mut a, mut b) = pair_of(&["s.>"], ("s.>", "s.y"), json!({"retention": "workqueue"})).await;
+async fn jobs_consumed_by_others_are_no_loss_to_a_filtered_subscription() {
+    let (mut a, mut b) = pair_of(&["s.>"], "s.>", "s.y", json!({"retention": "workqueue"})).await;
     for _ in 0..5 {
         publish(&a, "s.y", &[], "for the first").await;
     }
@@ -232,7 +232,7 @@ async fn what_others_worked_off_a_queue_is_no_loss_of_a_part() {
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 5).await;
     eventually!(SOON, "the queue to have nothing else", a.stream_len("S").await == 1);
-    // What was signed just now is in memory still.
+    // Clear the cache of recently signed messages.
     a.rhio.restart().await;
     b.subscribe("s.x", "S", &a);
     b.rhio.restart().await;
@@ -246,8 +246,8 @@ async fn what_others_worked_off_a_queue_is_no_loss_of_a_part() {
 }
 
 #[tokio::test]
-async fn a_subscriber_of_a_part_hears_how_many_of_the_losses_may_be_its_own() {
-    let (mut a, mut b) = pair_of(&["s.>"], ("s.>", "s.x"), json!({"max_msgs": 100})).await;
+async fn a_filtered_subscription_gets_a_bound_on_its_losses() {
+    let (mut a, mut b) = pair_of(&["s.>"], "s.>", "s.x", json!({"max_msgs": 100})).await;
     a.rhio.allow_event("messages-lost");
     common::expect_departures(&mut b);
     publish_numbers(&a, 1).await;
@@ -257,14 +257,14 @@ async fn a_subscriber_of_a_part_hears_how_many_of_the_losses_may_be_its_own() {
     publish_numbers(&a, 1000).await;
     a.start().await;
     wait_for_records(&b, "S", 101).await;
-    eventually!(SOON, "the subscriber to say so", told(&a, &b).await[1] == unclear(900));
-    assert_eq!(told(&a, &b).await[0]["gone_before_signing"], 900);
+    eventually!(SOON, "the subscriber to report it", loss_reports(&a, &b).await[1] == unknown_loss(900));
+    assert_eq!(loss_reports(&a, &b).await[0]["gone_before_signing"], 900);
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn a_subscriber_of_a_part_hears_of_what_went_after_it_was_signed() {
-    let (mut a, mut b) = pair_of(&["s.>"], ("s.>", "s.x"), json!({})).await;
+async fn a_filtered_subscription_counts_losses_after_signing() {
+    let (mut a, mut b) = pair_of(&["s.>"], "s.>", "s.x", json!({})).await;
     start(&mut a, &mut b).await;
     publish(&a, "s.y", &[], "first").await;
     eventually!(SOON, "a checkpoint", b.rhio.get("/api/v1/subscriptions").await.json()[0]["applied"]["messages"] == 1);
@@ -273,21 +273,21 @@ async fn a_subscriber_of_a_part_hears_of_what_went_after_it_was_signed() {
         publish(&a, if number % 2 == 0 { "s.x" } else { "s.y" }, &[], number.to_string()).await;
     }
     eventually!(SOON, "all to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= 11.0);
-    // What was signed just now is in memory still.
+    // Clear the cache of recently signed messages.
     a.rhio.restart().await;
     stream(&a, "S").await.purge().sequence(8).await.expect("it is purged");
     b.start().await;
     wait_for_records(&b, "S", 2).await;
     // Losses are counted with the checkpoint, which follows the write.
-    eventually!(SOON, "the last checkpoint", told(&a, &b).await[1]["at_most"].as_u64() >= Some(3));
-    let both = told(&a, &b).await;
+    eventually!(SOON, "the last checkpoint", loss_reports(&a, &b).await[1]["at_most"].as_u64() >= Some(3));
+    let both = loss_reports(&a, &b).await;
     assert_eq!(both[1]["gone_before_fetching"], Value::Null, "{both:?}");
     // 2, 4 and 6 were wanted.
     assert!((3..=6).contains(&both[1]["at_most"].as_u64().expect("a number")), "{both:?}");
     finish(a, b).await;
 }
 
-/// How far the author has noted to have looked at its stream.
+/// The position up to which the author has recorded scanning its stream.
 async fn seen(a: &Cluster) -> u64 {
     checkpoint(a).await[0]
 }
@@ -296,8 +296,8 @@ async fn seen(a: &Cluster) -> u64 {
 async fn checkpoint(a: &Cluster) -> Vec<u64> {
     let state = stream(a, "RHIO").await;
     let subject = format!("$RHIO.{}.seen.*", a.rhio.public_key());
-    let Ok(noted) = state.get_last_raw_message_by_subject(&subject).await else { return vec![0; 3] };
-    String::from_utf8_lossy(&noted.payload).split(' ').map(|number| number.parse().expect("a number")).collect()
+    let Ok(message) = state.get_last_raw_message_by_subject(&subject).await else { return vec![0; 3] };
+    String::from_utf8_lossy(&message.payload).split(' ').map(|number| number.parse().expect("a number")).collect()
 }
 
 #[tokio::test]
@@ -323,12 +323,12 @@ async fn a_restart_before_the_periodic_checkpoint_neither_invents_nor_hides_a_po
     eventually!(SOON, "a checkpoint with the loss", checkpoint(&a).await[2] == 10);
     a.rhio.restart().await;
     publish(&a, "s.y", &[], "third").await;
-    eventually!(SOON, "the subscriber to report it", told(&a, &b).await[1] == unclear(10));
+    eventually!(SOON, "the subscriber to report it", loss_reports(&a, &b).await[1] == unknown_loss(10));
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn others_messages_that_pass_by_raise_no_doubt_also_when_rhio_is_started_anew() {
+async fn other_subjects_cause_no_possible_loss_across_a_restart() {
     let (mut a, mut b) = pair(&["s.>"], "s.x", json!({"max_msgs": 1000})).await;
     a.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "1");
     start(&mut a, &mut b).await;
@@ -340,7 +340,7 @@ async fn others_messages_that_pass_by_raise_no_doubt_also_when_rhio_is_started_a
             let sent = context.publish("s.other", "".into()).await;
             sent.expect("it is sent").await.expect("it is stored");
         }
-        eventually!(SOON, "rhio to have looked at them", seen(&a).await > round * 500);
+        eventually!(SOON, "rhio to have scanned them", seen(&a).await > round * 500);
     }
     a.rhio.restart().await;
     publish(&a, "s.x", &[], "second").await;
@@ -350,7 +350,7 @@ async fn others_messages_that_pass_by_raise_no_doubt_also_when_rhio_is_started_a
 }
 
 #[tokio::test]
-async fn subjects_that_a_stream_gets_while_it_is_read_are_no_losses() {
+async fn subjects_added_during_a_read_are_no_losses() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({})).await;
     start(&mut a, &mut b).await;
     publish_numbers(&a, 5).await;
@@ -365,7 +365,7 @@ async fn subjects_that_a_stream_gets_while_it_is_read_are_no_losses() {
 }
 
 #[tokio::test]
-async fn copies_of_others_messages_that_left_the_stream_are_no_losses() {
+async fn evicted_replicas_of_other_authors_are_no_losses() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"max_msgs": 10})).await;
     b.publish("s.>", "S");
     a.subscribe("s.>", "S", &b);
@@ -390,7 +390,7 @@ async fn copies_of_others_messages_that_left_the_stream_are_no_losses() {
 }
 
 #[tokio::test]
-async fn what_a_subscriber_had_from_an_earlier_log_is_not_lost() {
+async fn messages_received_from_an_earlier_log_are_not_lost() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"max_msgs": 50})).await;
     publish_numbers(&a, 40).await;
     start(&mut a, &mut b).await;
@@ -408,7 +408,7 @@ async fn what_a_subscriber_had_from_an_earlier_log_is_not_lost() {
 }
 
 #[tokio::test]
-async fn headers_without_room_for_those_of_rhio_keep_nothing_else_away_and_stay_in_a_queue() {
+async fn oversized_headers_block_nothing_and_stay_in_a_queue() {
     let (mut a, mut b) = pair(&["s.>"], "s.>", json!({"retention": "workqueue"})).await;
     b.rhio.allow_events([
         LogEvent::code("message-not-replicable"),
@@ -448,7 +448,7 @@ async fn values_that_were_replaced_while_a_subscriber_was_away_do_not_degrade_he
         publish(&a, "s.x", &[], "value").await;
         eventually!(SOON, "it to be signed", common::counted(&a, "rhio_sealed_messages_total").await >= signed);
     }
-    // What was signed just now is in memory still.
+    // Clear the cache of recently signed messages.
     a.rhio.restart().await;
     b.start().await;
     eventually!(SOON, "both to count it", losses(&a, &b).await == [[0, 1, 0]; 2]);

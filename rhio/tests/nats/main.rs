@@ -1,4 +1,4 @@
-//! NATS as it is in the field: logins, clusters of three servers, permissions, limits, and messages of any bytes.
+//! Real NATS deployments: authentication, clusters, permissions, limits and messages with arbitrary bytes.
 
 #![allow(
     clippy::unwrap_used,

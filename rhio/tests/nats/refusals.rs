@@ -1,4 +1,4 @@
-//! Streams, accounts and servers that take or give only so much: rhio does with that, or says what is to be raised.
+//! Restrictive streams, accounts and servers. rhio works within their limits, or reports which one to raise.
 
 use common::{SOON, finish, publish, start, texts, update_stream, wait_for_records, waits_with};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-/// What came before the start, live, and while the subscriber was away.
+/// Checks messages published before the start, live, and while the subscriber was down.
 async fn thirty_arrive(mut a: Cluster, mut b: Cluster) {
     publish_numbers(&a, 0..10).await;
     start(&mut a, &mut b).await;
@@ -33,7 +33,7 @@ async fn thirty_arrive(mut a: Cluster, mut b: Cluster) {
     publish_numbers(&a, 10..20).await;
     wait_for_records(&b, "S", 20).await;
     b.rhio.terminate().await;
-    // Where it goes on is known to the log alone: the ring of recent messages goes with the author.
+    // The restart clears the author's cache of recent messages, so only the log has the resume point.
     a.rhio.restart().await;
     publish_numbers(&a, 20..30).await;
     b.rhio.start().await;
@@ -49,9 +49,9 @@ async fn a_stream_that_allows_one_consumer_is_read_with_one() {
     thirty_arrive(a, b).await;
 }
 
-/// The server would forget it after a minute, which is longer than anything is waited for here.
+/// The server would expire the old consumer after a minute, which is longer than any timeout here.
 #[tokio::test]
-async fn the_consumer_of_a_killed_process_makes_room_for_that_of_the_next() {
+async fn the_consumer_of_a_killed_process_is_replaced() {
     let (mut a, mut b) = pair(json!({"max_consumers": 1}), NatsOptions::new(), json!({})).await;
     [&mut a, &mut b].into_iter().for_each(common::expect_outages);
     start(&mut a, &mut b).await;
@@ -68,7 +68,7 @@ async fn the_consumer_of_a_killed_process_makes_room_for_that_of_the_next() {
 }
 
 #[tokio::test]
-async fn a_state_stream_without_room_for_a_consumer_is_read_all_the_same() {
+async fn a_state_stream_at_its_consumer_limit_is_read() {
     let (mut a, mut b) = pair(json!({}), NatsOptions::new(), json!({})).await;
     for cluster in [&mut a, &mut b] {
         common::expect_departures(cluster);
@@ -81,7 +81,7 @@ async fn a_state_stream_without_room_for_a_consumer_is_read_all_the_same() {
 }
 
 #[tokio::test]
-async fn a_local_stream_without_room_for_a_consumer_is_written_to_all_the_same() {
+async fn a_destination_at_its_consumer_limit_is_written() {
     let (mut a, mut b) = pair(json!({}), NatsOptions::new(), json!({"max_consumers": 1})).await;
     let stream = common::stream(&b, "S").await;
     let config =
@@ -90,7 +90,7 @@ async fn a_local_stream_without_room_for_a_consumer_is_written_to_all_the_same()
     start(&mut a, &mut b).await;
     for round in 0..3 {
         publish_numbers(&a, 10 * round..10 * (round + 1)).await;
-        // Whatever is written and not committed at this moment is looked for at the next start.
+        // The next start searches the destination for uncommitted writes.
         b.rhio.kill();
         b.rhio.start().await;
     }
@@ -103,7 +103,7 @@ async fn a_local_stream_without_room_for_a_consumer_is_written_to_all_the_same()
 }
 
 #[tokio::test]
-async fn a_stream_without_room_for_a_consumer_is_named_and_the_rest_goes_on() {
+async fn a_source_at_its_consumer_limit_is_reported_and_blocks_no_other() {
     let (mut a, mut b) = pair(json!({"max_consumers": 1}), NatsOptions::new(), json!({})).await;
     a.rhio.allow_text("maximum consumers limit reached");
     b.rhio.allow_event("author-publishes-nothing");
@@ -120,7 +120,7 @@ async fn a_stream_without_room_for_a_consumer_is_named_and_the_rest_goes_on() {
 }
 
 #[tokio::test]
-async fn a_local_stream_that_acknowledges_nothing_gets_each_message_once() {
+async fn a_no_ack_destination_gets_each_message_once() {
     let (mut a, mut b) = pair(json!({}), NatsOptions::new(), json!({"no_ack": true})).await;
     common::expect_departures(&mut a);
     common::expect_departures(&mut b);
@@ -128,8 +128,8 @@ async fn a_local_stream_that_acknowledges_nothing_gets_each_message_once() {
 }
 
 #[tokio::test]
-async fn a_message_of_a_queue_above_the_size_of_the_local_stream_waits_for_as_long_as_it_takes() {
-    // Left out here, it would be nowhere: the queue drops what its readers have.
+async fn a_job_too_large_for_the_destination_is_never_skipped() {
+    // Skipping it would lose it, because the queue drops acknowledged messages.
     let queue = json!({"retention": "workqueue"});
     let (mut a, mut b) = pair(queue, NatsOptions::new(), json!({"max_msg_size": 1000})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
@@ -147,7 +147,7 @@ async fn a_message_of_a_queue_above_the_size_of_the_local_stream_waits_for_as_lo
 }
 
 #[tokio::test]
-async fn a_subject_that_is_full_at_the_local_stream_waits_and_nothing_overtakes_it() {
+async fn a_full_subject_at_the_destination_blocks_later_messages() {
     let full = json!({"max_msgs_per_subject": 2, "discard": "new", "discard_new_per_subject": true});
     let (mut a, mut b) = pair(json!({}), NatsOptions::new(), full).await;
     b.rhio.allow_text("maximum messages per subject exceeded");
@@ -163,7 +163,7 @@ async fn a_subject_that_is_full_at_the_local_stream_waits_and_nothing_overtakes_
 }
 
 #[tokio::test]
-async fn an_account_that_is_full_is_named_and_goes_on_when_there_is_room() {
+async fn a_full_account_is_reported_and_recovers() {
     let server = NatsOptions::new().jetstream("  max_file_store: 3000000");
     let (mut a, mut b) = pair(json!({}), server, json!({})).await;
     b.rhio.allow_text("");
@@ -176,7 +176,7 @@ async fn an_account_that_is_full_is_named_and_goes_on_when_there_is_room() {
     publisher.publish(40).await;
     start(&mut a, &mut b).await;
     waits_with(&b, "nats-storage-full", "free space").await;
-    // From the second refusal on it is known how far the stream had come, whatever is taken out of it.
+    // From the second refusal on, rhio knows the stream's last sequence, whatever is removed from it.
     for _ in 0..2 {
         let mark = b.rhio.log_mark();
         b.rhio.wait_for_event_after(mark, "write_window_reduced", SOON).await;
@@ -199,7 +199,7 @@ async fn an_account_that_is_full_is_named_and_goes_on_when_there_is_room() {
 }
 
 #[tokio::test]
-async fn a_subject_that_is_longer_than_the_local_server_takes_is_named() {
+async fn a_subject_too_long_for_the_destination_is_reported() {
     let server = |longest: u32| NatsOptions::new().config(&format!("max_control_line: {longest}"));
     let (mut a, mut b) = pair(json!({}), server(400), json!({})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "600");
@@ -217,8 +217,8 @@ async fn a_subject_that_is_longer_than_the_local_server_takes_is_named() {
 }
 
 #[tokio::test]
-async fn a_subject_that_nearly_fills_a_line_arrives_and_one_that_fills_it_holds_up_only_itself() {
-    // Written one behind the other, and in bursts.
+async fn a_subject_at_the_control_line_limit_blocks_only_itself() {
+    // Pipelined writes, and bursts.
     for destination in [json!({}), json!({"deny_delete": true})] {
         let (mut a, mut b) = pair(json!({}), NatsOptions::new(), destination).await;
         b.rhio.allow_event("messages-lost");
@@ -226,7 +226,7 @@ async fn a_subject_that_nearly_fills_a_line_arrives_and_one_that_fills_it_holds_
         b.rhio.allow_text("control line");
         let client = a.client().await;
         for (len, text) in [(3, "0"), (4072, "1"), (4090, "lost"), (3, "2")] {
-            // Without a subject for the answer, for which there is no room.
+            // No reply subject, which would not fit on the control line.
             client.publish(format!("s.{}", "x".repeat(len - 2)), text.into()).await.expect("it is sent");
         }
         start(&mut a, &mut b).await;

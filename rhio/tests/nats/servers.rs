@@ -1,4 +1,4 @@
-//! Several servers in `endpoint`: those that do not answer keep nothing waiting. Versions of servers, and odd requests.
+//! Unresponsive servers in `endpoint`, server versions, and malformed requests.
 
 use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
 use serde_json::Value;
@@ -8,11 +8,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::accounts::finding;
 
-/// How often B is started anew: each time the servers are tried in another order.
+/// How often B restarts. Each start tries the servers in another order.
 const STARTS: usize = 5;
 
 #[tokio::test]
-async fn servers_of_the_list_that_are_down_keep_no_subscription_waiting() {
+async fn listed_servers_that_are_down_block_no_subscription() {
     let (mut a, mut b) = replicating_pair().await;
     let down = [PortLease::take(), PortLease::take()];
     let real = b.rhio.config.nats_endpoint.clone();
@@ -31,9 +31,9 @@ async fn servers_of_the_list_that_are_down_keep_no_subscription_waiting() {
 }
 
 #[tokio::test]
-async fn a_server_of_the_list_that_takes_connections_and_says_nothing_keeps_no_subscription_waiting() {
+async fn a_silent_listed_server_blocks_no_subscription() {
     let (mut a, mut b) = replicating_pair().await;
-    // The kernel takes connections for it; nobody answers.
+    // The kernel accepts connections, but nothing responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let silent_port = silent.local_addr().expect("an address").port();
     let real = b.rhio.config.nats_endpoint.clone();
@@ -50,7 +50,7 @@ async fn a_server_of_the_list_that_takes_connections_and_says_nothing_keeps_no_s
 }
 
 #[tokio::test]
-async fn connections_that_fall_silent_without_being_closed_are_made_anew_soon() {
+async fn silent_connections_are_replaced_promptly() {
     let (mut a, mut b) = replicating_pair().await;
     let gate = Gate::to(b.nats.port()).await;
     b.rhio.rewrite_config(|config| config.nats_endpoint = format!("127.0.0.1:{}", gate.port()));
@@ -86,7 +86,7 @@ async fn with_version(server: String, version: &'static str) -> u16 {
 }
 
 #[tokio::test]
-async fn a_server_that_is_too_old_or_has_known_bugs_is_named() {
+async fn an_old_or_buggy_server_version_is_reported() {
     let mut a = Cluster::new("a").await;
     a.rhio.allow_event("config_empty");
     let found = finding(&a, "nats").await;
@@ -121,11 +121,11 @@ async fn requests_with_malformed_headers_are_answered_and_counted() {
     socket.write_all(b"CONNECT {\"headers\":true,\"verbose\":false}\r\nSUB answer 1\r\n").await.unwrap();
     for header in [&b"Name: a\rb"[..], b"no colon", b"Name: \xff"] {
         let block = [b"NATS/1.0\r\n", header, b"\r\n\r\n"].concat();
-        for (subject, words) in [("rhio.deletes", "Nats-Service-Error-Code: 404"), ("$SRV.PING", "ping_response")] {
+        for (subject, fragment) in [("rhio.deletes", "Nats-Service-Error-Code: 404"), ("$SRV.PING", "ping_response")] {
             let line = format!("HPUB {subject} answer {0} {0}\r\n", block.len());
             socket.write_all(&[line.as_bytes(), &block, b"\r\n"].concat()).await.unwrap();
             let mut answer = String::new();
-            while !answer.contains(words) {
+            while !answer.contains(fragment) {
                 let read = tokio::time::timeout(SOON, socket.read_line(&mut answer)).await;
                 assert!(matches!(read, Ok(Ok(1..))), "no answer to {subject}: {answer}");
             }

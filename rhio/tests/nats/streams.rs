@@ -1,4 +1,4 @@
-//! Streams as they are: such that change subjects, keys with an end, schedules.
+//! Streams with subject transforms, per-key TTLs and message schedules.
 
 use common::{SOON, expect_departures, finish, publish, start, subjects, texts, wait_for_records, waits_with};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ async fn pair(source: (&[&str], Value), destination: (&[&str], Value), filter: &
 }
 
 #[tokio::test]
-async fn what_a_source_makes_of_its_subjects_is_what_it_publishes() {
+async fn a_source_publishes_its_transformed_subjects() {
     let transform = json!({"subject_transform": {"src": "raw.>", "dest": "s.>"}});
     let (mut a, mut b) = pair((&["raw.>"], transform), (&["s.>"], json!({})), "s.>").await;
     start(&mut a, &mut b).await;
@@ -29,7 +29,7 @@ async fn what_a_source_makes_of_its_subjects_is_what_it_publishes() {
 }
 
 #[tokio::test]
-async fn subjects_that_a_source_changes_away_are_refused_with_what_it_makes_of_them() {
+async fn a_filter_on_untransformed_subjects_is_refused() {
     let mut a = Cluster::new("a").await;
     let transform = json!({"subject_transform": {"src": "raw.>", "dest": "s.>"}});
     a.create_stream_with("S", &["raw.>"], transform).await;
@@ -42,7 +42,7 @@ async fn subjects_that_a_source_changes_away_are_refused_with_what_it_makes_of_t
 }
 
 #[tokio::test]
-async fn a_destination_that_changes_subjects_is_refused_by_name_and_nothing_is_written() {
+async fn a_destination_with_a_transform_is_refused_before_any_write() {
     let transform = json!({"subject_transform": {"src": "s.>", "dest": "site1.>"}});
     let (mut a, mut b) = pair((&["s.>"], json!({})), (&["s.>"], transform), "s.>").await;
     b.rhio.allow_event("stream-changes-subjects");
@@ -55,7 +55,7 @@ async fn a_destination_that_changes_subjects_is_refused_by_name_and_nothing_is_w
 }
 
 #[tokio::test]
-async fn what_a_destination_renamed_before_that_was_noticed_does_not_come_again() {
+async fn messages_transformed_before_detection_are_not_repeated() {
     let (mut a, mut b) = pair((&["s.>"], json!({})), (&["s.>"], json!({})), "s.>").await;
     common::expect_outages(&mut b);
     b.rhio.allow_event("stream-changes-subjects");
@@ -79,8 +79,8 @@ async fn what_a_destination_renamed_before_that_was_noticed_does_not_come_again(
 }
 
 #[tokio::test]
-async fn a_key_with_an_end_has_a_value_and_an_end_and_nothing_else() {
-    // The server lets no key end sooner than the markers do.
+async fn a_key_with_a_ttl_replicates_only_its_value_and_marker() {
+    // A key's TTL cannot be shorter than that of the markers.
     let settings = || {
         json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 5_000_000_000_u64, "max_msgs_per_subject": 5,
                "allow_rollup_hdrs": true, "deny_delete": true})
@@ -92,7 +92,7 @@ async fn a_key_with_an_end_has_a_value_and_an_end_and_nothing_else() {
         start(&mut a, &mut b).await;
         publish(&a, "$KV.K.key", &[("Nats-TTL", "5s")], "value").await;
         wait_for_records(&b, "S", 1).await;
-        // Where keys end by themselves the value goes; elsewhere it stays before its end.
+        // A destination with TTLs expires the value. Any other keeps it before the marker.
         eventually!(SOON, "an end of the key", {
             let records = common::records(&b, "S").await;
             let reason = |record: &testkit::checker::Record| record.headers.get("Nats-Marker-Reason").cloned();
@@ -108,7 +108,7 @@ async fn a_key_with_an_end_has_a_value_and_an_end_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn what_schedules_send_arrives_and_the_schedules_stay() {
+async fn scheduled_messages_arrive_without_their_schedules() {
     let settings = json!({"retention": "workqueue", "allow_msg_schedules": true});
     let (mut a, mut b) = pair((&["s.>"], settings), (&["s.>"], json!({})), "s.>").await;
     start(&mut a, &mut b).await;
@@ -130,7 +130,7 @@ async fn what_schedules_send_arrives_and_the_schedules_stay() {
 }
 
 #[tokio::test]
-async fn a_value_does_not_come_back_when_the_end_of_its_key_expires() {
+async fn a_value_does_not_return_when_its_marker_expires() {
     let keys: &[&str] = &["$KV.K.>"];
     let settings = |rollups| json!({"allow_msg_ttl": true, "max_msgs_per_subject": 5, "allow_rollup_hdrs": rollups});
     // Without rollups, the destination keeps the value below the marker.
@@ -148,7 +148,7 @@ async fn a_value_does_not_come_back_when_the_end_of_its_key_expires() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_keeps_one_value_of_each_key_forgets_a_key_that_has_ended() {
+async fn a_bucket_without_history_drops_an_expired_key() {
     let keys: &[&str] = &["$KV.K.>"];
     let settings = || json!({"allow_msg_ttl": true, "max_msgs_per_subject": 1, "allow_rollup_hdrs": true});
     let (mut a, mut b) = pair((keys, settings()), (keys, settings()), "$KV.K.>").await;
@@ -168,7 +168,7 @@ async fn a_bucket_that_keeps_one_value_of_each_key_forgets_a_key_that_has_ended(
 
 /// An operator may change any consumer, also rhio's.
 #[tokio::test]
-async fn a_queue_is_read_whole_although_somebody_changes_its_consumer() {
+async fn a_queue_is_read_completely_after_its_consumer_is_edited() {
     let queue = json!({"retention": "workqueue"});
     let (mut a, mut b) = pair((&["s.>"], queue), (&["s.>"], json!({})), "s.>").await;
     for cluster in [&mut a, &mut b] {

@@ -9,18 +9,18 @@ use testkit::checker::Witness;
 
 use super::support::{connect, everything_arrives, three};
 
-/// A message each millisecond: several are always under way.
+/// One message per millisecond, so that several are always in flight.
 const PER_SECOND: u32 = 1000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn a_leader_that_steps_down_every_two_seconds_is_not_seen_by_consumers() {
+async fn frequent_step_downs_are_invisible_to_consumers() {
     step_down(None).await;
 }
 
 async fn step_down(listened: Option<&'static str>) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
-    // Nothing could be taken out again.
+    // rhio cannot remove a duplicate from this stream.
     connect(&mut a, &mut b, json!({"deny_delete": true})).await;
     let client = b.client().await;
     let other = b.client().await;
@@ -47,7 +47,7 @@ async fn step_down(listened: Option<&'static str>) {
 mod release {
     use super::*;
 
-    /// The server does not say then that nobody has taken a message.
+    /// With a wildcard subscriber, the server sends no "no responders" status.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs NATS clusters: make test-release"]
     async fn step_down_with_wildcard_subscriber() {

@@ -1,4 +1,4 @@
-//! Servers of one cluster that don't allow the same.
+//! Clusters whose servers have different limits, and limits on consumer replicas.
 
 use async_nats::jetstream::consumer::{AckPolicy, pull};
 use common::{SOON, expect_outages, finish, publish, start, stream, texts, wait_for_records};
@@ -10,7 +10,7 @@ use super::support::{connect, three};
 
 #[tokio::test]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn a_message_that_one_of_three_servers_takes_arrives() {
+async fn a_message_within_only_one_servers_max_payload_arrives() {
     const LARGE: usize = 512 * 1024;
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
@@ -38,10 +38,10 @@ async fn a_message_that_one_of_three_servers_takes_arrives() {
     finish(a, b).await;
 }
 
-/// The server wants consumers of such a stream to have as many replicas as the stream.
+/// NATS requires consumers of such a stream to have as many replicas as the stream.
 #[tokio::test]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn an_interest_stream_with_replicas_takes_more_after_its_messages_were_consumed() {
+async fn a_replicated_interest_stream_accepts_more_after_it_is_consumed() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     a.create_stream("S", &["s.>"]).await;
     b.create_stream_with("S", &["s.>"], json!({"retention": "interest", "num_replicas": 3})).await;

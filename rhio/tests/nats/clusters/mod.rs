@@ -1,6 +1,5 @@
-//! Clusters with three NATS servers: leaders that change, servers that are started anew, ways between them that are cut.
+//! Clusters of three NATS servers: leader changes, restarts and partitions.
 
-mod each;
 mod failover;
 mod full_queues;
 mod identity;
@@ -13,4 +12,5 @@ mod redundancy;
 mod restarts;
 mod seeded_failover;
 mod soak;
+mod stream_faults;
 mod support;

@@ -25,7 +25,7 @@ async fn assert_replicas(cluster: &Cluster, streams: &[&str], replicas: u32) {
 }
 
 /// Asserts that the status and `check` have a command for exactly these streams.
-async fn assert_named(cluster: &Cluster, streams: &[&str]) {
+async fn assert_reported(cluster: &Cluster, streams: &[&str]) {
     let commands: Vec<_> = streams.iter().map(|stream| format!("nats stream edit '{stream}' --replicas 3")).collect();
     eventually!(SOON, format!("the status to name {streams:?}"), {
         let status = cluster.rhio.get("/api/v1/status").await.json();
@@ -47,7 +47,7 @@ async fn default_settings_survive_the_loss_of_the_state_streams_server() {
     start(&mut a, &mut b).await;
     assert_replicas(&a, &OWN, 3).await;
     assert!(planned["detail"].to_string().contains("3 replicas"), "{planned}");
-    assert_named(&a, &[]).await;
+    assert_reported(&a, &[]).await;
     a.rhio.rewrite_config(|config| config.extra.clear());
     a.rhio.restart().await;
     send(&a, 0..5).await;
@@ -62,14 +62,14 @@ async fn default_settings_survive_the_loss_of_the_state_streams_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn without_room_streams_get_one_replica_and_are_named() {
+async fn streams_fall_back_to_one_replica_and_are_reported() {
     let account = "accounts { A { jetstream { max_file: 100MB }, users [{ user: u, password: p }] } }\nno_auth_user: u";
     let mut a = with_collection(NatsOptions::new().config(account)).await;
     // Two replicas would fit.
     a.rhio.rewrite_config(|config| config.nats_lines.push_str("  state: { max_bytes: 40MiB }\n"));
     a.start().await;
     assert_replicas(&a, &OWN, 1).await;
-    assert_named(&a, &OWN).await;
+    assert_reported(&a, &OWN).await;
 
     a.rhio.terminate().await;
     update_stream(&a, "RHIO", json!({"max_bytes": 10 << 20})).await;
@@ -78,6 +78,6 @@ async fn without_room_streams_get_one_replica_and_are_named() {
     a.rhio.rewrite_config(|config| config.extra = "collections: [{ name: c }, { name: d }]\n".into());
     a.start().await;
     assert_replicas(&a, &["KV_rhio_d", "RHIO_DELTAS_d", "RHIO_INDEX_d"], 3).await;
-    assert_named(&a, &OWN[1..]).await;
+    assert_reported(&a, &OWN[1..]).await;
     a.rhio.finish().await;
 }

@@ -1,4 +1,4 @@
-//! Servers of a cluster go and come back, one after the other, while messages flow.
+//! Rolling restarts of a cluster's servers while messages flow.
 
 use common::{SOON, expect_outages, start};
 use serde_json::json;
@@ -7,7 +7,7 @@ use testkit::{Cluster, NatsOptions, eventually};
 
 use super::support::{SETTLED, STREAMS, connect, everything_arrives, logs_begun, three};
 
-/// How a server goes.
+/// How a server is stopped.
 #[derive(Clone, Copy, Debug)]
 enum End {
     Term,
@@ -15,7 +15,7 @@ enum End {
     Kill,
 }
 
-/// Takes a server down and up again, as soon as the streams can do without it.
+/// Restarts a server as soon as the streams can do without it.
 async fn restart(cluster: &mut Cluster, index: usize, end: End) {
     let client = cluster.client().await;
     cluster.until_replicated(&client, &STREAMS).await;
@@ -34,7 +34,7 @@ async fn wait_for_some(b: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_start() {
+async fn leaders_are_killed_in_turn_and_a_listed_server_is_down_at_startup() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
     let witness = Witness::of(&b.client().await, "S");
@@ -46,7 +46,7 @@ async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_star
         side.until_replicated(&client, &STREAMS).await;
         let leader = eventually!(SETTLED, "a leader", side.leader(&client, "S").await);
         side.server(leader).kill();
-        // It is in the list that rhio has, and not there when it starts.
+        // The server is in rhio's list, but down when rhio starts.
         side.rhio.restart().await;
         eventually!(SETTLED, "another leader", side.leader(&client, "S").await.is_some_and(|now| now != leader));
         side.server(leader).restart().await;
@@ -59,7 +59,7 @@ async fn leaders_are_killed_in_turn_and_a_server_of_the_list_is_down_at_the_star
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn the_only_server_that_is_listed_goes_and_the_others_take_its_place() {
+async fn discovered_servers_replace_the_only_listed_one() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     expect_outages(&mut a);
     connect(&mut a, &mut b, json!({})).await;
@@ -71,7 +71,7 @@ async fn the_only_server_that_is_listed_goes_and_the_others_take_its_place() {
     wait_for_some(&b).await;
     b.nats.stop().await;
     let before = witness.until(0, SETTLED).await.len();
-    // Far more than the witness had still to see.
+    // Far more than the witness's backlog.
     witness.until(before + 600, SETTLED).await;
     b.nats.restart().await;
     let publisher = running.stop().await;
@@ -81,7 +81,7 @@ async fn the_only_server_that_is_listed_goes_and_the_others_take_its_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs NATS clusters: make test-all"]
-async fn a_server_that_has_the_only_replica_goes_and_leaves_no_hole() {
+async fn restarting_the_only_replica_leaves_no_gap() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     expect_outages(&mut a);
     connect(&mut a, &mut b, json!({"num_replicas": 1})).await;
@@ -90,7 +90,7 @@ async fn a_server_that_has_the_only_replica_goes_and_leaves_no_hole() {
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(300);
     wait_for_some(&b).await;
-    // The connection of rhio may lead to it, or to another one.
+    // rhio may be connected to this server or to another.
     for end in [End::Term, End::Kill, End::Term] {
         let leader = eventually!(SETTLED, "a leader", b.leader(&client, "S").await);
         restart(&mut b, leader, end).await;
@@ -157,10 +157,10 @@ mod release {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs NATS clusters: make test-release"]
-    async fn servers_of_both_sides_are_started_anew_and_no_log_begins() {
+    async fn restarts_on_both_sides_start_no_new_log() {
         let (mut a, mut b) = tokio::join!(three("a"), three("b"));
         connect(&mut a, &mut b, json!({})).await;
-        // One who may read it, too, and is away all the while.
+        // Another allowed subscriber, which stays offline throughout.
         let mut late = Cluster::new("late").await;
         expect_outages(&mut late);
         late.create_stream("S", &["s.>"]).await;

@@ -1,4 +1,4 @@
-//! What these tests share.
+//! Helpers of the cluster tests.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use testkit::{Cluster, NatsOptions, eventually, link};
 /// How long everything may take to arrive after the last fault. An election takes up to 9 s, and more than one may be due.
 pub const SETTLED: Duration = Duration::from_secs(60);
 
-/// The streams of a cluster here: that of the apps, and rhio's own.
+/// The application stream and the state stream.
 pub const STREAMS: [&str; 2] = ["S", "RHIO"];
 
 /// A cluster with three servers whose state stream has three replicas.
@@ -21,8 +21,7 @@ pub async fn three(name: &str) -> Cluster {
     cluster
 }
 
-/// Streams S with these settings on both sides, as many replicas as each has servers unless the settings say otherwise;
-/// what `a` publishes goes to `b`.
+/// Replicates stream S from `a` to `b`. Both have these settings, and by default one replica per server.
 pub async fn connect(a: &mut Cluster, b: &mut Cluster, settings: Value) {
     for cluster in [&*a, &*b] {
         let mut settings = settings.clone();
@@ -64,13 +63,13 @@ pub async fn everything_arrives(a: &Cluster, b: &Cluster, publisher: &Publisher,
     assert_eq!(witness.until(expected.len(), SETTLED).await.len(), expected.len(), "nothing came twice");
 }
 
-/// The beginnings of the payloads beside this one.
+/// The prefixes of the payloads around index `at`.
 fn around<T: AsRef<[u8]>>(payloads: &[T], at: usize) -> Vec<String> {
     let beside = payloads.iter().skip(at.saturating_sub(2)).take(6).map(AsRef::as_ref);
     beside.map(|payload| String::from_utf8_lossy(&payload[..payload.len().min(40)]).into_owned()).collect()
 }
 
-/// How many logs an author has begun.
+/// How many logs an author has started.
 pub fn logs_begun(cluster: &Cluster) -> usize {
     cluster
         .rhio

@@ -1,7 +1,8 @@
-//! Everything fails at random in two clusters of three servers, each of which is author and subscriber. The second
-//! one's rhio uses a fourth server, so it reaches both leaders when one is cut off.
+//! Random faults in two three-server clusters, each of which is author and subscriber. The second one's rhio uses a
+//! fourth server, so it reaches both leaders when one is cut off.
 //!
-//! `make soak` runs it for half an hour. `RHIO_CRASH_SECONDS` changes that, `RHIO_CRASH_SEED` makes the same choices again.
+//! `make soak` runs it for half an hour. `RHIO_CRASH_SECONDS` sets the length, and `RHIO_CRASH_SEED` repeats the random
+//! choices.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,12 +14,12 @@ use testkit::{Cluster, LossyLink, NatsOptions, Node, RhioBuilder};
 
 use crate::clusters::support::{SETTLED, STREAMS};
 
-/// How long things go wrong before everything must have arrived.
+/// How long faults are injected before everything must have arrived.
 const ROUND: Duration = Duration::from_secs(60);
-/// Messages a second of each side.
+/// Messages per second on each side.
 const PER_SECOND: u32 = 80;
 
-/// What may be done to a cluster.
+/// A fault of one cluster.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     Killed(usize),
@@ -62,7 +63,7 @@ impl World {
         Self { clusters: [a, b], links, down: Vec::new(), log: VecDeque::new(), faults: 0, begun: Instant::now() }
     }
 
-    /// At most one server of a cluster is away at a time, so that the streams go on.
+    /// At most one server of a cluster is down at a time, so that the streams keep their quorum.
     async fn strike(&mut self, dice: &mut Dice) {
         let side = dice.draw(2) as usize;
         let server = dice.draw(3) as usize;
@@ -114,7 +115,7 @@ impl World {
         self.down.push((side, fault, Instant::now() + length));
     }
 
-    /// Brings back what has been away long enough.
+    /// Ends the faults that have lasted long enough.
     async fn recover(&mut self, all: bool) {
         let down = std::mem::take(&mut self.down);
         let (due, later): (Vec<_>, Vec<_>) = down.into_iter().partition(|(.., until)| all || *until <= Instant::now());
@@ -133,7 +134,7 @@ impl World {
         }
     }
 
-    /// Everything is at both sides, once and in order.
+    /// Asserts that both sides have every message, once and in order.
     async fn settle(&self) -> usize {
         let [a, b] = &self.clusters;
         for cluster in [a, b] {
@@ -153,7 +154,7 @@ fn replicated(rhio: RhioBuilder) -> RhioBuilder {
     rhio.configure(|config| config.nats_lines.push_str("  state: { replicas: 3 }\n"))
 }
 
-/// What was going on when a check fails.
+/// Prints diagnostics when a check fails.
 impl Drop for World {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -193,7 +194,7 @@ mod manual {
                 publisher.stop().await;
             }
             let (healed, arrived) = (Instant::now(), world.settle().await);
-            // What a consumer was given and what the stream holds now are the same: nothing was taken out again.
+            // The consumer received exactly what the stream holds now, so no message was removed.
             for (cluster, witness) in world.clusters.iter().zip(&witnesses) {
                 let held = cluster.stream_len("S").await as usize;
                 let seen = witness.until(held, SETTLED).await.len();

@@ -1,4 +1,4 @@
-//! The same happens to every stream that replication rests on: that of the apps and rhio's own, at the author and at the subscriber.
+//! Each fault is applied in turn to the application stream and the state stream, at the author and at the subscriber.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::support::{SETTLED, STREAMS, connect, everything_arrives, three};
 
 const PER_SECOND: u32 = 300;
 
-/// Two clusters of three servers that replicate under load, and what a consumer of the second one sees.
+/// Two three-server clusters that replicate under load, and a consumer at the second.
 async fn under_load(replicas: u32) -> (Cluster, Cluster, Running, Witness) {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({"num_replicas": replicas})).await;
@@ -22,7 +22,7 @@ async fn under_load(replicas: u32) -> (Cluster, Cluster, Running, Witness) {
     (a, b, running, witness)
 }
 
-/// Waits until messages flow again that were published after now.
+/// Waits until messages published after this call arrive.
 async fn flows(a: &Cluster, b: &Cluster) {
     let held = eventually!(SETTLED, "the source to answer", a.try_len("S").await);
     eventually!(SETTLED, "what is published now to arrive", b.try_len("S").await.is_some_and(|len| len > held));
@@ -84,7 +84,7 @@ mod release {
             for side in [&a, &b] {
                 let client = side.client().await;
                 side.until_replicated(&client, &STREAMS).await;
-                // The leader itself goes, and the server without a replica takes its place.
+                // The leader is removed, and the server without a replica replaces it.
                 let leader = eventually!(SETTLED, "a leader", side.leader(&client, "S").await);
                 assert!(side.move_leader(&client, "S").await, "it can be moved");
                 eventually!(
@@ -109,7 +109,7 @@ mod release {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "takes a minute on NATS clusters: make test-release"]
-    async fn the_leader_of_each_stream_ends_as_a_lame_duck() {
+    async fn the_leader_of_each_stream_enters_lame_duck_mode() {
         let (mut a, mut b, running, witness) = under_load(3).await;
         for stream in STREAMS {
             for side in [&mut a, &mut b] {
