@@ -44,11 +44,8 @@ impl Session {
     ///
     /// # Errors
     /// When the subscriber's copy is not a prefix of this log.
-    pub fn open(
-        (next, held): (OpSeq, Option<OpHash>),
-        head: Option<Head>,
-        before: Option<OpHash>,
-    ) -> Result<Self, Mismatch> {
+    pub fn open(start: (OpSeq, Option<OpHash>), head: Option<Head>, before: Option<OpHash>) -> Result<Self, Mismatch> {
+        let (next, held) = start;
         let end = head.map_or(OpSeq(0), |head| head.seq.next());
         if next > end {
             return Err(Mismatch::Behind);

@@ -135,7 +135,8 @@ impl PeerVersions {
     /// allows.
     fn forward_replicas<'a>(
         &mut self,
-        (me, log): (&PublicKey, LogId),
+        me: &PublicKey,
+        log: LogId,
         replicas: impl Iterator<Item = &'a Entry> + Clone,
         visibility: &impl Visibility,
         due: &mut Vec<Arc<SignedAdvertisement>>,
@@ -301,7 +302,7 @@ impl Advertisements {
                 let is_replica =
                     |by: &PublicKey, entry: &Entry| by != me && by != to && entry.signed.statement().author == *me;
                 let replicas = entries.iter().filter(|(by, entry)| is_replica(by, entry)).map(|(_, entry)| entry);
-                peer.forward_replicas((me, *log), replicas, visibility, &mut due);
+                peer.forward_replicas(me, *log, replicas, visibility, &mut due);
             }
             if due.len() >= MAX_PER_ROUND {
                 break;

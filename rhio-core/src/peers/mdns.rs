@@ -87,14 +87,14 @@ pub fn answer(node: &Neighbour) -> Option<Bytes> {
     let ips = node.addresses.iter().filter(|address| address.port() == port).map(SocketAddr::ip);
     let ips: Vec<IpAddr> = ips.take(MAX_ADDRESSES).collect();
     let mut out = header(RESPONSE_FLAGS, 0, 1, 2 + ips.len() as u16);
-    put_record(&mut out, &SERVICE, (PTR, IN), |data| put_name(data, &instance));
-    put_record(&mut out, &instance, (SRV, IN | CACHE_FLUSH), |data| {
+    put_record(&mut out, &SERVICE, PTR, IN, |data| put_name(data, &instance));
+    put_record(&mut out, &instance, SRV, IN | CACHE_FLUSH, |data| {
         // Priority and weight.
         data.put_u32(0);
         data.put_u16(port);
         put_name(data, &[&host, SERVICE[2]]);
     });
-    put_record(&mut out, &instance, (TXT, IN | CACHE_FLUSH), |data| {
+    put_record(&mut out, &instance, TXT, IN | CACHE_FLUSH, |data| {
         for text in [format!("key={}", node.key), format!("network={}", hex::encode(node.network))] {
             data.put_u8(text.len() as u8);
             data.put_slice(text.as_bytes());
@@ -102,7 +102,7 @@ pub fn answer(node: &Neighbour) -> Option<Bytes> {
     });
     for ip in ips {
         let kind = if ip.is_ipv4() { A } else { AAAA };
-        put_record(&mut out, &[&host, SERVICE[2]], (kind, IN | CACHE_FLUSH), |data| match ip {
+        put_record(&mut out, &[&host, SERVICE[2]], kind, IN | CACHE_FLUSH, |data| match ip {
             IpAddr::V4(ip) => data.put_slice(&ip.octets()),
             IpAddr::V6(ip) => data.put_slice(&ip.octets()),
         });
@@ -124,7 +124,7 @@ fn put_name(out: &mut BytesMut, labels: &[&str]) {
     out.put_u8(0);
 }
 
-fn put_record(out: &mut BytesMut, name: &[&str], (kind, class): (u16, u16), put: impl FnOnce(&mut BytesMut)) {
+fn put_record(out: &mut BytesMut, name: &[&str], kind: u16, class: u16, put: impl FnOnce(&mut BytesMut)) {
     put_name(out, name);
     out.put_u16(kind);
     out.put_u16(class);

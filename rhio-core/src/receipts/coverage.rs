@@ -66,12 +66,8 @@ pub struct Spans {
 
 impl Spans {
     /// Adds one operation's records to `stored`: each one's sequence, and whether it is stored.
-    pub fn add(
-        &mut self,
-        stored: &mut Ranges,
-        (operation, has_losses): (u64, bool),
-        records: impl IntoIterator<Item = (u64, bool)>,
-    ) {
+    pub fn add(&mut self, stored: &mut Ranges, origin: (u64, bool), records: impl IntoIterator<Item = (u64, bool)>) {
+        let (operation, has_losses) = origin;
         if std::mem::replace(&mut self.next_operation, operation + 1) != operation {
             self.open = None;
         }

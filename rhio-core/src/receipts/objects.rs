@@ -160,7 +160,8 @@ impl ObjectBarrier {
     }
 
     /// Takes the catalog's next entry, with its number and its operation's. `is_new`: it was appended after the call.
-    pub fn apply(&mut self, (number, operation): (u64, u64), entry: &CatalogEntry, is_new: bool) {
+    pub fn apply(&mut self, place: (u64, u64), entry: &CatalogEntry, is_new: bool) {
+        let (number, operation) = place;
         let Some(need) = entry.key().and_then(|key| self.needs.get_mut(key)) else { return };
         if let CatalogEntry::Put(put) = entry {
             return need.put(number, put, is_new);

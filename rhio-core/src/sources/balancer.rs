@@ -132,9 +132,10 @@ impl Balancer {
         &mut self,
         sources: &BTreeMap<PublicKey, Availability>,
         tried: &BTreeSet<PublicKey>,
-        (wanted, len): (WantedContent, u64),
+        content: (WantedContent, u64),
         now: u64,
     ) -> Option<PublicKey> {
+        let (wanted, len) = content;
         let best = self.best(sources.keys(), now);
         let rank = |(key, availability): &(&PublicKey, &Availability)| {
             let peer = self.peer(key);
@@ -171,9 +172,10 @@ impl Balancer {
         &self,
         sources: &BTreeMap<PublicKey, Availability>,
         tried: &BTreeSet<PublicKey>,
-        (request, wanted): (&Request, WantedContent),
+        in_flight: (&Request, WantedContent),
         now: u64,
     ) -> bool {
+        let (request, wanted) = in_flight;
         let best = self.best(sources.keys(), now);
         let current = match request.is_small() {
             // The cause of the delay is unknown, so assume that it lasts as long again.

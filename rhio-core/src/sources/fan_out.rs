@@ -75,7 +75,8 @@ struct ContentSubscribers {
 
 impl Contents {
     /// Whether the author, which serves `max` subscribers directly, sends this blob of `size` bytes to `subscriber`.
-    pub fn serves(&mut self, subscriber: &PublicKey, (hash, size): (&BlobHash, u64), max: u32, now: u64) -> bool {
+    pub fn serves(&mut self, subscriber: &PublicKey, content: (&BlobHash, u64), max: u32, now: u64) -> bool {
+        let (hash, size) = content;
         if size < LARGE_CONTENT {
             return true;
         }
@@ -133,7 +134,8 @@ impl FanOut {
 
     /// Decides whether to redirect this subscriber and filter. `served` counts the other subscribers that the author
     /// currently serves, and `max` is its limit.
-    pub fn sends_away(&mut self, subscriber: (&PublicKey, &Filter), (served, max): (usize, u32), now: u64) -> bool {
+    pub fn sends_away(&mut self, subscriber: (&PublicKey, &Filter), load: (usize, u32), now: u64) -> bool {
+        let (served, max) = load;
         self.redirected.retain(|_, at| now < at.saturating_add(REDIRECT_TTL));
         let request = (*subscriber.0, subscriber.1.to_string());
         if served < max as usize || self.redirected.remove(&request).is_some() || self.redirected.len() >= MAX_REDIRECTS

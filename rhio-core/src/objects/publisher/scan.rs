@@ -322,7 +322,7 @@ impl ScanScheduler {
             let Some(Debounced { seen, due, .. }) = self.end_debounce(&key) else { break };
             if due > now_ms {
                 let request = ScanRequest::Read { seen: seen.clone(), exact: true };
-                self.fail(inventory, &request, REASON_CHANGING, (MAX_CHANGES, 0), now_ms);
+                self.fail(inventory, &request, REASON_CHANGING, MAX_CHANGES, 0, now_ms);
                 self.start_debounce(seen, due);
             } else if !self.busy.contains(&key) {
                 self.enqueue(ScanRequest::Read { seen, exact: true });
@@ -355,10 +355,11 @@ impl ScanScheduler {
         inventory: &mut Inventory,
         request: ScanRequest,
         result: ScanResult,
-        (started_ms, now_ms): (u64, u64),
+        times: (u64, u64),
     ) {
+        let (started_ms, now_ms) = times;
         if let ScanResult::Put(put) = &result {
-            self.recent.add(put, (started_ms, now_ms));
+            self.recent.add(put, started_ms, now_ms);
         }
         if let ScanRequest::Witness(_) = request {
             let exists = !matches!(result, ScanResult::Gone | ScanResult::Changed(None) | ScanResult::Failed(_));
@@ -464,7 +465,7 @@ impl ScanScheduler {
                 };
             }
         }
-        self.fail(inventory, request, REASON_CHANGING, (MAX_CHANGES, 0), now_ms);
+        self.fail(inventory, request, REASON_CHANGING, MAX_CHANGES, 0, now_ms);
         if let Some(seen) = current {
             self.on_new_version(inventory, seen, now_ms);
         }
@@ -490,7 +491,7 @@ impl ScanScheduler {
     fn back_off(&mut self, inventory: &Inventory, request: &ScanRequest, reason: &str, now_ms: u64) {
         let attempts = self.failing.get(request.key()).map_or(0, |failure| failure.attempts);
         let delay_ms = Backoff::new(MIN_BACKOFF_MS, MAX_BACKOFF_MS).delay(attempts);
-        self.fail(inventory, request, reason, (MAX_FAILURES, delay_ms), now_ms);
+        self.fail(inventory, request, reason, MAX_FAILURES, delay_ms, now_ms);
     }
 
     /// Handles a listed object that was absent when read. It may just have been deleted, so this counts as an error
@@ -518,7 +519,8 @@ impl ScanScheduler {
         inventory: &Inventory,
         request: &ScanRequest,
         reason: &str,
-        (max_attempts, delay_ms): (u32, u64),
+        max_attempts: u32,
+        delay_ms: u64,
         now_ms: u64,
     ) {
         let key = request.key();

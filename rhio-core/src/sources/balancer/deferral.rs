@@ -49,9 +49,10 @@ impl Deferral {
     pub fn waits(
         &mut self,
         sources: &BTreeMap<PublicKey, Availability>,
-        (wanted, len): (WantedContent, u64),
+        content: (WantedContent, u64),
         now: u64,
     ) -> bool {
+        let (wanted, len) = content;
         if sources.values().any(|availability| *availability != Availability::All && availability.has(wanted)) {
             return false;
         }

@@ -194,10 +194,11 @@ impl Redirects {
     pub fn content(
         &mut self,
         request: Request<'_>,
-        (hash, size): (BlobHash, u64),
+        object: (BlobHash, u64),
         subscribers: impl IntoIterator<Item = Candidate>,
         now: u64,
     ) -> Content {
+        let (hash, size) = object;
         if size < LARGE_CONTENT {
             return Content::Serve;
         }

@@ -30,7 +30,8 @@ pub(super) struct Mismatches(BTreeMap<ObjectKey, Mismatch>);
 
 impl Mismatches {
     /// Compares a listed version with the served size, mtime and ETag. Returns whether that confirms a mismatch.
-    pub fn compare(&mut self, listed: &ScannedObject, (size, modified, etag): (u64, u64, &str)) -> bool {
+    pub fn compare(&mut self, listed: &ScannedObject, served: (u64, u64, &str)) -> bool {
+        let (size, modified, etag) = served;
         if (listed.size, listed.modified, listed.etag.as_str()) == (size, modified, etag) {
             self.0.remove(&listed.key);
             return false;

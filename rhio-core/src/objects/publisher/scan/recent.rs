@@ -18,7 +18,7 @@ pub(super) struct Recent(BTreeSet<(u64, ObjectKey)>);
 impl Recent {
     /// Schedules a recheck if the read started close to the mtime. A read may take hours, but gets the attributes at
     /// its start.
-    pub fn add(&mut self, put: &Put, (started_ms, now_ms): (u64, u64)) {
+    pub fn add(&mut self, put: &Put, started_ms: u64, now_ms: u64) {
         if put.modified.is_multiple_of(1000) && started_ms < put.modified.saturating_add(RECHECK_DELAY_MS) {
             self.0.insert((now_ms.saturating_add(RECHECK_DELAY_MS), put.key.clone()));
         }

@@ -195,7 +195,8 @@ impl TransferPlan {
     }
 
     /// Whether a marker's table has an outstanding change before its position.
-    fn is_blocked(&mut self, table: u64, (position, slot): Item) -> bool {
+    fn is_blocked(&mut self, table: u64, item: Item) -> bool {
+        let (position, slot) = item;
         let Order { unindexed, index, .. } = &mut self.order;
         while let Some(item) = unindexed.first().copied().filter(|(other, _)| *other < position) {
             unindexed.remove(&item);
@@ -207,7 +208,8 @@ impl TransferPlan {
     }
 
     /// The slot of an indexed change that a marker waits for.
-    fn blocker(&self, table: u64, (position, slot): Item) -> Option<usize> {
+    fn blocker(&self, table: u64, item: Item) -> Option<usize> {
+        let (position, slot) = item;
         let Order { markers, index, deletes, .. } = &self.order;
         let is_completion = self.objects.get(slot).is_some_and(|(key, _)| markers.is_completion(key.as_str()));
         let firsts = [deletes.first(table).filter(|_| is_completion), index.first(table)];

@@ -184,8 +184,8 @@ impl Rechecks {
                 (_, Some(ScopeMark::Begin(scope))) => self.scope = Some((log, scope.to_owned())),
                 (_, Some(ScopeMark::End(scope))) => self.complete(log, index, Some(scope)),
                 (CatalogEntry::Complete, _) => self.complete(log, index, None),
-                (CatalogEntry::Put(put), _) => self.expect(id_of(&put.key), (log, index), &put.key, Some(put)),
-                (CatalogEntry::Delete(key), _) => self.expect(id_of(key), (log, index), key, None),
+                (CatalogEntry::Put(put), _) => self.expect(id_of(&put.key), log, index, &put.key, Some(put)),
+                (CatalogEntry::Delete(key), _) => self.expect(id_of(key), log, index, key, None),
                 // Whatever the bucket has stays until the author can read the object.
                 (CatalogEntry::Unread(unread), _) => {
                     let is_hidden = |old: &mut Expected| {
@@ -199,7 +199,7 @@ impl Rechecks {
         }
     }
 
-    fn expect(&mut self, id: KeyId, (log, entry): (LogId, u64), key: &ObjectKey, put: Option<&Put>) {
+    fn expect(&mut self, id: KeyId, log: LogId, entry: u64, key: &ObjectKey, put: Option<&Put>) {
         let Some(watched) = self.watched.get_mut(&id) else { return };
         let expected = Expected { key: key.clone(), log, entry, put: put.cloned() };
         watched.expected = (put.is_some() || self.follows_deletes).then_some(expected);
