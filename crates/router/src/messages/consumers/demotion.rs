@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::destination::{Destination, begin_move};
-use super::verdict::CONFLICT_REMEDY;
+use super::remedy::CONFLICT_REMEDY;
 use super::{config, view};
 use crate::messages::context::Context;
 use crate::messages::describe::{self, Description};

@@ -5,16 +5,13 @@ mod claims;
 mod config;
 mod demotion;
 mod destination;
-mod drain;
 pub mod locate;
 mod outcome;
 mod promotion;
-mod proof;
-mod report;
+mod remedy;
 mod round;
 mod scan;
 mod snapshot;
-mod verdict;
 mod view;
 mod worker;
 

@@ -1,5 +1,10 @@
 //! `rhio promote`: compares each consumer with its source, then hands it to this site's applications.
 
+mod drain;
+mod proof;
+mod report;
+mod verdict;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -12,14 +17,14 @@ use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use self::drain::QuietPeriod;
+use self::proof::Backlog;
+use self::report::Reporter;
+use self::verdict::{Action, Blocker, Case};
 use super::destination::{Destination, begin_move};
-use super::drain::{self, QuietPeriod};
 use super::outcome::Outcome;
-use super::proof::{self, Backlog};
-use super::report::Reporter;
 use super::round::{self, Options, Promoting, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
-use super::verdict::{Action, Blocker, Case};
 use super::view;
 use crate::messages::consumer_state::{self, Cache};
 use crate::messages::context::Context;

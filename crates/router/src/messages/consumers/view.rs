@@ -9,7 +9,7 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use super::config;
 use super::destination::Destination;
 use super::outcome::Outcome;
-use super::verdict::{CONFLICT_REMEDY, both_active_remedy};
+use super::remedy::{CONFLICT_REMEDY, both_active_remedy};
 use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
 use crate::runtime::clock::now_millis;
 

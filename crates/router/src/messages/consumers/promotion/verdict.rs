@@ -5,12 +5,9 @@ use rhio_core::messages::consumers::promotion::{Candidate, Plan, Proof};
 use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
 use rhio_nats::consumers::ConsumerSnapshot;
 
-use super::config;
-use super::outcome::Outcome;
-
-/// How to end a conflict in which rhio cannot tell whose position is right.
-pub const CONFLICT_REMEDY: &str =
-    "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
+use crate::messages::consumers::config;
+use crate::messages::consumers::outcome::Outcome;
+use crate::messages::consumers::remedy::{CONFLICT_REMEDY, both_active_remedy};
 
 /// What a promotion does with a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,21 +185,6 @@ impl Case<'_> {
             _ => return None,
         };
         Some(format!("consumer '{name}' {note}"))
-    }
-}
-
-/// How to end the state in which both sites are active.
-pub fn both_active_remedy(Candidate { local, source, .. }: &Candidate) -> &'static str {
-    if local.is_drill() && !source.is_drill() {
-        "to end this site's drill, run 'rhio demote' here"
-    } else if source.is_drill() && !local.is_drill() {
-        "to end the other site's drill, run 'rhio demote' there"
-    } else if source.succeeds(*local) && !local.succeeds(*source) {
-        "the other site has the newer position, so run 'rhio demote' here"
-    } else if local.succeeds(*source) && !source.succeeds(*local) {
-        "this site has the newer position, so run 'rhio demote' at the other"
-    } else {
-        "run 'rhio demote' at the standby"
     }
 }
 

@@ -8,11 +8,11 @@ use rhio_core::messages::consumers::promotion::Proof;
 use rhio_core::messages::consumers::tally::Tally;
 use tokio::time::Instant;
 
-use super::destination::Destination;
-use super::outcome::{Outcome, Source};
-use super::scan::Scanner;
-use super::{backlog, config};
 use crate::messages::consumer_state::{Cache, Lookback};
+use crate::messages::consumers::destination::Destination;
+use crate::messages::consumers::outcome::{Outcome, Source};
+use crate::messages::consumers::scan::Scanner;
+use crate::messages::consumers::{backlog, config};
 use crate::messages::description::DescribedStream;
 
 /// Where the size of the source's backlog comes from.

@@ -6,9 +6,9 @@ use anyhow::{Result, anyhow};
 use rhio_core::messages::consumers::roles::{Role, Site};
 use tokio::time::Instant;
 
-use super::config;
-use super::destination::display_name;
 use crate::messages::consumer_state::Cache;
+use crate::messages::consumers::config;
+use crate::messages::consumers::destination::display_name;
 use crate::messages::context::Context;
 use crate::messages::describe;
 use crate::messages::subscription::Subscription;

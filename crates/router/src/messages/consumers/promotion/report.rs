@@ -5,11 +5,11 @@ use rhio_core::messages::consumers::roles::Relation;
 use rhio_nats::consumers::ConsumerSnapshot;
 use tokio::time::Instant;
 
-use super::destination::Destination;
 use super::proof;
-use super::round::SCAN_BUDGET;
 use super::verdict::{self, Action, Case};
 use crate::messages::consumer_state::{Cache, age};
+use crate::messages::consumers::destination::Destination;
+use crate::messages::consumers::round::SCAN_BUDGET;
 use crate::messages::describe;
 
 const UNREPLICATED: &str = "the source has messages that are not replicated yet; they count as skipped, but are \
