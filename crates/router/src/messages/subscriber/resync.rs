@@ -107,7 +107,7 @@ pub async fn run(
         cx,
         subscription,
         log: &log.descriptor,
-        is_consumed: false,
+        is_from_queue: false,
         connection: target.connection,
         destination: target.destination.id,
         floors: target.start.into_iter().map(floor).chain(subscription.scope.floors()).collect(),

@@ -1,4 +1,7 @@
 //! Replicates one log: reads the provider's batches, writes the destination, and commits checkpoints.
+//!
+//! [`open`] fences earlier writers, recovers and pulls. The loop in this file then passes each [`batch`] to the writer, and
+//! [commits](commit) the operations that the destination has acknowledged.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -15,18 +18,16 @@ use rhio_core::messages::subscriber::applier::{Applier, Cursor, Violation};
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
 use rhio_core::messages::subscriber::writer::ACK_TIMEOUT;
 use rhio_core::sources::providers::Gap;
-use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Slot};
+use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
 use rhio_nats::sink::{Renamed, SinkError};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ApplyError;
 use super::recovery::dedup::Guard;
-use super::recovery::{checkpoint, original, peaks};
-use super::skipped;
+use super::recovery::{checkpoint, original};
 use super::writer::StreamWriter;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
@@ -35,17 +36,24 @@ use crate::replication::coalescing::DelayedAck;
 use crate::replication::control::DRAIN_TIMEOUT;
 use crate::replication::replica::LogReplica;
 use crate::replication::source_selection::Provider;
+use crate::status::AbsenceRule;
 use crate::status::traces::Received;
-use crate::status::{AbsenceRule, Count};
 
+mod assignment;
+mod batch;
 mod commit;
+mod fence;
 mod open;
 mod poll_failures;
 mod primaries;
+mod pull;
+mod recover;
 mod tracker;
 mod watchdog;
 
-pub use open::{Assignment, claim, connect, run};
+pub use assignment::{Assignment, LogList};
+pub use fence::{claim, connect};
+pub use open::run;
 use poll_failures::PollFailures;
 use primaries::{Primaries, Turn};
 use tracker::Tracker;
@@ -69,54 +77,58 @@ struct PendingBatch {
 }
 
 struct Session<'a> {
-    subscription: &'a Subscription,
     cx: &'a Context,
-    local: StreamWriter<'a>,
-    subject: LogSubject,
+    subscription: &'a Subscription,
+    provider: &'a Provider,
     log: LogId,
-    applier: Applier,
-    tracker: Tracker,
-    /// The applier skips what the replica lacks, although the author may have it.
-    skips_missing: bool,
-    /// Which absent messages are no loss.
-    absence: AbsenceRule,
-    /// Stored messages that a subject transform hides from the applier.
-    renamed: Renamed,
-    /// Checks batches while the local stream may have their messages from another origin.
-    guard: Option<Guard>,
-    /// Where to look for messages that the original rhio has delivered.
-    original: original::Target<'a>,
     /// The subscription's id in the state stream.
     id: &'a str,
-    /// When the last commit was stored.
-    committed_at: Instant,
-    /// The longest pause since the last poll in which others wrote to the stream, and the checkpoint before it. A restore
-    /// in that pause does not show in the sequences.
-    pause: Option<(Duration, LocalSeq)>,
+    /// The state stream subject of the log's commits.
+    subject: LogSubject,
+    /// This node's replica of the log, for forwarding.
+    replica: Arc<LogReplica>,
+
+    applier: Applier,
+    writer: StreamWriter<'a>,
+    /// Acknowledges commits to the provider.
+    acks: FrameWriter,
+    tracker: Tracker,
+    /// Which absent messages are no loss.
+    absence: AbsenceRule,
+
+    /// The applier skips the messages that the provider, a replica, lacks, although the author may have them.
+    skips_missing: bool,
+    /// Stored messages that a subject transform hides from the applier.
+    renamed: Renamed,
+    /// Checks batches while the destination may have their messages from another origin.
+    guard: Option<Guard>,
+    /// Where the original rhio may have delivered messages.
+    original: original::Target<'a>,
+
     /// The position of the last accepted record.
     accepted: Position,
+    /// Batches that are not committed yet.
+    pending: VecDeque<PendingBatch>,
+    /// The operations that the provider lacks. No further batch is accepted then.
+    gap: Option<Gap>,
+
+    /// The state stream sequence of the last commit; 0 for none.
     state_seq: u64,
     /// `state_seq` at the last pruning.
     last_prune_seq: u64,
-    /// Batches that are not committed yet.
-    timed: VecDeque<PendingBatch>,
-    /// What the provider lacks. No further batch is accepted then.
-    lacking: Option<Gap>,
     /// When the current or last commit started.
-    committing: Instant,
+    commit_started_at: Instant,
+    /// When the last commit was stored.
+    committed_at: Instant,
     /// The state stream has refused a commit, so the session is ending.
     is_commit_refused: bool,
-    writer: FrameWriter,
-    provider: &'a Provider,
-    /// The replica of the log, for forwarding.
-    held: Arc<LogReplica>,
+    /// The longest pause since the last poll in which others wrote to the stream, and the checkpoint before it. A restore
+    /// in that pause does not show in the sequences.
+    pause: Option<(Duration, LocalSeq)>,
 }
 
-/// The provider's list of the author's logs.
-pub type LogList = watch::Receiver<Vec<LogState>>;
-
-/// Returns the error of a poll that failed, which need not end the session.
-type Upkeep = Pin<Box<dyn Future<Output = Result<Option<SinkError>, ApplyError>> + Send>>;
+/// Yields the error of a poll that failed, which need not end the session.
+type DestinationPoll = Pin<Box<dyn Future<Output = Result<Option<SinkError>, ApplyError>> + Send>>;
 
 type Committing = Option<Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>>>;
 
@@ -125,21 +137,12 @@ fn end_of(cursor: &Cursor) -> Tail {
 }
 
 /// Whether to leave an idle replica: the author advertises more, or sends neither advertisements nor heartbeats.
-/// If it has no more, no other replica can help.
-fn is_short(cx: &Context, provider: &Provider, subscription: &Subscription, log: LogId, here: Total) -> bool {
+/// If the author has no more, no other replica can help.
+fn replica_may_lag(cx: &Context, provider: &Provider, subscription: &Subscription, log: LogId, applied: Total) -> bool {
     let advertiser = cx.replication.gossip.advertiser().filter(|_| provider.is_replica());
     advertiser
         .and_then(|advertiser| advertiser.author_total(&subscription.author, log, ADVERTISEMENT_TTL))
-        .map_or_else(|| !subscription.held.reaches_author(), |end| end.items > here.items)
-}
-
-/// The records in a batch.
-fn count(batch: &Batch) -> Count {
-    let present = batch.slots.iter().filter_map(|slot| match slot {
-        Slot::Present(record, _) => Some(record.as_bytes().len() as u64),
-        Slot::Gone | Slot::LeftOut | Slot::Proven(..) => None,
-    });
-    present.fold(Count::default(), |sum, bytes| Count { messages: sum.messages + 1, bytes: sum.bytes + bytes })
+        .map_or_else(|| !subscription.held.reaches_author(), |end| end.items > applied.items)
 }
 
 impl Session<'_> {
@@ -147,13 +150,13 @@ impl Session<'_> {
     async fn complete(
         &mut self,
         mut reader: FrameReader,
-        known: LogList,
+        logs: LogList,
         primaries: Option<Primaries<'_>>,
         halt: &CancellationToken,
     ) -> Result<(), ApplyError> {
-        self.show_end();
+        self.report_end();
         let mut committing: Committing = None;
-        let mut outcome = self.run(&mut reader, known, primaries.as_ref(), halt, &mut committing).await;
+        let mut outcome = self.run(&mut reader, logs, primaries.as_ref(), halt, &mut committing).await;
         if outcome.as_ref().is_err_and(ApplyError::is_checkpoint_refused) {
             // Only a refused commit leaves every accepted batch sent, and a secondary may not write out of turn.
             let reader = (self.is_commit_refused && primaries.is_none()).then_some(&mut reader);
@@ -173,8 +176,8 @@ impl Session<'_> {
             Ok(()) => self.finish_original(true),
             Err(error) => self.failed(error),
         }
-        Box::pin(self.local.retry.rejections.flush(&self.cx.state)).await;
-        self.local.retry.pieces = Some((self.log, self.applier.take_pieces()));
+        Box::pin(self.writer.retry.rejections.flush(&self.cx.state)).await;
+        self.writer.retry.pieces = Some((self.log, self.applier.take_pieces()));
         self.subscription.set_lag(self.log, None);
         outcome
     }
@@ -182,7 +185,7 @@ impl Session<'_> {
     /// Completes and commits the writes in flight. In a queue, the next attempt could not find them.
     async fn drain(&mut self, committing: &mut Committing) -> Result<(), ApplyError> {
         // An interrupted write may have left acknowledgements unprocessed.
-        self.settle_written();
+        self.collect_stored();
         while !self.applier.is_idle() {
             self.advance(committing).await?;
         }
@@ -199,36 +202,37 @@ impl Session<'_> {
         if let Some(reader) = reader {
             // An earlier session may have stored more than this one has matched with the log so far.
             while self.applier.has_capacity()
-                && self.lacking.is_none()
+                && self.gap.is_none()
                 && self.applier.is_passed(self.accepted)
                 && let Some(Ok(Ok(frame @ Some(_)))) =
                     halt.run_until_cancelled(tokio::time::timeout(GATHER_TIMEOUT, reader.next())).await
-                && self.take(frame, halt).await?.is_none()
+                && self.on_frame(frame, halt).await?.is_none()
             {}
         }
-        halt.run_until_cancelled(self.local.drain()).await.unwrap_or(Ok(()))
+        halt.run_until_cancelled(self.writer.drain()).await.unwrap_or(Ok(()))
     }
 
     async fn run(
         &mut self,
         reader: &mut FrameReader,
-        mut known: LogList,
+        mut logs: LogList,
         primaries: Option<&Primaries<'_>>,
         halt: &CancellationToken,
         committing: &mut Committing,
     ) -> Result<(), ApplyError> {
-        let (mut upkeep, mut failures) = (None::<Upkeep>, PollFailures::default());
+        let mut poll = None::<DestinationPoll>;
+        let mut failures = PollFailures::default();
         let mut watchdog = Watchdog::new(self.cx, self.applier.durable().next());
         let mut waiting: Option<(Turn, Batch)> = None;
         let mut ack = DelayedAck::default();
         let mut memory = self.cx.budgets.staged.join();
         loop {
             memory.hold(self.applier.staged_bytes());
-            let has_room = self.applier.has_capacity()
-                && self.local.state().has_capacity()
+            let has_capacity = self.applier.has_capacity()
+                && self.writer.state().has_capacity()
                 && self.applier.staged_bytes() < memory.limit();
             // Finish the earlier operations first.
-            if let Some(gap) = self.lacking.filter(|_| self.applier.is_idle()) {
+            if let Some(gap) = self.gap.filter(|_| self.applier.is_idle()) {
                 self.gather(reader, halt).await?;
                 return Err(ApplyError::Lacking { gap, after: self.applier.durable().through.seq });
             }
@@ -239,18 +243,18 @@ impl Session<'_> {
                     if let Some(head) = advanced? {
                         failures.clear();
                         // A queue releases its messages on the acknowledgement.
-                        let may_delay = self.writer.is_metered() && known.borrow().iter().all(|state| !state.consumed);
+                        let may_delay = self.acks.is_metered() && logs.borrow().iter().all(|state| !state.consumed);
                         if ack.committed(head, self.applier.durable().total.bytes, may_delay) {
-                            client::acknowledge::<ApplyError>(&mut self.writer, head).await?;
+                            client::acknowledge::<ApplyError>(&mut self.acks, head).await?;
                         }
-                        self.note_lag(known.borrow().iter().find(|state| state.descriptor.id() == self.log));
+                        self.report_lag(logs.borrow().iter().find(|state| state.descriptor.id() == self.log));
                         failpoint::hit("applied-sent");
                     }
                 }
                 () = halt.cancelled() => return Err(ApplyError::Recalled),
-                head = ack.due() => client::acknowledge::<ApplyError>(&mut self.writer, head).await?,
-                Some(result) = OptionFuture::from(upkeep.as_mut()) => {
-                    upkeep = None;
+                head = ack.due() => client::acknowledge::<ApplyError>(&mut self.acks, head).await?,
+                Some(result) = OptionFuture::from(poll.as_mut()) => {
+                    poll = None;
                     // The writer reports what happens to writes in flight.
                     match result?.filter(|_| self.applier.is_idle()) {
                         Some(error) => {
@@ -263,10 +267,10 @@ impl Session<'_> {
                     }
                 }
                 () = watchdog.tick() => {
-                    if upkeep.is_none() && let Some(prune) = watchdog.looks(self.state_seq > 0) {
-                        upkeep = Some(self.upkeep(prune));
+                    if poll.is_none() && let Some(prune) = watchdog.take_due_poll(self.state_seq > 0) {
+                        poll = Some(self.poll_destination(prune));
                     }
-                    let state = known.borrow().iter().find(|state| state.descriptor.id() == self.log).cloned();
+                    let state = logs.borrow().iter().find(|state| state.descriptor.id() == self.log).cloned();
                     if self.is_complete(state.as_ref()) {
                         return Ok(());
                     }
@@ -276,31 +280,31 @@ impl Session<'_> {
                         guard.check_idle(self.applier.durable().next(), state.as_ref())?;
                     }
                 }
-                changed = known.changed() => {
+                changed = logs.changed() => {
                     if changed.is_err() {
                         return Err(StreamError::Lost("the peer stopped sending its log list".to_owned()).into());
                     }
                     watchdog.touch();
-                    let state = known.borrow_and_update().iter().find(|s| s.descriptor.id() == self.log).cloned();
+                    let state = logs.borrow_and_update().iter().find(|s| s.descriptor.id() == self.log).cloned();
                     if self.is_complete(state.as_ref()) {
                         return Ok(());
                     }
-                    self.note_lag(state.as_ref());
+                    self.report_lag(state.as_ref());
                 }
                 Some(committed) = OptionFuture::from(turn) => {
                     committed?;
-                    self.lacking = self.take(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
+                    self.gap = self.on_frame(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
                 }
-                frame = reader.next(), if has_room && self.lacking.is_none() && waiting.is_none() => {
+                frame = reader.next(), if has_capacity && self.gap.is_none() && waiting.is_none() => {
                     let frame = frame?;
                     watchdog.touch();
                     // The write strategy depends on the destination's configuration.
                     if watchdog.take_overdue_poll() {
-                        halt.run_until_cancelled(self.upkeep(false)).await.ok_or(ApplyError::Recalled)??;
+                        halt.run_until_cancelled(self.poll_destination(false)).await.ok_or(ApplyError::Recalled)??;
                     }
                     match frame {
                         Some(Frame::Batch(batch)) if primaries.is_some() => waiting = Some((Turn::of(&batch), batch)),
-                        frame => self.lacking = self.take(frame, halt).await?,
+                        frame => self.gap = self.on_frame(frame, halt).await?,
                     }
                 }
             }
@@ -323,13 +327,13 @@ impl Session<'_> {
         }
     }
 
-    /// Handles a frame from the provider. Returns what a replica lacks, if it does.
-    async fn take(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<Option<Gap>, ApplyError> {
+    /// Handles a frame from the provider. Returns the operations that a replica lacks, if any.
+    async fn on_frame(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<Option<Gap>, ApplyError> {
         if self.skips_missing && self.cx.replication.links.get(&self.subscription.author).is_some() {
             // The author has returned since this session began, and may have what the replica lacks.
             return Err(ApplyError::Recalled);
         }
-        let taken = match frame {
+        let result = match frame {
             // A stream without a leader may block this for a while.
             Some(Frame::Batch(batch)) => tokio::select! {
                 biased;
@@ -340,11 +344,11 @@ impl Session<'_> {
             Some(_) => Err(StreamError::Unexpected.into()),
             None => Err(StreamError::Closed(CloseCode::Done).into()),
         };
-        match taken {
+        match result {
             Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
                 Ok(Some(Gap { log: self.log, from, until }))
             }
-            taken => taken.map(|()| None),
+            result => result.map(|()| None),
         }
     }
 
@@ -355,21 +359,21 @@ impl Session<'_> {
     }
 
     fn finish_original(&mut self, has_caught_up: bool) {
-        self.local.retry.delivered.finish(self.subscription, self.applier.durable().through.time, has_caught_up);
+        self.writer.retry.delivered.finish(self.subscription, self.applier.durable().through.time, has_caught_up);
     }
 
     /// Records for the next session why this one ended.
     fn failed(&mut self, error: &ApplyError) {
-        self.settle_written();
-        self.local.record_failure(error);
+        self.collect_stored();
+        self.writer.record_failure(error);
         if let ApplyError::Overwritten(local) = error {
-            self.local.retry.overwritten = Some((self.log, *local));
+            self.writer.retry.overwritten = Some((self.log, *local));
         }
-        let acknowledged = self.local.state().acknowledged().map(|(through, _)| through);
-        let has_rejected_job = self.local.state().has_rejected_job();
+        let acknowledged = self.writer.state().acknowledged().map(|(through, _)| through);
+        let has_rejected_job = self.writer.state().has_rejected_job();
         if has_rejected_job {
             let before = acknowledged.unwrap_or(self.applier.durable().through);
-            self.local.retry.rejections.add(&self.held.descriptor, self.id, before, self.accepted);
+            self.writer.retry.rejections.add(&self.replica.descriptor, self.id, before, self.accepted);
         }
         let end = match error.session_end(!self.applier.is_idle()) {
             SessionEnd::Interrupted { .. } if self.is_commit_refused => SessionEnd::Rejected,
@@ -377,124 +381,47 @@ impl Session<'_> {
             end => end,
         };
         // Intents are exact, whereas a watermark could pass a message that a foreign write has displaced.
-        let is_trusted = !self.subscription.writes.exclusive && self.local.sink().capabilities().trusts_acks_after(end);
+        let is_trusted =
+            !self.subscription.writes.exclusive && self.writer.sink().capabilities().trusts_acks_after(end);
         if let Some(through) = acknowledged.filter(|_| is_trusted) {
-            let stored = self.tracker.acknowledged(through.seq, &self.local.superseded);
-            self.local.keep_acknowledged(self.log, &self.applier, stored);
+            let stored = self.tracker.acknowledged(through.seq, &self.writer.superseded);
+            self.writer.keep_acknowledged(self.log, &self.applier, stored);
         }
-        self.writer.reset(CloseCode::Unavailable);
+        self.acks.reset(CloseCode::Unavailable);
     }
 
-    /// Checks the destination, and prunes the log replica when that is due.
-    fn upkeep(&mut self, prune: bool) -> Upkeep {
-        let (state, subject, mut last) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
-        if prune && self.local.sink().capabilities().is_queue {
+    /// Checks that the destination is unchanged, and prunes the log replica if `prune` is set.
+    fn poll_destination(&mut self, prune: bool) -> DestinationPoll {
+        let state = Arc::clone(&self.cx.state);
+        let subject = self.subject.clone();
+        let mut last = self.state_seq;
+        if prune && self.writer.sink().capabilities().is_queue {
             // Keeps commits for one more interval: receipts need their summaries until the coverage is stored.
             std::mem::swap(&mut last, &mut self.last_prune_seq);
         }
-        let (looking, Cursor { total, local, .. }) = (self.local.sink().look(), self.applier.durable());
+        let polling = self.writer.sink().look();
+        let Cursor { total, local, .. } = self.applier.durable();
         let journal = Arc::clone(&self.subscription.journal);
-        let paused = self.pause.take().map(|(_, local)| (local, self.local.sink().is_overwritten(local)));
+        let paused = self.pause.take().map(|(_, local)| (local, self.writer.sink().is_overwritten(local)));
         Box::pin(async move {
             if let Some((local, is_overwritten)) = paused
                 && is_overwritten.await
             {
                 return Err(ApplyError::Overwritten(local));
             }
-            let look = match looking.await {
-                Ok(look) => look,
+            let stream = match polling.await {
+                Ok(stream) => stream,
                 Err(error) => return Ok(Some(error)),
             };
-            journal.polled(&look);
+            journal.polled(&stream);
             // Some NATS versions keep the Created time when an older backup is restored.
-            if !look.alike || look.last < local {
+            if !stream.alike || stream.last < local {
                 return Err(ApplyError::Changed);
             }
             if prune {
-                checkpoint::prune(&state, look, &subject, (last, total.items)).await?;
+                checkpoint::prune(&state, stream, &subject, last, total.items).await?;
             }
             Ok(None)
         })
-    }
-
-    /// Verifies a batch, and sends its records to the destination.
-    async fn write(&mut self, batch: Batch) -> Result<(), ApplyError> {
-        let arrived = Instant::now();
-        let present = count(&batch);
-        if let Some(guard) = &self.guard
-            && !guard.check(self.cx, self.subscription, &batch)?
-        {
-            self.guard = None;
-        }
-        self.local.require_interest().await?;
-        let lacks_records = batch.slots.contains(&Slot::Gone);
-        let expected = self.timed.back().map_or(self.applier.durable().next(), |pending| pending.seq.next());
-        let mut write = self.applier.accept(batch)?;
-        let previous = std::mem::replace(&mut self.accepted, write.operation.through());
-        let found = rhio_core::messages::identity::peaks::find(
-            previous,
-            write.operation.records().iter().map(|entry| entry.position),
-        );
-        if !found.is_empty() {
-            Box::pin(peaks::store(&self.cx.state, self.log, self.id, found)).await?;
-        }
-        let renamed = write.records.extract_if(.., |record| self.renamed.has(record.position));
-        let mut stored: Vec<_> = renamed.map(|record| record.position.seq).collect();
-        self.subscription.map_records(&mut write.records);
-        let keys = self.local.key_policy(self.is_contested());
-        self.local.prepare(&write, &self.cx.state).await?;
-        self.local.skip_delivered(&mut write, &self.original).await?;
-        let wanted = write.records.len();
-        self.local.skip_oversized(&mut write, keys, |position| self.applier.is_passed(position));
-        let skips_missing = self.skips_missing && (lacks_records || write.operation.seq() > expected);
-        if skips_missing || self.provider.is_replica() && write.records.len() < wanted {
-            Box::pin(skipped::store(
-                &self.cx.state,
-                &self.held.descriptor,
-                &self.subscription.filter,
-                &write.operation,
-            ))
-            .await?;
-        }
-        stored.extend(write.records.iter().map(|record| record.position.seq));
-        self.applier.place_among(&mut write, |record| keys.is_conditional(record) || self.local.is_stored(record));
-        write.records.retain(|record| !self.local.is_stored(record));
-        self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;
-        self.subscription.status.verified(present);
-        let (seq, oldest) = (write.operation.seq(), write.operation.first().time);
-        let traced = self.cx.traces.received(&write.operation, &self.subscription.stream, arrived, present);
-        self.timed.push_back(PendingBatch { seq, arrived, oldest, traced });
-        self.tracker.begin(stored);
-        self.local.write(&write, keys).await?;
-        self.tracker.stage(&write, std::mem::take(&mut self.local.superseded));
-        self.settle_written();
-        Ok(())
-    }
-
-    /// Whether a key can have several writers: local applications, or other authors.
-    fn is_contested(&self) -> bool {
-        let (registry, ours) = (&self.cx.registry, self.subscription);
-        let is_rival = |other: &Arc<Subscription>| {
-            other.author != ours.author && ours.writes_to(&other.stream, &other.local_filter)
-        };
-        registry.publications().iter().any(|own| ours.writes_to(&own.stream, &own.filter))
-            || registry.subscriptions().iter().any(is_rival)
-    }
-
-    /// Marks the operations that the destination has stored completely.
-    fn settle_written(&mut self) {
-        while let Some(stored) = self.local.pop_stored() {
-            self.applier.written(stored.last);
-            self.note_stored();
-            failpoint::hit("records-acknowledged");
-        }
-    }
-
-    /// Records the trace time of the oldest operation in flight, which is now stored.
-    fn note_stored(&mut self) {
-        let stored = self.timed.len().checked_sub(self.local.state().operations_in_flight() + 1);
-        if let Some(traced) = stored.and_then(|index| self.timed.get_mut(index)?.traced.as_mut()) {
-            traced.stored();
-        }
     }
 }

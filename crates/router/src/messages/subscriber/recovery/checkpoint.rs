@@ -232,9 +232,11 @@ impl<'a> Recovery<'a> {
 ///
 /// # Errors
 /// When NATS does not respond, or an earlier connection does not close.
-pub async fn succeed(
-    (cx, subscription): (&Context, &Subscription),
-    (descriptor, id): (&LogDescriptor, &str),
+pub async fn take_over(
+    cx: &Context,
+    subscription: &Subscription,
+    descriptor: &LogDescriptor,
+    id: &str,
     listed: &[LogState],
     sink: &mut Sink,
 ) -> Result<bool, ApplyError> {
@@ -335,12 +337,12 @@ fn is_durable(stored: &Stored) -> bool {
 ///
 /// # Errors
 /// When NATS does not respond.
-pub async fn make_room(recovery: &Recovery<'_>, last: (u64, u64)) -> Result<(), ApplyError> {
+pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> Result<(), ApplyError> {
     if !recovery.subscription.status.lacks_room() {
         return Ok(());
     }
     match recovery.sink.look().await {
-        Ok(look) => prune(&recovery.cx.state, look, &recovery.subject(recovery.descriptor), last).await,
+        Ok(look) => prune(&recovery.cx.state, look, &recovery.subject(recovery.descriptor), last, records).await,
         // The writer reports the failure.
         Err(_) => Ok(()),
     }
@@ -348,7 +350,7 @@ pub async fn make_room(recovery: &Recovery<'_>, last: (u64, u64)) -> Result<(), 
 
 /// Prunes commits whose records have left the destination, since recovery cannot check them. Where newer messages replace
 /// older ones, it prunes the commits that recovery will not rewind to. The newest prunable commit stays, and so does the
-/// checkpoint. `last` is the checkpoint's state sequence and record total.
+/// checkpoint. `last` is the checkpoint's state sequence, and `records` its record total.
 ///
 /// # Errors
 /// When NATS does not respond.
@@ -356,11 +358,12 @@ pub async fn prune(
     state: &StateStore,
     look: Look,
     subject: &LogSubject,
-    (last, told): (u64, u64),
+    last: u64,
+    records: u64,
 ) -> Result<(), ApplyError> {
     let Some(oldest) = state.first(subject, 1).await? else { return Ok(()) };
     let is_outgrown = match look.newest {
-        Some(messages) => state.is_outgrown(subject, told, messages).await?,
+        Some(messages) => state.is_outgrown(subject, records, messages).await?,
         None => false,
     };
     let is_over = |stored: &Stored| stored.commit.local < look.first || is_outgrown && is_durable(stored);

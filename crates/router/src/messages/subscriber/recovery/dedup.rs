@@ -70,7 +70,8 @@ pub async fn compare(
     recovery: &Recovery<'_>,
     cursor: &Cursor,
     floors: &mut Vec<Floor>,
-    (connection, known): (&Connection, &watch::Receiver<Vec<LogState>>),
+    connection: &Connection,
+    logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
 ) -> Result<Option<Guard>, ApplyError> {
     let (descriptor, wanted) = (recovery.descriptor, &recovery.subscription.filter);
@@ -81,8 +82,8 @@ pub async fn compare(
     let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
     let rivals = rivals(recovery.cx, recovery.subscription);
     // Copied messages predate the log or the destination that they were copied into.
-    let logs = rivals.iter().flat_map(|rival| rival.held.all()).map(|held| began(&held.descriptor));
-    let last_copy = logs.chain([began(descriptor), recovery.destination.since]).max().unwrap_or_default();
+    let rival_logs = rivals.iter().flat_map(|rival| rival.held.all()).map(|held| began(&held.descriptor));
+    let last_copy = rival_logs.chain([began(descriptor), recovery.destination.since]).max().unwrap_or_default();
     let has_passed = cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none();
     if has_passed || recovery.subscription.scope.is_covered() {
         return Ok(None);
@@ -107,7 +108,7 @@ pub async fn compare(
     let mut prefix = Prefix::new(descriptor.source().map_or(0, |source| source.created));
     let mut manifests = Manifests::new(connection, descriptor, wanted, cursor.head);
     loop {
-        let state = known.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
+        let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
         let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(recheck.seen);
         let grace = match state {
             _ if announced >= Some(guard.compared) => None,

@@ -40,7 +40,7 @@ pub struct Target<'a> {
     pub subscription: &'a Subscription,
     pub log: &'a LogDescriptor,
     /// The source is a queue, which no longer has what was committed.
-    pub is_consumed: bool,
+    pub is_from_queue: bool,
     pub connection: &'a Connection,
     /// The id of the destination stream.
     pub destination: u64,
@@ -205,7 +205,7 @@ impl Matching {
         let subscription = target.subscription;
         let mut reader = Manifests::new(target.connection, target.log, &subscription.filter, self.head)
             .with_payloads_above(target.floors.clone());
-        while !target.is_consumed && self.head.map_or(OpSeq(0), |head| head.seq.next()) < end {
+        while !target.is_from_queue && self.head.map_or(OpSeq(0), |head| head.seq.next()) < end {
             // The author may have pruned the operations.
             let Some((operation, slots)) = reader.next_with_slots(None).await?.filter(|(next, _)| next.seq() < end)
             else {

@@ -30,7 +30,7 @@ impl Session<'_> {
             && let Some(commit) = self.applier.commit()
         {
             *committing = Some(self.append(commit));
-            self.committing = Instant::now();
+            self.commit_started_at = Instant::now();
         }
         tokio::select! {
             biased;
@@ -42,12 +42,12 @@ impl Session<'_> {
                 failpoint::hit("commit-stored");
                 Ok(self.committed())
             }
-            next_ack = self.local.next_ack() => {
+            next_ack = self.writer.next_ack() => {
                 next_ack?;
-                self.settle_written();
+                self.collect_stored();
                 // Where each message is acknowledged, many acks arrive together.
-                while self.local.state().unacknowledged() > 0 && self.local.next_ack().now_or_never().transpose()?.is_some() {
-                    self.settle_written();
+                while self.writer.state().unacknowledged() > 0 && self.writer.next_ack().now_or_never().transpose()?.is_some() {
+                    self.collect_stored();
                 }
                 Ok(None)
             }
@@ -57,14 +57,14 @@ impl Session<'_> {
 
     /// Until when the next commit waits for more operations, if it does.
     fn lingers(&self) -> Option<Instant> {
-        let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.local.commits_eagerly();
-        Some(self.committing + COMMIT_LINGER).filter(|until| may_wait && *until > Instant::now())
+        let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.writer.commits_eagerly();
+        Some(self.commit_started_at + COMMIT_LINGER).filter(|until| may_wait && *until > Instant::now())
     }
 
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
         let (state, subject, expected) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
-        let held = Arc::clone(&self.held);
-        let summary = self.local.sink().capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
+        let held = Arc::clone(&self.replica);
+        let summary = self.writer.sink().capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
         Box::pin(
             async move { state.append_copy(&held.descriptor, &subject, &commit, summary.as_ref(), expected).await },
         )
@@ -78,11 +78,11 @@ impl Session<'_> {
         if let Some(delta) = self.tracker.committed(&after) {
             self.subscription.journal.committed(&self.subject, delta);
         }
-        self.local.retry.committed(self.log, after.through);
-        if let Some(exclusive) = self.local.exclusive() {
+        self.writer.retry.committed(self.log, after.through);
+        if let Some(exclusive) = self.writer.exclusive() {
             exclusive.committed(after.through.seq);
         }
-        self.held.advance(end_of(&after));
+        self.replica.advance(end_of(&after));
         let gone = after.gone - before.gone;
         let messages = (after.total.items - before.total.items).saturating_sub(gone);
         let paused = std::mem::replace(&mut self.committed_at, Instant::now()).elapsed();
@@ -93,28 +93,28 @@ impl Session<'_> {
         self.subscription.status.progress(Count { messages, bytes });
         self.subscription.status.missing(self.applier.lost().since(lost), self.absence.of(before.next()));
         self.subscription.status.may_have_lost(self.applier.possible_losses().since(unclear));
-        self.show_end();
+        self.report_end();
         self.subscription.status.active();
-        self.note_latency(head.seq);
+        self.record_latency(head.seq);
         Some(head)
     }
 
     /// Shows how far the log is durably applied.
-    pub(super) fn show_end(&self) {
+    pub(super) fn report_end(&self) {
         self.subscription.show_end(self.log, end_of(&self.applier.durable()));
     }
 
     /// Everything up to this operation is committed.
-    fn note_latency(&mut self, through: OpSeq) {
+    fn record_latency(&mut self, through: OpSeq) {
         let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(u64::MAX);
-        while let Some(timed) = self.timed.pop_front_if(|timed| timed.seq <= through) {
+        while let Some(timed) = self.pending.pop_front_if(|timed| timed.seq <= through) {
             let metrics = &self.cx.metrics;
             metrics.apply_seconds.observe(timed.arrived.elapsed().as_secs_f64());
             // Another cluster's clock may be ahead of ours.
             let age = Duration::from_nanos(now.saturating_sub(timed.oldest));
             metrics.replication_seconds.observe(age.as_secs_f64());
             if let Some(traced) = timed.traced {
-                self.cx.traces.applied(*traced, self.committing);
+                self.cx.traces.applied(*traced, self.commit_started_at);
             }
         }
     }

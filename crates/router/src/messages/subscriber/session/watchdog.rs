@@ -9,7 +9,7 @@ use rhio_net::stream::FrameReader;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{ADVERTISEMENT_TTL, Session, is_short};
+use super::{ADVERTISEMENT_TTL, Session, replica_may_lag};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::messages::subscriber::recovery::dedup::Guard;
@@ -94,7 +94,7 @@ impl Watchdog {
     }
 
     /// Whether it is time to look at the local stream; and then, whether the copy of the log is to be pruned too.
-    pub(super) fn looks(&mut self, is_stored: bool) -> Option<bool> {
+    pub(super) fn take_due_poll(&mut self, is_stored: bool) -> Option<bool> {
         // Half of the backoff, so that every tick of a timer that has backed off polls.
         if self.looked.elapsed() < STREAM_POLL_INTERVAL.min(self.prune).max(self.timer.backoff() / 2) {
             return None;
@@ -142,7 +142,7 @@ impl Session<'_> {
         state.head.is_none_or(|head| self.applier.durable().next() > head.seq)
     }
 
-    pub(super) fn note_lag(&self, state: Option<&LogState>) {
+    pub(super) fn report_lag(&self, state: Option<&LogState>) {
         let lag = lag(self.cx, self.provider, self.subscription.author, self.log, state, self.applier.durable().total);
         self.subscription.set_lag(self.log, Some(lag));
     }
@@ -153,13 +153,13 @@ impl Session<'_> {
         reader: &FrameReader,
         state: Option<&LogState>,
     ) -> Result<(), ApplyError> {
-        self.note_lag(state);
-        if self.local.is_overdue() {
+        self.report_lag(state);
+        if self.writer.is_overdue() {
             return Err(ApplyError::Unacknowledged);
         }
         let durable = self.applier.durable();
         let behind = state.and_then(|state| state.head).is_some_and(|head| head.seq >= durable.next());
-        let moved = (durable.next().0, reader.received(), self.local.state().sent());
+        let moved = (durable.next().0, reader.received(), self.writer.state().sent());
         if state.is_some() && !behind {
             self.subscription.status.active();
         }
@@ -201,16 +201,16 @@ impl Session<'_> {
         let (durable, peer) = (self.applier.durable(), self.provider.peer);
         let is_fed = durable.next() > watchdog.next;
         if is_fed {
-            self.local.retry.replica_delivered();
+            self.writer.retry.replica_delivered();
         }
-        if is_fed || !is_short(self.cx, self.provider, self.subscription, self.log, durable.total) {
+        if is_fed || !replica_may_lag(self.cx, self.provider, self.subscription, self.log, durable.total) {
             (watchdog.next, watchdog.fed) = (durable.next(), Instant::now());
         }
         let waited = watchdog.fed.elapsed();
         if !behind && waited > turn {
             return Err(ApplyError::Exhausted(peer));
         }
-        if behind && self.provider.has_others && self.local.retry.is_replica_overdue(waited) {
+        if behind && self.provider.has_others && self.writer.retry.is_replica_overdue(waited) {
             return Err(ApplyError::Slow(peer));
         }
         Ok(())

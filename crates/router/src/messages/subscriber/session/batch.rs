@@ -1,0 +1,130 @@
+//! The path of one batch: verifies it, filters its records, and passes the rest to the writer.
+
+use std::sync::Arc;
+
+use rhio_core::id::SourceSeq;
+use rhio_core::log::operation::Operation;
+use rhio_core::messages::identity::peaks::find as find_peaks;
+use rhio_core::messages::subscriber::applier::Write;
+use rhio_core::wire::{Batch, Slot};
+use tokio::time::Instant;
+
+use super::{PendingBatch, Session};
+use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscriber::recovery::peaks;
+use crate::messages::subscriber::skipped;
+use crate::messages::subscriber::stores::keys::KeyPolicy;
+use crate::messages::subscription::Subscription;
+use crate::status::Count;
+
+/// The result of [`Session::filter`].
+struct Filtered {
+    /// The records that the destination has after the write, including those that it already has.
+    stored: Vec<SourceSeq>,
+    keys: KeyPolicy,
+}
+
+/// The records in a batch.
+fn count(batch: &Batch) -> Count {
+    let present = batch.slots.iter().filter_map(|slot| match slot {
+        Slot::Present(record, _) => Some(record.as_bytes().len() as u64),
+        Slot::Gone | Slot::LeftOut | Slot::Proven(..) => None,
+    });
+    present.fold(Count::default(), |sum, bytes| Count { messages: sum.messages + 1, bytes: sum.bytes + bytes })
+}
+
+impl Session<'_> {
+    /// Verifies a batch, and sends its records to the destination.
+    pub(super) async fn write(&mut self, batch: Batch) -> Result<(), ApplyError> {
+        let arrived = Instant::now();
+        let present = count(&batch);
+        if let Some(guard) = &self.guard
+            && !guard.check(self.cx, self.subscription, &batch)?
+        {
+            self.guard = None;
+        }
+        self.writer.require_interest().await?;
+        let lacks_records = batch.slots.contains(&Slot::Gone);
+        let expected = self.pending.back().map_or(self.applier.durable().next(), |pending| pending.seq.next());
+        let mut write = self.applier.accept(batch)?;
+        self.store_peaks(&write.operation).await?;
+        let has_skipped = self.skips_missing && (lacks_records || write.operation.seq() > expected);
+        let Filtered { stored, keys } = self.filter(&mut write, has_skipped).await?;
+        self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;
+        self.subscription.status.verified(present);
+        self.pending.push_back(PendingBatch {
+            seq: write.operation.seq(),
+            arrived,
+            oldest: write.operation.first().time,
+            traced: self.cx.traces.received(&write.operation, &self.subscription.stream, arrived, present),
+        });
+        self.tracker.begin(stored);
+        self.writer.write(&write, keys).await?;
+        self.tracker.stage(&write, std::mem::take(&mut self.writer.superseded));
+        self.collect_stored();
+        Ok(())
+    }
+
+    /// Advances the accepted position, and stores where the source's clock went back on the way.
+    async fn store_peaks(&mut self, operation: &Operation) -> Result<(), ApplyError> {
+        let previous = std::mem::replace(&mut self.accepted, operation.through());
+        let found = find_peaks(previous, operation.records().iter().map(|entry| entry.position));
+        if !found.is_empty() {
+            Box::pin(peaks::store(&self.cx.state, self.log, self.id, found)).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the records their local subjects, and removes all that must not be written. `has_skipped` means that the
+    /// applier has passed over messages that the provider lacks.
+    async fn filter(&mut self, write: &mut Write, has_skipped: bool) -> Result<Filtered, ApplyError> {
+        // 1. Stored under another subject, by a subject transform.
+        let renamed = write.records.extract_if(.., |record| self.renamed.has(record.position));
+        let mut stored: Vec<_> = renamed.map(|record| record.position.seq).collect();
+        self.subscription.map_records(&mut write.records);
+        let keys = self.writer.key_policy(self.is_contested());
+        self.writer.prepare(write, &self.cx.state).await?;
+
+        // 2. Delivered by the original rhio.
+        self.writer.skip_delivered(write, &self.original).await?;
+
+        // 3. Over a limit of the destination.
+        let wanted = write.records.len();
+        self.writer.skip_oversized(write, keys, |position| self.applier.is_passed(position));
+        if has_skipped || self.provider.is_replica() && write.records.len() < wanted {
+            let log = &self.replica.descriptor;
+            Box::pin(skipped::store(&self.cx.state, log, &self.subscription.filter, &write.operation)).await?;
+        }
+        stored.extend(write.records.iter().map(|record| record.position.seq));
+
+        // 4. Found in the destination by recovery. This also lists the messages that are out of order there.
+        self.applier.place_among(write, |record| keys.is_conditional(record) || self.writer.is_stored(record));
+
+        // 5. Stored according to an exclusive stream's intents.
+        write.records.retain(|record| !self.writer.is_stored(record));
+        Ok(Filtered { stored, keys })
+    }
+
+    /// Whether a key can have several writers: local applications, or other authors.
+    fn is_contested(&self) -> bool {
+        let registry = &self.cx.registry;
+        let ours = self.subscription;
+        let is_rival = |other: &Arc<Subscription>| {
+            other.author != ours.author && ours.writes_to(&other.stream, &other.local_filter)
+        };
+        registry.publications().iter().any(|own| ours.writes_to(&own.stream, &own.filter))
+            || registry.subscriptions().iter().any(is_rival)
+    }
+
+    /// Reports to the applier the operations that the destination has stored completely.
+    pub(super) fn collect_stored(&mut self) {
+        while let Some(stored) = self.writer.pop_stored() {
+            self.applier.written(stored.last);
+            let index = self.pending.len().checked_sub(self.writer.state().operations_in_flight() + 1);
+            if let Some(traced) = index.and_then(|index| self.pending.get_mut(index)?.traced.as_mut()) {
+                traced.stored();
+            }
+            failpoint::hit("records-acknowledged");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The first step of a session: connects to the destination, and waits until no earlier connection can write the log's
+//! messages. Only then does the stream show what is stored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::wire::CloseCode;
+use rhio_nats::fault::ServerFault;
+use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::state::LogSubject;
+use rhio_net::stream::StreamError;
+use tokio::time::Instant;
+
+use super::assignment::Opening;
+use crate::messages::context::Context;
+use crate::messages::subscriber::error::ApplyError;
+use crate::messages::subscriber::recovery::checkpoint;
+use crate::messages::subscriber::recovery::identity::Destination;
+use crate::messages::subscriber::recovery::retry::RetryState;
+use crate::messages::subscriber::writer::exclusive::Exclusive;
+use crate::messages::subscription::Subscription;
+use crate::runtime::clock::now_millis;
+
+/// How long after a takeover the previous leader's connections may remain. Their eviction starts 6 s before it, and takes 10 s.
+const EVICTION_GRACE: Duration = Duration::from_secs(7);
+
+/// A connection that is the only writer of a log's messages.
+pub(super) struct Fenced {
+    pub sink: Sink,
+    /// `None` unless the subscription is exclusive.
+    pub exclusive: Option<Arc<Exclusive>>,
+    /// The subscription's previous ids and scopes, oldest first.
+    pub earlier: Vec<(String, Scope)>,
+    /// An earlier connection has just ended, so its writes may still be in flight.
+    pub is_interrupted: bool,
+}
+
+/// Connects to the destination, unless the cause that blocked the last session persists.
+pub async fn connect(
+    cx: &Context,
+    subscription: &Subscription,
+    log: &LogDescriptor,
+    destination: Destination,
+    retry: &mut RetryState,
+) -> Result<Sink, ApplyError> {
+    let mut sink =
+        Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author).await?;
+    if sink.created() != destination.created {
+        return Err(ApplyError::Changed);
+    }
+    if subscription.writes.is_idempotent() && !sink.capabilities().acks {
+        let reason = "'exclusive' and 'deduplicate' need acknowledgements, and the stream has no_ack".to_owned();
+        return Err(
+            SinkError::Refused { stream: subscription.stream.clone(), fault: ServerFault::Other, reason }.into()
+        );
+    }
+    let overlap = retry.check_blocked(&subscription.stream, &sink)?;
+    Box::pin(sink.guard(log.source(), overlap)).await?;
+    retry.unblock();
+    if cx.lease.follows_failure() {
+        let since_takeover = Duration::from_millis(now_millis().saturating_sub(cx.started));
+        sink.expect_eviction(Instant::now() + EVICTION_GRACE.saturating_sub(since_takeover));
+    }
+    Ok(sink)
+}
+
+/// Claims the messages of a log replica for a sink. Returns whether another connection had them.
+pub async fn claim(cx: &Context, sink: &mut Sink, replica: &LogSubject) -> Result<bool, ApplyError> {
+    let waited = sink.claim(replica.as_str()).await?;
+    // A claim takes a moment to reach other servers. One that is made within the term precedes the successor's by a second.
+    if cx.lease.is_held() { Ok(waited) } else { Err(ApplyError::Recalled) }
+}
+
+/// Fences the earlier writers, and resolves an exclusive write that one of them has left open.
+pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced, ApplyError> {
+    let Opening { cx, subscription, assignment, descriptor, halt, .. } = opening;
+    let destination = assignment.destination.id;
+    let earlier = checkpoint::earlier(cx, subscription, destination).await?;
+    let mut logs = assignment.logs.clone();
+    let is_interrupted = tokio::select! {
+        waited = outlive_writers(opening, &earlier, &mut sink) => waited?,
+        () = halt.cancelled() => return Err(ApplyError::Recalled),
+        // The worker has stopped, or lost its provider.
+        () = async { while logs.changed().await.is_ok() {} } => return Err(StreamError::Closed(CloseCode::Done).into()),
+    };
+    let resolving = Box::pin(Exclusive::open(cx, subscription, descriptor, destination, &mut sink));
+    let exclusive = halt.run_until_cancelled(resolving).await.ok_or(ApplyError::Recalled)??;
+    Ok(Fenced { sink, exclusive, earlier, is_interrupted })
+}
+
+/// Waits for the connections that write this log, under this id or a previous one, or the log before it. Returns whether
+/// there was one.
+async fn outlive_writers(
+    opening: Opening<'_>,
+    earlier: &[(String, Scope)],
+    sink: &mut Sink,
+) -> Result<bool, ApplyError> {
+    let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;
+    let subject = |id: &str| cx.state.applied(subscription.author, descriptor.id(), id);
+    let mut has_waited = claim(cx, sink, &subject(id)).await?;
+    for (id, _) in earlier {
+        has_waited |= sink.outlive(subject(id).as_str()).await?;
+    }
+    let listed = assignment.logs.borrow().clone();
+    Ok(checkpoint::take_over(cx, subscription, descriptor, id, &listed, sink).await? || has_waited)
+}

@@ -1,0 +1,99 @@
+//! The third step of a session: requests the operations after the checkpoint from the provider.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use rhio_core::messages::subscriber::applier::Cursor;
+use rhio_core::wire::{CloseCode, LogState};
+use rhio_nats::sink::Sink;
+use rhio_nats::state::LogSubject;
+use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
+use tracing::debug;
+
+use super::assignment::{LogList, Opening};
+use super::recover::Resumption;
+use super::{end_of, poll_failures, replica_may_lag};
+use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
+use crate::messages::subscriber::skipped;
+use crate::messages::subscription::Subscription;
+use crate::replication::client;
+use crate::replication::replica::LogReplica;
+
+/// An open pull.
+pub(super) struct Pulling {
+    pub reader: FrameReader,
+    /// Acknowledges commits to the provider.
+    pub acks: FrameWriter,
+    pub logs: LogList,
+    /// The state stream subject of the log's commits.
+    pub subject: LogSubject,
+    /// This node's replica of the log, for forwarding.
+    pub replica: Arc<LogReplica>,
+}
+
+/// `state` is the log as the provider lists it.
+pub(super) async fn pull(
+    opening: Opening<'_>,
+    sink: &Sink,
+    state: &LogState,
+    resumption: &Resumption,
+) -> Result<Pulling, ApplyError> {
+    let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;
+    let Resumption { checkpoint, applier, loss_bounds, .. } = resumption;
+    let connection = &assignment.provider.connection;
+    let log = descriptor.id();
+    let subject = cx.state.applied(subscription.author, log, id);
+    let replica = subscription.held.hold(descriptor, &subject, end_of(checkpoint));
+    let mut logs = assignment.logs.clone();
+    if loss_bounds.is_some() {
+        tokio::select! {
+            more = wait_for_more(opening, &mut logs, checkpoint) => more?,
+            never = show_heartbeats(subscription) => match never {},
+            Err(error) = poll_failures::watch(&cx.client, sink, &subscription.journal) => return Err(error),
+        }
+    }
+    let (mut acks, reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
+    if state.consumed {
+        Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, (connection, &mut acks))).await?;
+    }
+    if let Some(head) = checkpoint.head {
+        client::acknowledge::<ApplyError>(&mut acks, head).await?;
+    }
+    debug!(parent: subscription.status.span(), log = %log.short(), from = checkpoint.next().0, "pulling log");
+    Ok(Pulling { reader, acks, logs, subject, replica })
+}
+
+/// Shows a subscription that has nothing to pull as active, whenever the author confirms that.
+async fn show_heartbeats(subscription: &Subscription) -> Infallible {
+    loop {
+        if subscription.held.reaches_author() {
+            subscription.status.active();
+        }
+        subscription.held.next_heartbeat().await;
+    }
+}
+
+/// Waits until the provider, a replica, has operations after the checkpoint.
+async fn wait_for_more(opening: Opening<'_>, logs: &mut LogList, checkpoint: &Cursor) -> Result<(), ApplyError> {
+    let Opening { cx, subscription, assignment, descriptor, halt, .. } = opening;
+    let provider = &assignment.provider;
+    let log = descriptor.id();
+    let has_more = |logs: &Vec<LogState>| {
+        let state = logs.iter().find(|state| state.descriptor.id() == log);
+        state.and_then(|state| state.head).is_some_and(|head| head.seq >= checkpoint.next())
+    };
+    loop {
+        let waiting = async { logs.wait_for(has_more).await.map(|_| ()) };
+        tokio::select! {
+            outcome = tokio::time::timeout(provider.idle_timeout().unwrap_or(STALL_TIMEOUT), waiting) => match outcome {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(_)) => return Err(StreamError::Closed(CloseCode::Done).into()),
+                Err(_) if replica_may_lag(cx, provider, subscription, log, checkpoint.total) => {
+                    return Err(ApplyError::Exhausted(provider.peer));
+                }
+                Err(_) => {}
+            },
+            () = halt.cancelled() => return Err(ApplyError::Recalled),
+        }
+    }
+}

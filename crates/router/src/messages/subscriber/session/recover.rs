@@ -1,0 +1,169 @@
+//! The second step of a session: finds the checkpoint, and the watermarks below which nothing is written again.
+
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::subscriber::applier::{Applier, Cursor, LossBounds};
+use rhio_core::messages::subscriber::resume::ResumePoint;
+use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
+use rhio_core::subject::Filter;
+use rhio_core::wire::{Floor, LogState};
+use rhio_nats::sink::{Renamed, Sink};
+
+use super::assignment::{Assignment, Opening};
+use super::fence::Fenced;
+use super::tracker::Tracker;
+use crate::messages::context::Context;
+use crate::messages::subscriber::error::{ApplyError, Recheck};
+use crate::messages::subscriber::recovery::checkpoint::{self, Recovery};
+use crate::messages::subscriber::recovery::dedup::{self, Guard};
+use crate::messages::subscriber::recovery::peaks;
+use crate::messages::subscriber::recovery::retry::RetryState;
+use crate::messages::subscriber::writer::count_writers;
+use crate::status::AbsenceRule;
+
+/// What recovery has found.
+pub(super) enum Recovered {
+    /// The log is closed, and applied up to this checkpoint.
+    Complete(Cursor),
+    Incomplete(Box<Resumption>),
+}
+
+/// The state in which a session starts.
+pub(super) struct Resumption {
+    pub checkpoint: Cursor,
+    /// The state stream sequence of the checkpoint's commit; 0 for none.
+    pub state_seq: u64,
+    pub applier: Applier,
+    pub tracker: Tracker,
+    /// Which absent messages are no loss.
+    pub absence: AbsenceRule,
+    /// Stored messages that a subject transform hides from the applier.
+    pub renamed: Renamed,
+    /// Checks batches while the destination may have their messages from another origin.
+    pub guard: Option<Guard>,
+    /// The watermarks of the messages that the subscription never wants.
+    pub unwanted: Vec<Floor>,
+    /// `Some` if the provider is a replica.
+    pub loss_bounds: Option<LossBounds>,
+}
+
+/// What the destination already has of a log.
+struct Stored {
+    point: ResumePoint,
+    renamed: Renamed,
+    guard: Option<Guard>,
+}
+
+/// `state` is the log as the provider lists it now, and `filter` has its subjects.
+pub(super) async fn recover(
+    opening: Opening<'_>,
+    fenced: &Fenced,
+    state: &LogState,
+    filter: Filter,
+    retry: &mut RetryState,
+    recheck: Recheck,
+) -> Result<Recovered, ApplyError> {
+    let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;
+    let Fenced { sink, exclusive, earlier, is_interrupted } = fenced;
+    let log = descriptor.id();
+    let destination = assignment.destination;
+    let has_intents = exclusive.as_ref().is_some_and(|exclusive| !exclusive.stored.is_empty());
+    let recovery = Recovery { cx, subscription, id, earlier, descriptor, sink, destination, retry, has_intents };
+    if let Some(end) = checkpoint::completed(&recovery, state).await? {
+        return Ok(Recovered::Complete(end));
+    }
+    let Stored { point, renamed, guard } = find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
+    let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
+    retry.overwritten.take_if(|(of, _)| *of == log);
+
+    let acknowledged = retry.acknowledged(log, sink);
+    let losses = acknowledged.map(|kept| kept.losses.clone());
+    // The watermark of its own uncommitted writes does not make a subscription an old one.
+    let is_new = checkpoint.head.is_none() && floors.len() == usize::from(acknowledged.is_some());
+    let removes_by_design = replaces(sink, descriptor) || state.consumed && is_shared(cx, descriptor);
+    let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
+    // Any other stream may have been purged since, and is audited instead.
+    let inherited = acknowledged.filter(|_| sink.capabilities().is_queue).map(|kept| kept.stored.clone());
+    let tracker = Tracker::new(sink.created(), &checkpoint, &floors, assignment.start, inherited.unwrap_or_default());
+    let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
+    let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.floors()).collect();
+    floors.splice(..0, unwanted.iter().cloned());
+
+    cx.state.put_descriptor(descriptor).await?;
+    failpoint::hit("descriptor-stored");
+    if let Some(exclusive) = exclusive {
+        exclusive.committed(checkpoint.through.seq);
+    }
+    let may_reorder = sink.capabilities().deletes && !retry.is_denied() && !subscription.writes.is_idempotent();
+    let found = if may_reorder { found } else { found.without_deletes() };
+    let mut applier =
+        Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, checkpoint, found)
+            .with_history(absence.history_through)
+            .with_pending_losses(losses.unwrap_or_default());
+    let loss_bounds = loss_bounds(opening);
+    if let Some(bounds) = loss_bounds {
+        applier = applier.with_replica_provider(bounds);
+    }
+    let resumption =
+        Resumption { checkpoint, state_seq, applier, tracker, absence, renamed, guard, unwanted, loss_bounds };
+    Ok(Recovered::Incomplete(Box::new(resumption)))
+}
+
+/// Loads the checkpoint, and gathers the watermarks of everything else that has written the same messages.
+async fn find_stored(
+    opening: Opening<'_>,
+    recovery: &Recovery<'_>,
+    filter: &Filter,
+    is_interrupted: bool,
+    recheck: Recheck,
+) -> Result<Stored, ApplyError> {
+    let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
+    let Assignment { provider, logs, follows, .. } = opening.assignment;
+    // Related logs and previous filters.
+    let mut point = checkpoint::load(recovery, is_interrupted).await?;
+    let renamed = match count_writers(cx, subscription) {
+        1 => Box::pin(sink.renamed(&descriptor.incarnation(), point.cursor.local, point.found.len())).await?,
+        // Each would read what all the others have written.
+        _ => Renamed::default(),
+    };
+    checkpoint::prune_if_full(recovery, point.state_seq, point.cursor.total.items).await?;
+    // The previous session's uncommitted writes.
+    let acknowledged = retry.acknowledged(descriptor.id(), sink);
+    point.floors.extend(acknowledged.map(|kept| Floor { filter: filter.clone(), through: kept.through }));
+    // Related logs, before the source's clock went back.
+    point.floors.extend(peaks::floors(recovery).await?);
+    // No session notices a power cut between two logs. The messages that it took from the earlier one must come first.
+    if point.cursor.through.time < *follows && point.floors.iter().all(|floor| floor.through.time < *follows) {
+        return Err(ApplyError::Changed);
+    }
+    // Other origins: a seed, a rotated key or a failback.
+    let comparing =
+        Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, &provider.connection, logs, recheck));
+    let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Recalled)??;
+    Ok(Stored { point, renamed, guard })
+}
+
+/// Whether newer messages replace older ones at the source. The author does not report that. It is inferred from
+/// the destination's settings, or from the name that NATS gives the stream of a KV bucket or an object store.
+fn replaces(sink: &Sink, descriptor: &LogDescriptor) -> bool {
+    let is_store = |stream: &str| stream.starts_with("KV_") || stream.starts_with("OBJ_");
+    sink.info().replaces || descriptor.source().is_some_and(|source| is_store(&source.stream))
+}
+
+/// Whether the author lets more than one node read a log.
+fn is_shared(cx: &Context, descriptor: &LogDescriptor) -> bool {
+    let grant = cx.replication.grants.get(descriptor.author, Offer::of(descriptor).name());
+    grant.is_some_and(
+        |grant| !matches!(&grant.statement().admission, Admission::Marked { marks, .. } if marks.len() <= 1),
+    )
+}
+
+/// Which of a log's missing records count as lost, if the provider is a replica.
+fn loss_bounds(opening: Opening<'_>) -> Option<LossBounds> {
+    let Opening { cx, subscription, assignment, descriptor, .. } = opening;
+    let mut bounds = assignment.provider.conceded(descriptor)?;
+    // A connected author may still have them.
+    if subscription.skips_missing() && cx.replication.links.get(&subscription.author).is_none() {
+        bounds.trimmed = RetainedRange::ALL;
+    }
+    Some(bounds)
+}
