@@ -42,7 +42,7 @@ impl IntentLogs {
 
 #[derive(Serialize, Deserialize)]
 struct Record {
-    /// A random id of the writer.
+    /// A random id of the process that wrote it.
     process: u64,
     is_shared: bool,
     intents: Intents,
@@ -64,8 +64,8 @@ pub struct IntentLog {
 pub struct Turn {
     /// The stream's last sequence and when it was seen. `None` during a write, and after one that failed.
     pub end: Option<(LocalSeq, Instant)>,
-    /// `None` until the record is read, and after a write with an unknown outcome.
-    note: Option<Note>,
+    /// The stored record's revision. `None` until the record is read, and after a write with an unknown outcome.
+    revision: Option<Note>,
     /// The stored record has an open intent.
     is_stored_open: bool,
     /// No record is stored.
@@ -90,8 +90,8 @@ impl Turn {
 impl IntentLog {
     /// Reads the stored record, and adopts it if another process wrote it.
     pub async fn load(&self, turn: &mut Turn) -> Result<(), StateError> {
-        let (note, stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
-        (turn.note, turn.is_cleared) = (Some(note), false);
+        let (revision, stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
+        (turn.revision, turn.is_cleared) = (Some(revision), false);
         turn.is_stored_open = stored.as_ref().is_some_and(|stored| stored.intents.open().is_some());
         if let Some(stored) = stored.filter(|stored| stored.process != self.process) {
             *self.intents.lock() = stored.intents;
@@ -104,11 +104,12 @@ impl IntentLog {
     /// Replaces the stored record by compare-and-set. After a failure it must be [loaded](Self::load) again.
     pub async fn store(&self, turn: &mut Turn) -> Result<(), StateError> {
         let end = turn.end.take();
-        let mut note = turn.note.take().ok_or_else(|| StateError::Refused { stream: self.state.name().to_owned() })?;
+        let mut revision =
+            turn.revision.take().ok_or_else(|| StateError::Refused { stream: self.state.name().to_owned() })?;
         let record =
             Record { process: self.process, is_shared: turn.is_shared(), intents: self.intents.lock().clone() };
-        self.state.update_record(&mut note, &record).await?;
-        (turn.end, turn.note, turn.is_stored_open) = (end, Some(note), record.intents.open().is_some());
+        self.state.update_record(&mut revision, &record).await?;
+        (turn.end, turn.revision, turn.is_stored_open) = (end, Some(revision), record.intents.open().is_some());
         Ok(())
     }
 
@@ -116,8 +117,10 @@ impl IntentLog {
     pub async fn clear(&self, turn: &mut Turn) -> Result<(), StateError> {
         if !turn.is_cleared {
             *turn = Turn::default();
-            if let (mut note, Some(_)) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await? {
-                self.state.drop_note(&mut note).await?;
+            if let (mut revision, Some(_)) =
+                self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?
+            {
+                self.state.drop_note(&mut revision).await?;
             }
             *self.intents.lock() = Intents::default();
             turn.is_cleared = true;

@@ -19,10 +19,7 @@ use crate::messages::subscription::Subscription;
 /// How often a subscription logs that it is still waiting for access.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Applies a log until it is complete, and returns its checkpoint.
-///
-/// # Errors
-/// When an attempt fails; the next call resumes from the last commit.
+/// Applies a log until it is complete, and returns its checkpoint. After an error, the next call resumes from the last commit.
 pub async fn apply(
     cx: &Context,
     subscription: &Subscription,
@@ -52,7 +49,8 @@ pub async fn apply(
     }
 }
 
-/// The holder of exclusive access gives it up when it has caught up, and at any timeout of its own.
+/// Waits for access, and logs that periodically. The wait is bounded: a subscription releases exclusive access when it has
+/// caught up, and at any timeout of its own.
 pub async fn wait<T>(subscription: &Subscription, access: impl Future<Output = T>) -> T {
     let mut access = pin!(access);
     loop {

@@ -96,7 +96,7 @@ async fn has_other_source(
         return true;
     }
     for other in siblings.iter().filter(|other| !subscription.filter.covers(&other.filter)) {
-        // One that the author does not serve writes nothing, and reports that itself.
+        // A subscription that the author does not serve writes nothing, and reports that itself.
         let description = describe::fetch(cx, other, false).await.unwrap_or_default();
         if description.streams.iter().any(|stream| stream.name != source.name) {
             return true;

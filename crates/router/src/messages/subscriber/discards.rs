@@ -20,13 +20,13 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Keeps the subscription's finding current while a provider lists `logs`.
+/// Keeps the subscription's diagnostic about discards up to date, for the queues among `logs`.
 pub(super) async fn watch(
     cx: &Context,
     subscription: &Subscription,
     mut logs: watch::Receiver<Vec<LogState>>,
 ) -> Infallible {
-    let survey = Survey::new(&cx.client, REQUEST_TIMEOUT);
+    let inspector = Survey::new(&cx.client, REQUEST_TIMEOUT);
     let mut timer = PollTimer::new(&cx.client, POLL_INTERVAL);
     let mut inspected = None;
     loop {
@@ -41,7 +41,7 @@ pub(super) async fn watch(
         }
         timer.tick().await;
         // Sessions report a destination that does not respond.
-        let Ok(stream) = survey.stream(&subscription.stream).await else { continue };
+        let Ok(stream) = inspector.stream(&subscription.stream).await else { continue };
         let state = (StreamFacts { messages: 0, bytes: 0, ..stream.clone() }, subjects.clone());
         // The remedy may be at the source or in a consumer's filter, which the stream's state does not show.
         if inspected.as_ref() != Some(&state) || subscription.discards().is_some_and(|found| found.degrades_health) {

@@ -1,4 +1,4 @@
-//! Why applying a log stopped.
+//! The errors that end a session, their classification, and the timeouts that their messages name.
 
 use std::time::Duration;
 
@@ -25,10 +25,8 @@ pub(super) const MAX_REPLICA_LAG: Duration = Duration::from_secs(15);
 /// How long the servers of a cluster may take to forward messages that they have received.
 pub(super) const SETTLE_DELAY: Duration = Duration::from_millis(150);
 
-/// Why applying stopped.
 #[derive(Debug, Error)]
 pub enum ApplyError {
-    /// Writing to the destination failed.
     #[error(transparent)]
     Sink(#[from] SinkError),
     /// The destination is missing although `create` is set.
@@ -39,22 +37,18 @@ pub enum ApplyError {
         "destination stream '{0}' has interest retention and no consumer, so it would discard the queue's messages"
     )]
     NoInterest(String),
-    /// The state stream failed.
     #[error(transparent)]
     State(#[from] StateError),
     /// The QUIC stream failed.
     #[error(transparent)]
     Stream(#[from] StreamError),
-    /// The provider sent invalid data.
     #[error("rejected invalid data from the peer: {0}")]
     Violation(#[from] Violation),
     /// The provider does not respond, or does not read.
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
-    /// No progress.
     #[error("replication stalled for {} s although the peer has more messages; reconnecting", STALL_TIMEOUT.as_secs())]
     Stalled,
-    /// There is no log.
     #[error(
         "the author has no active publication for this subject: none is configured, or it is still starting or \
          waiting (for example for its NATS server or source stream)"
@@ -67,12 +61,10 @@ pub enum ApplyError {
         .gap.until.0.saturating_sub(.gap.from.0)
     )]
     Lacking {
-        /// What is missing.
         gap: Gap,
         /// The last source sequence that is applied.
         after: SourceSeq,
     },
-    /// A replica has nothing more.
     #[error("replica {0} has no newer messages from the author")]
     Exhausted(PublicKey),
     /// A replica advertises more and does not deliver it.
@@ -81,15 +73,13 @@ pub enum ApplyError {
     /// A replica lags behind the author, or lacks one of its logs.
     #[error("replica {0} is falling behind the author; trying another peer")]
     Behind(PublicKey),
-    /// The destination does not acknowledge.
     #[error("timeout: the destination stream did not acknowledge a message within {} s", ACK_TIMEOUT.as_secs())]
     Unacknowledged,
-    /// The destination has no leader.
     #[error("the destination stream has had no leader for {} s", ELECTION_TIMEOUT.as_secs())]
     Leaderless,
     /// The destination stored a record and not its predecessor.
     #[error(transparent)]
-    OutOfPlace(#[from] OutOfOrder),
+    OutOfOrder(#[from] OutOfOrder),
     /// Other writers make the sequences useless for confirming that every record was stored.
     #[error("another client also writes to the destination stream; switching to per-message acknowledgements")]
     Shared,
@@ -105,13 +95,11 @@ pub enum ApplyError {
     /// The destination's configuration or leader has changed, which may change the write strategy.
     #[error("the destination stream was reconfigured or replaced; restarting the subscription")]
     Changed,
-    /// The destination was re-created.
     #[error("the destination stream was deleted and recreated; restarting the subscription")]
     Recreated,
     /// Another message has taken the sequence of a committed one.
     #[error("the destination stream was restored from an older backup; replicating the missing messages again")]
     Overwritten(LocalSeq),
-    /// An operator has paused, resumed or resynced the subscription.
     #[error("the subscription was paused, resumed or resynced")]
     Command,
     /// The subscription that writes a part of this one's messages has not committed the next operation.
@@ -124,7 +112,7 @@ pub enum ApplyError {
     Recheck(Recheck),
 }
 
-/// How the next attempt compares a log with the local stream.
+/// How the next attempt compares a log with the destination.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recheck {
     /// No other subscription may write to the stream meanwhile.
@@ -145,7 +133,7 @@ impl ApplyError {
                 | Self::State(_)
                 | Self::Unacknowledged
                 | Self::Leaderless
-                | Self::OutOfPlace(_)
+                | Self::OutOfOrder(_)
                 | Self::Shared
                 | Self::Dropped
                 | Self::Recreated
@@ -160,7 +148,7 @@ impl ApplyError {
         matches!(ServerFault::of(source), Full(_) | Forbidden | Overrun | ReadOnly)
     }
 
-    /// What it means for the messages that the destination has acknowledged.
+    /// What the error means for the messages that the destination has acknowledged.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
         use SinkError::{Denied, Overlap, Refused, TooLarge, TooLong};
         match self {
@@ -177,7 +165,7 @@ impl ApplyError {
 impl DestinationError for ApplyError {
     fn is_rejection(&self) -> bool {
         use SinkError::{Denied, Refused, TooLarge, TooLong};
-        matches!(self, Self::Sink(Refused { .. } | Denied(_) | TooLarge { .. } | TooLong(_)) | Self::OutOfPlace(_))
+        matches!(self, Self::Sink(Refused { .. } | Denied(_) | TooLarge { .. } | TooLong(_)) | Self::OutOfOrder(_))
     }
 
     fn is_no_responders(&self) -> bool {
@@ -221,7 +209,7 @@ impl From<&ApplyError> for ErrorCode {
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
             | ApplyError::Recreated
-            | ApplyError::OutOfPlace(_) => Self::StreamChanged,
+            | ApplyError::OutOfOrder(_) => Self::StreamChanged,
             ApplyError::Recalled => Self::PeerUnavailable,
         }
     }

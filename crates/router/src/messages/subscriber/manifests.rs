@@ -51,17 +51,11 @@ impl<'a> Manifests<'a> {
     }
 
     /// The next operation. With a `grace` period, `None` when none arrives within it; without, one is expected.
-    ///
-    /// # Errors
-    /// When the provider fails, stalls or sends what the author did not sign.
     pub async fn next(&mut self, grace: Option<Duration>) -> Result<Option<Operation>, ApplyError> {
         Ok(self.next_with_slots(grace).await?.map(|(operation, _)| operation))
     }
 
-    /// The same with its slots, which are not verified.
-    ///
-    /// # Errors
-    /// See [`Self::next`].
+    /// Like [`next`](Self::next), with the operation's slots, which are not verified.
     pub async fn next_with_slots(
         &mut self,
         grace: Option<Duration>,

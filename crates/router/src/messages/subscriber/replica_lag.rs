@@ -1,5 +1,7 @@
-//! A reader that its author has sent to a holder must not be worse off for it. So it goes on hearing from the author which logs
-//! there are and where they end, and leaves a holder that lacks one, or does not keep up: what waits may expire at the author.
+//! Detects a replica that falls behind the author who has redirected the subscriber to it.
+//!
+//! The subscriber keeps watching the author's log list. It leaves a replica that lacks a log or does not keep up, because the
+//! waiting messages may expire at the author.
 
 use std::time::Duration;
 
@@ -13,29 +15,30 @@ use crate::messages::subscription::Subscription;
 use crate::replication::log_watch::LogWatch;
 use crate::runtime::supervisor::MAX_BACKOFF;
 
-/// Ends when the holder, whose logs are `held`, falls behind the author. Never while the author is away.
-pub(super) async fn falls_behind(cx: &Context, subscription: &Subscription, mut held: LogList) {
-    while let Err(error) = compare(cx, subscription, &mut held).await {
+/// Returns when the replica, which lists `replica_logs`, falls behind the author. Never while the author is offline.
+pub(super) async fn falls_behind(cx: &Context, subscription: &Subscription, mut replica_logs: LogList) {
+    while let Err(error) = compare(cx, subscription, &mut replica_logs).await {
         debug!(parent: subscription.status.span(), %error, "failed to get the author's log positions; retrying");
         tokio::time::sleep(MAX_BACKOFF).await;
     }
 }
 
-async fn compare(cx: &Context, subscription: &Subscription, held: &mut LogList) -> Result<(), ApplyError> {
-    let patience = failpoint::setting("RHIO_TEST_BEHIND_SECONDS").map_or(MAX_REPLICA_LAG, Duration::from_secs);
+async fn compare(cx: &Context, subscription: &Subscription, replica_logs: &mut LogList) -> Result<(), ApplyError> {
+    let max_lag = failpoint::setting("RHIO_TEST_BEHIND_SECONDS").map_or(MAX_REPLICA_LAG, Duration::from_secs);
     let (author, interest) = (subscription.author, Interest::Messages(subscription.filter.clone()));
     let connection = cx.replication.links.wait(&author).await;
     let mut watch = LogWatch::listen::<ApplyError>(&cx.replication, &connection, author, interest).await?;
     let mut newest = None;
     loop {
-        let written = match newest.take() {
-            Some(written) => written,
+        let author_logs = match newest.take() {
+            Some(author_logs) => author_logs,
             None => watch.next().await?,
         };
-        let reached = async { held.wait_for(|held| has_reached(held, &written)).await.is_ok() };
-        let mut reached = std::pin::pin!(tokio::time::timeout(patience, reached));
+        let reached =
+            async { replica_logs.wait_for(|replica_logs| has_reached(replica_logs, &author_logs)).await.is_ok() };
+        let mut reached = std::pin::pin!(tokio::time::timeout(max_lag, reached));
         loop {
-            // The author is heard meanwhile, or the next comparison would be with what it said long ago.
+            // Keeps reading the author's lists, or the next comparison would use a stale one.
             tokio::select! {
                 logs = watch.next() => newest = Some(logs?),
                 reached = &mut reached => if reached == Ok(true) { break } else { return Ok(()) },
@@ -44,9 +47,10 @@ async fn compare(cx: &Context, subscription: &Subscription, held: &mut LogList) 
     }
 }
 
-/// Whether a holder has every log that the author writes to, as far as it was written.
-fn has_reached(held: &[LogState], written: &[LogState]) -> bool {
+/// Whether a replica has each of the author's open logs, up to its head.
+fn has_reached(replica_logs: &[LogState], author_logs: &[LogState]) -> bool {
     let end = |state: &LogState| state.head.map(|head| head.seq);
-    let held_of = |log: &LogState| held.iter().find(|state| state.descriptor == log.descriptor).and_then(end);
-    written.iter().all(|log| log.closed || held_of(log) >= end(log))
+    let replica_end =
+        |log: &LogState| replica_logs.iter().find(|state| state.descriptor == log.descriptor).and_then(end);
+    author_logs.iter().all(|log| log.closed || replica_end(log) >= end(log))
 }

@@ -26,7 +26,7 @@ use tracing::warn;
 use super::access;
 use super::error::ApplyError;
 use super::manifests::{Manifests, next_batch};
-use super::recovery::identity::Destination;
+use super::recovery::identity::DestinationIdentity;
 use super::recovery::original::{self, Delivered};
 use super::recovery::retry::RetryState;
 use super::session;
@@ -48,7 +48,7 @@ pub struct Target<'a> {
     pub log: &'a LogState,
     /// The connection to its author.
     pub connection: &'a Connection,
-    pub destination: Destination,
+    pub destination: DestinationIdentity,
     /// The subscription's `start` skips the messages up to here.
     pub start: Option<Position>,
 }
@@ -63,10 +63,11 @@ struct Resync<'a> {
     /// The destination's messages when the resync started.
     index: Index,
     budget: Backfill,
-    /// What `start` and the destination's limits exclude.
+    /// The watermarks of `start` and of the destination's `max_age`.
     floors: Vec<Floor>,
-    /// What the original rhio has delivered is not in the index.
-    delivered: (Delivered, original::Target<'a>),
+    /// The messages that the original rhio has delivered. They are not in the index.
+    delivered: Delivered,
+    original: original::Target<'a>,
     preempted: CancellationToken,
     report: ResyncReport,
     over_budget: u64,
@@ -97,7 +98,7 @@ pub async fn run(
     let exclusive =
         Box::pin(Exclusive::open(cx, subscription, &log.descriptor, target.destination.id, &mut sink)).await?;
     sink.settle(&subscription.local_filter).await?;
-    let (index, retained) = survey(&sink, &subscription.local_filter).await?;
+    let (index, retained) = index_destination(&sink, &subscription.local_filter).await?;
     let budget = Backfill::new(retained, now_nanos());
     let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
     let floor = |through| Floor { filter: subscription.filter.clone(), through };
@@ -113,7 +114,6 @@ pub async fn run(
         floors: target.start.into_iter().map(floor).chain(subscription.scope.floors()).collect(),
         is_resync: true,
     };
-    let delivered = (Delivered::default(), original);
     let mut resync = Resync {
         cx,
         subscription,
@@ -123,7 +123,8 @@ pub async fn run(
         index,
         budget,
         floors,
-        delivered,
+        delivered: Delivered::default(),
+        original,
         preempted,
         report,
         over_budget: 0,
@@ -146,13 +147,13 @@ pub async fn run(
     Ok(ResyncReport { has_compared: true, ..resync.report })
 }
 
-/// Where the source has a message. A seeded message has no header, and keeps the source's sequence and timestamp.
+/// A destination message's source position. A seeded message has no header, and keeps the source's sequence and timestamp.
 pub fn source_position(message: &Scanned) -> Position {
     let stamped = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);
     stamped.map_or_else(|| message.position(), |(_, position)| position)
 }
 
-async fn survey(sink: &Sink, filter: &Filter) -> Result<(Index, Retained), SinkError> {
+async fn index_destination(sink: &Sink, filter: &Filter) -> Result<(Index, Retained), SinkError> {
     let (mut index, mut oldest) = (Index::default(), None);
     let mut walk = sink.walk(filter, LocalSeq(1), sink.last().await?);
     while let Some(message) = walk.next().await? {
@@ -252,8 +253,7 @@ impl Resync<'_> {
             let head = write.operation.head();
             let missing = if head.seq <= self.end { self.missing(&write.operation).await? } else { Vec::new() };
             subscription.map_records(&mut write.records);
-            let (delivered, original) = &mut self.delivered;
-            delivered.remove_from(&mut write, original, self.writer.sink()).await?;
+            self.delivered.remove_from(&mut write, &self.original, self.writer.sink()).await?;
             write.records.retain(|record| missing.binary_search(&record.index).is_ok());
             self.write(write).await?;
             applier.written(None);
@@ -281,7 +281,7 @@ impl Resync<'_> {
         self.writer.skip_superseded(&mut write.records, keys).await?;
         let kept: HashSet<usize> = write.records.iter().map(|record| record.index).collect();
         let (stream, author) = (self.writer.sink().info(), self.subscription.author.to_string());
-        // What explains a message also explains the older ones of its subject.
+        // If retention has removed a message, it has also removed the older ones of its subject.
         let mut explained: HashSet<Vec<u8>> = HashSet::new();
         for (index, subject, position) in newest_first {
             if kept.contains(&index) || explained.contains(&subject) {

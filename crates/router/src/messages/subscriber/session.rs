@@ -62,7 +62,7 @@ pub use watchdog::lag;
 
 /// How long the author's advertised head counts for the lag while a replica serves.
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
-/// How long to collect what a replica has after an incomplete operation.
+/// How long to collect a replica's batches after an incomplete operation.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an interrupted session may take to finish a write, and then to commit. Both fit into the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
@@ -255,7 +255,7 @@ impl Session<'_> {
                 head = ack.due() => client::acknowledge::<ApplyError>(&mut self.acks, head).await?,
                 Some(result) = OptionFuture::from(poll.as_mut()) => {
                     poll = None;
-                    // The writer reports what happens to writes in flight.
+                    // While writes are in flight, the writer reports failures.
                     match result?.filter(|_| self.applier.is_idle()) {
                         Some(error) => {
                             if matches!(error, SinkError::Missing(_)) {
@@ -311,7 +311,7 @@ impl Session<'_> {
         }
     }
 
-    /// Keeps what a replica has after an incomplete operation, so that the next replica can complete several at once.
+    /// Keeps a replica's batches after an incomplete operation, so that the next replica can complete several at once.
     async fn gather(&mut self, reader: &mut FrameReader, halt: &CancellationToken) -> Result<(), ApplyError> {
         let gathering = async {
             while self.applier.gathers()

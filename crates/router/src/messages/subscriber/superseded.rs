@@ -1,4 +1,4 @@
-//! Tells the messages that a destination has replaced by design from those that it has lost.
+//! Distinguishes the messages that a destination has replaced by design from those that it has lost.
 
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, HeaderFlags};

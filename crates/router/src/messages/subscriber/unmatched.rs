@@ -1,4 +1,4 @@
-//! Notices a subscription whose subject matches none of the messages that its author has published, as after a typo.
+//! Reports a subscription whose subject matches none of the messages that its author has published, as after a typo.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use super::error::ApplyError;
-use super::recovery::identity::{self, Destination};
+use super::recovery::identity::{self, DestinationIdentity};
 use super::recovery::retry::RetryState;
 use super::recovery::start;
 use super::session::{self, Assignment};
@@ -53,10 +53,10 @@ const MAX_RETRY_STATES: usize = 256;
 /// Runs one subscription until it is stopped.
 pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> Job {
     Box::pin(async move {
-        let (replication, owned) = (Arc::clone(&cx.replication), Mutex::default());
-        let consumer = MessageSubscriber { cx, subscription, started: now_nanos(), owned: &owned };
+        let (replication, worker) = (Arc::clone(&cx.replication), Mutex::default());
+        let consumer = MessageSubscriber { cx, subscription, started: now_nanos(), worker: &worker };
         supervisor::run(Subscriber::new(replication, consumer)).await;
-        owned.into_inner().stop_sessions(STOP_TIMEOUT).await;
+        worker.into_inner().stop_sessions(STOP_TIMEOUT).await;
     })
 }
 
@@ -73,14 +73,14 @@ enum Mode {
 struct MessageSubscriber<'a> {
     cx: Arc<Context>,
     subscription: Arc<Subscription>,
-    /// What `start: new` means, unless it was resolved earlier.
+    /// When the worker started, in nanoseconds since the Unix epoch. `start: new` resolves to this, unless it is stored.
     started: u64,
-    owned: &'a Mutex<Owned>,
+    worker: &'a Mutex<WorkerState>,
 }
 
-/// What outlives an attempt. The running attempt holds the lock.
+/// The state that outlives an attempt. The running attempt holds the lock.
 #[derive(Default)]
-struct Owned {
+struct WorkerState {
     sessions: JoinSet<Result<(LogId, Cursor), ApplyError>>,
     /// By source stream and filter. The logs of one publication run one after the other.
     retries: HashMap<Option<(String, Filter)>, Arc<Mutex<RetryState>>>,
@@ -88,7 +88,7 @@ struct Owned {
     resync_failures: u32,
 }
 
-impl Owned {
+impl WorkerState {
     fn retry_state(&mut self, log: &LogState) -> Arc<Mutex<RetryState>> {
         if self.retries.len() > MAX_RETRY_STATES {
             self.retries.retain(|_, retry| Arc::strong_count(retry) > 1);
@@ -106,7 +106,7 @@ impl Owned {
 
 impl LogConsumer for MessageSubscriber<'_> {
     type Failure = ApplyError;
-    type Recovered = Destination;
+    type Recovered = DestinationIdentity;
 
     fn entry(&self) -> &dyn Supervised {
         &*self.subscription
@@ -128,14 +128,14 @@ impl LogConsumer for MessageSubscriber<'_> {
         &self.subscription.held
     }
 
-    async fn prepare(&self) -> Result<Destination, ApplyError> {
+    async fn prepare(&self) -> Result<DestinationIdentity, ApplyError> {
         let (cx, subscription) = (&self.cx, &*self.subscription);
         let Subscription { stream, filter, author, held, .. } = subscription;
         let sink = create::open_destination(cx, subscription).await?;
         let destination = identity::resolve(cx, subscription, &sink).await?;
         let id = subscription.cursor_id(destination.id);
         if subscription.start != Start::All {
-            let known = &mut self.owned.lock().await.start;
+            let known = &mut self.worker.lock().await.start;
             let position = match known {
                 Some(position) => position,
                 None => known.insert(start::resolve(cx, subscription, &id, &sink, self.started).await?),
@@ -152,21 +152,21 @@ impl LogConsumer for MessageSubscriber<'_> {
 
     async fn follow(
         &self,
-        destination: Destination,
+        destination: DestinationIdentity,
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, ApplyError> {
-        let (subscription, owned) = (&self.subscription, &mut *self.owned.lock().await);
+        let (subscription, worker) = (&self.subscription, &mut *self.worker.lock().await);
         let logs = next_logs(subscription, watch).await?;
         let requests = subscription.control.requests();
         subscription.set_provider(Some(provider.peer));
         let outcome = match self.mode(requests) {
             Mode::Paused => self.observe(provider, watch, logs).await,
-            Mode::Resyncing(_permit, id, author) => self.resync(owned, id, &author, destination, &logs).await,
+            Mode::Resyncing(_permit, id, author) => self.resync(worker, id, &author, destination, &logs).await,
             Mode::Replicating(_permit) => {
-                let outcome = self.replicate(owned, provider, (watch, logs), destination, requests).await;
+                let outcome = self.replicate(worker, provider, watch, logs, destination, requests).await;
                 let drain = if subscription.control.is_paused() { DRAIN_TIMEOUT } else { Duration::ZERO };
-                owned.stop_sessions(drain + STOP_TIMEOUT).await;
+                worker.stop_sessions(drain + STOP_TIMEOUT).await;
                 outcome
             }
         };
@@ -191,7 +191,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             | ApplyError::Command
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
-            | ApplyError::OutOfPlace(_) => Fault::Restart,
+            | ApplyError::OutOfOrder(_) => Fault::Restart,
             ApplyError::Sink(_)
             | ApplyError::NotCreated(_)
             | ApplyError::NoInterest(_)
@@ -244,10 +244,10 @@ impl MessageSubscriber<'_> {
 
     async fn resync(
         &self,
-        owned: &mut Owned,
+        worker: &mut WorkerState,
         id: u64,
         connection: &Connection,
-        destination: Destination,
+        destination: DestinationIdentity,
         logs: &[LogState],
     ) -> Result<Infallible, ApplyError> {
         let (cx, subscription) = (&*self.cx, &*self.subscription);
@@ -259,9 +259,9 @@ impl MessageSubscriber<'_> {
             let mut report = ResyncReport::default();
             for log in logs {
                 let target =
-                    resync::Target { log, connection, destination, start: self.start(owned, log, logs).await? };
+                    resync::Target { log, connection, destination, start: self.start(worker, log, logs).await? };
                 report =
-                    Box::pin(resync::run(cx, subscription, target, &mut *owned.retry_state(log).lock().await, report))
+                    Box::pin(resync::run(cx, subscription, target, &mut *worker.retry_state(log).lock().await, report))
                         .await?;
             }
             Ok(report)
@@ -278,8 +278,8 @@ impl MessageSubscriber<'_> {
                 Ok(report)
             }
             Err(error @ (ApplyError::Command | ApplyError::Recalled)) => return Err(error),
-            Err(error) if owned.resync_failures < MAX_RESYNC_FAILURES => {
-                owned.resync_failures += 1;
+            Err(error) if worker.resync_failures < MAX_RESYNC_FAILURES => {
+                worker.resync_failures += 1;
                 return Err(error);
             }
             Err(error) => {
@@ -296,7 +296,7 @@ impl MessageSubscriber<'_> {
             .control
             .update(&cx.state, |requests| requests.resync = requests.resync.filter(|pending| *pending != id))
             .await?;
-        owned.resync_failures = 0;
+        worker.resync_failures = 0;
         subscription.resynced.send_replace(Some((id, outcome)));
         Err(ApplyError::Command)
     }
@@ -304,11 +304,11 @@ impl MessageSubscriber<'_> {
     /// The watermark up to which `start` skips a log.
     async fn start(
         &self,
-        owned: &mut Owned,
+        worker: &mut WorkerState,
         log: &LogState,
         logs: &[LogState],
     ) -> Result<Option<Position>, ApplyError> {
-        let Some(position) = &mut owned.start else { return Ok(None) };
+        let Some(position) = &mut worker.start else { return Ok(None) };
         if position.observe(logs) {
             start::store(&self.cx.state, &self.subscription, position).await?;
         }
@@ -325,10 +325,11 @@ impl MessageSubscriber<'_> {
     /// Starts a session for each log in its turn, until something fails or `requests` change.
     async fn replicate(
         &self,
-        owned: &mut Owned,
+        worker: &mut WorkerState,
         provider: &Provider,
-        (watch, first): (&mut LogWatch, Vec<LogState>),
-        destination: Destination,
+        watch: &mut LogWatch,
+        first: Vec<LogState>,
+        destination: DestinationIdentity,
         requests: Requests,
     ) -> Result<Infallible, ApplyError> {
         let (cx, subscription, logs) = (&self.cx, &self.subscription, watch::Sender::new(first));
@@ -361,7 +362,7 @@ impl MessageSubscriber<'_> {
                 if is_deferred(log) || !running.insert(log.descriptor.id()) {
                     continue;
                 }
-                let (start, retry) = (self.start(owned, log, &list).await?, owned.retry_state(log));
+                let (start, retry) = (self.start(worker, log, &list).await?, worker.retry_state(log));
                 let assignment = Assignment {
                     log: log.clone(),
                     logs: logs.subscribe(),
@@ -371,7 +372,7 @@ impl MessageSubscriber<'_> {
                     follows: applied_before(&log.descriptor, &list, &done),
                 };
                 let (cx, subscription) = (Arc::clone(cx), Arc::clone(subscription));
-                owned.sessions.spawn(async move {
+                worker.sessions.spawn(async move {
                     let end = access::apply(&cx, &subscription, &assignment, &mut *retry.lock().await).await?;
                     Ok((assignment.log.descriptor.id(), end))
                 });
@@ -383,7 +384,7 @@ impl MessageSubscriber<'_> {
                     logs.send_replace(list?);
                 }
                 // A panic ends the process, so a task fails to join only while the runtime shuts down.
-                Some(Ok(completed)) = owned.sessions.join_next() => {
+                Some(Ok(completed)) = worker.sessions.join_next() => {
                     let (log, end) = completed?;
                     done.insert(log, end);
                 }
@@ -405,7 +406,7 @@ impl MessageSubscriber<'_> {
     }
 }
 
-/// The source timestamp up to which the completed logs before this one have brought the same messages.
+/// The source timestamp up to which the completed logs before this one have delivered the same messages.
 fn applied_before(log: &LogDescriptor, listed: &[LogState], done: &HashMap<LogId, Cursor>) -> u64 {
     let logs = listed.iter().map(|state| &state.descriptor);
     let earlier = logs.filter(|other| other.epoch < log.epoch && other.same_origin(log) && other.overlaps(log));

@@ -16,7 +16,7 @@ use rhio_nats::sink::{Look, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, Stored};
 use tracing::{info, warn};
 
-use super::identity::Destination;
+use super::identity::DestinationIdentity;
 use super::retry::RetryState;
 use crate::messages::context::Context;
 use crate::messages::records::{self, Mark};
@@ -34,21 +34,15 @@ const DURABLE_AFTER: Duration = Duration::from_secs(600);
 
 /// The inputs of recovering one log.
 pub struct Recovery<'a> {
-    /// The node.
     pub cx: &'a Context,
-    /// The subscription.
     pub subscription: &'a Subscription,
-    /// The subscription's name in the state stream.
+    /// The subscription's id in the state stream.
     pub id: &'a str,
     /// Its previous ids and scopes: see [`earlier`].
     pub earlier: &'a [(String, Scope)],
-    /// The log.
     pub descriptor: &'a LogDescriptor,
-    /// The destination stream.
     pub sink: &'a Sink,
-    /// Its identity.
-    pub destination: Destination,
-    /// What earlier sessions have learned.
+    pub destination: DestinationIdentity,
     pub retry: &'a RetryState,
     /// Intents record exactly which uncommitted messages were stored.
     pub has_intents: bool,
@@ -69,7 +63,7 @@ impl Copies for Recovery<'_> {
 
     async fn last(&self, log: &LogDescriptor) -> Result<Option<Committed>, ApplyError> {
         let last = self.cx.state.last(&self.subject(log)).await?;
-        last.map(|stored| read(&self.cx.state, &stored)).transpose()
+        last.map(|stored| read_commit(&self.cx.state, &stored)).transpose()
     }
 
     async fn all(&self, log: &LogDescriptor) -> Result<Vec<Committed>, ApplyError> {
@@ -77,7 +71,7 @@ impl Copies for Recovery<'_> {
         let mut commits = Vec::new();
         let mut reader = state.read(&self.subject(log), 1).await?;
         while let Some(stored) = reader.next().await? {
-            commits.push(read(state, &stored)?);
+            commits.push(read_commit(state, &stored)?);
         }
         if commits.last().is_some_and(|last| last.cursor.local > LocalSeq(0)) {
             warn!(
@@ -165,12 +159,12 @@ impl LocalStream for Recovery<'_> {
         let writes = self.subscription.writes;
         let is_ordered = self.sink.allows_batches() || writes.strict_order;
         if capabilities.is_queue && !is_ordered && (capabilities.may_reject || capabilities.may_drop) {
-            // A rejected or dropped job looks like a consumed one. Only the acknowledgements tell them apart, and a crash forgets those.
+            // A rejected or dropped job looks like a consumed one. Only the acks distinguish them, and a crash forgets those.
             return Ok(false);
         }
         // A dropped or denied message was never stored.
-        let is_sure = !capabilities.may_drop && !self.retry.is_denied();
-        let keeps_few = is_sure && capabilities.is_short_lived;
+        let is_lossless = !capabilities.may_drop && !self.retry.is_denied();
+        let keeps_few = is_lossless && capabilities.is_short_lived;
         Ok(capabilities.is_queue || keeps_few && self.sink.first().await? > after.next())
     }
 
@@ -197,9 +191,6 @@ impl LocalStream for Recovery<'_> {
 }
 
 /// The ids and scopes under which the subscription's subjects were written before, oldest first. None of them still runs.
-///
-/// # Errors
-/// When NATS does not respond.
 pub async fn earlier(
     cx: &Context,
     subscription: &Subscription,
@@ -213,7 +204,7 @@ pub async fn earlier(
 
 impl<'a> Recovery<'a> {
     /// The log's replicas under the previous ids.
-    fn before(&self) -> Vec<EarlierSubscription<Recovery<'a>>> {
+    fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Recovery<'a>>> {
         let wanted = &self.subscription.filter;
         let earlier = self.earlier.iter().filter_map(|(id, Scope { filter, primaries })| {
             // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
@@ -229,9 +220,6 @@ impl<'a> Recovery<'a> {
 /// Takes over from earlier logs of the same messages. Waits until the last one's writes in flight are stored, because they
 /// may be sent again, and returns whether there were any. Deletes the replicas of logs that the author has dropped, once a
 /// later replica has durably passed them.
-///
-/// # Errors
-/// When NATS does not respond, or an earlier connection does not close.
 pub async fn take_over(
     cx: &Context,
     subscription: &Subscription,
@@ -240,58 +228,55 @@ pub async fn take_over(
     listed: &[LogState],
     sink: &mut Sink,
 ) -> Result<bool, ApplyError> {
-    let mut copies = subscription.held.all();
-    copies.retain(|copy| copy.descriptor.about == descriptor.about && copy.descriptor.epoch < descriptor.epoch);
-    copies.sort_by_key(|copy| Reverse(copy.descriptor.epoch));
-    let Some(latest) = copies.first() else { return Ok(false) };
-    let disturbed = sink.outlive(latest.subject.as_str()).await?;
-    let mut certain: Option<Position> = None;
-    for copy in copies {
-        let through = copy.end().borrow().through;
-        let is_passed = |certain: Position| through.seq <= certain.seq && through.time <= certain.time;
-        if certain.is_some_and(is_passed) {
-            if !listed.iter().any(|log| log.descriptor == copy.descriptor) {
-                subscription.held.drop(copy.log);
-                let (peaks, _) = cx.state.record::<Vec<Mark>>(&records::peaks(copy.log, id)).await?;
-                cx.state.forget(&copy.descriptor, &copy.subject, Some(&peaks)).await?;
+    let mut replicas = subscription.held.all();
+    replicas
+        .retain(|replica| replica.descriptor.about == descriptor.about && replica.descriptor.epoch < descriptor.epoch);
+    replicas.sort_by_key(|replica| Reverse(replica.descriptor.epoch));
+    let Some(latest) = replicas.first() else { return Ok(false) };
+    let has_waited = sink.outlive(latest.subject.as_str()).await?;
+    let mut durable: Option<Position> = None;
+    for replica in replicas {
+        let through = replica.end().borrow().through;
+        let is_passed = |durable: Position| through.seq <= durable.seq && through.time <= durable.time;
+        if durable.is_some_and(is_passed) {
+            if !listed.iter().any(|log| log.descriptor == replica.descriptor) {
+                subscription.held.drop(replica.log);
+                let (peaks, _) = cx.state.record::<Vec<Mark>>(&records::peaks(replica.log, id)).await?;
+                cx.state.forget(&replica.descriptor, &replica.subject, Some(&peaks)).await?;
             }
-        } else if cx.state.last(&copy.subject).await?.is_some_and(|last| is_durable(&last)) {
-            certain = Some(through);
+        } else if cx.state.last(&replica.subject).await?.is_some_and(|last| is_durable(&last)) {
+            durable = Some(through);
         }
     }
-    Ok(disturbed)
+    Ok(has_waited)
 }
 
 /// The log's checkpoint, if the log is closed and fully applied.
-///
-/// # Errors
-/// When NATS does not respond.
 pub async fn completed(recovery: &Recovery<'_>, state: &LogState) -> Result<Option<Cursor>, ApplyError> {
     if !state.closed {
         return Ok(None);
     }
-    let end = resume::end(recovery, &recovery.before(), recovery, recovery.descriptor).await?;
+    let end = resume::end(recovery, &recovery.earlier_subscriptions(), recovery, recovery.descriptor).await?;
     Ok(resume::is_done(state, &end).then_some(end))
 }
 
 /// The checkpoint to resume from: see [`resume::load`].
-///
-/// # Errors
-/// When NATS does not respond.
-pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<ResumePoint, ApplyError> {
+pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<ResumePoint, ApplyError> {
     // A growing stream may still be storing messages from an earlier connection.
-    let disturbed = disturbed || recovery.sink.last().await? > recovery.sink.end_when_opened();
-    let standing = resume::load(recovery, &recovery.before(), recovery, recovery.descriptor, disturbed).await?;
+    let is_interrupted = is_interrupted || recovery.sink.last().await? > recovery.sink.end_when_opened();
+    let point =
+        resume::load(recovery, &recovery.earlier_subscriptions(), recovery, recovery.descriptor, is_interrupted)
+            .await?;
     format1::drop_passed(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
-    if !standing.found.is_empty() {
+    if !point.found.is_empty() {
         info!(
             parent: recovery.subscription.status.span(),
             code = "uncommitted_messages_found",
-            messages = standing.found.len(),
+            messages = point.found.len(),
             "found messages in the destination stream that were written after the last checkpoint; no action needed"
         );
     }
-    if let Some(first) = standing.found.presumed_start().filter(|first| first.seq.0 > 1) {
+    if let Some(first) = point.found.presumed_start().filter(|first| first.seq.0 > 1) {
         info!(
             parent: recovery.subscription.status.span(),
             code = "history_presumed_expired",
@@ -300,8 +285,8 @@ pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<ResumePoin
              delivered and expired; run 'rhio resync' if you need them"
         );
     }
-    if standing.bygone > 0 {
-        let count = standing.bygone;
+    if point.bygone > 0 {
+        let count = point.bygone;
         warn!(
             parent: recovery.subscription.status.span(),
             code = "destination_loss_unrecoverable",
@@ -311,10 +296,10 @@ pub async fn load(recovery: &Recovery<'_>, disturbed: bool) -> Result<ResumePoin
         );
         recovery.subscription.status.may_have_lost(Lost { unfetched: count, ..Lost::default() });
     }
-    Ok(standing)
+    Ok(point)
 }
 
-fn read(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyError> {
+fn read_commit(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyError> {
     let last = format1::last_operation(state, stored)?;
     let cursor = last.map(|operation: Operation| Cursor {
         head: Some(operation.head()),
@@ -326,23 +311,20 @@ fn read(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyError> {
     Ok(Committed { seq: stored.seq, time: stored.time, cursor: cursor.unwrap_or_default() })
 }
 
-/// Whether it survives a power cut.
+/// Whether a commit survives a power cut.
 fn is_durable(stored: &Stored) -> bool {
-    let certain = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(DURABLE_AFTER, Duration::from_secs);
-    Duration::from_millis(now_millis()).saturating_sub(Duration::from_nanos(stored.time)) >= certain
+    let min_age = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(DURABLE_AFTER, Duration::from_secs);
+    Duration::from_millis(now_millis()).saturating_sub(Duration::from_nanos(stored.time)) >= min_age
 }
 
 /// Prunes the log replica before the first write when the state stream is full. Otherwise no commit would succeed, and the
 /// regular pruning would never run.
-///
-/// # Errors
-/// When NATS does not respond.
 pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> Result<(), ApplyError> {
     if !recovery.subscription.status.lacks_room() {
         return Ok(());
     }
     match recovery.sink.look().await {
-        Ok(look) => prune(&recovery.cx.state, look, &recovery.subject(recovery.descriptor), last, records).await,
+        Ok(stream) => prune(&recovery.cx.state, stream, &recovery.subject(recovery.descriptor), last, records).await,
         // The writer reports the failure.
         Err(_) => Ok(()),
     }
@@ -351,23 +333,20 @@ pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> 
 /// Prunes commits whose records have left the destination, since recovery cannot check them. Where newer messages replace
 /// older ones, it prunes the commits that recovery will not rewind to. The newest prunable commit stays, and so does the
 /// checkpoint. `last` is the checkpoint's state sequence, and `records` its record total.
-///
-/// # Errors
-/// When NATS does not respond.
 pub async fn prune(
     state: &StateStore,
-    look: Look,
+    stream: Look,
     subject: &LogSubject,
     last: u64,
     records: u64,
 ) -> Result<(), ApplyError> {
     let Some(oldest) = state.first(subject, 1).await? else { return Ok(()) };
-    let is_outgrown = match look.newest {
+    let is_outgrown = match stream.newest {
         Some(messages) => state.is_outgrown(subject, records, messages).await?,
         None => false,
     };
-    let is_over = |stored: &Stored| stored.commit.local < look.first || is_outgrown && is_durable(stored);
-    if oldest.seq >= last || !is_over(&oldest) {
+    let is_prunable = |stored: &Stored| stored.commit.local < stream.first || is_outgrown && is_durable(stored);
+    if oldest.seq >= last || !is_prunable(&oldest) {
         return Ok(());
     }
     // Invariant: `keep` and all commits before it are prunable; those from `high` on are not.
@@ -375,7 +354,7 @@ pub async fn prune(
     while low + 1 < high {
         let middle = low + (high - low) / 2;
         match state.first(subject, middle).await? {
-            Some(stored) if stored.seq < high && is_over(&stored) => {
+            Some(stored) if stored.seq < high && is_prunable(&stored) => {
                 (low, keep) = (stored.seq, stored.seq);
             }
             _ => high = middle,

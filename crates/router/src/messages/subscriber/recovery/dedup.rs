@@ -30,23 +30,23 @@ mod twins;
 
 /// How long to wait for more manifests while the author may still be signing history.
 const SIGNING_GRACE: Duration = Duration::from_secs(1);
-/// The same while it reports a backlog. A queue that waits for acknowledgements never clears it.
+/// The same wait while the author reports a backlog. A queue that waits for acknowledgements never clears it.
 const BACKLOG_GRACE: Duration = Duration::from_secs(5);
 
-/// Asks for another comparison when a batch arrives that the last one did not cover.
+/// Requests another comparison when a batch arrives that the last one did not cover.
 #[derive(Debug)]
 pub struct Guard {
     descriptor: LogDescriptor,
     recheck: Recheck,
     /// The first operation that was not compared.
     compared: OpSeq,
-    /// The greatest source timestamp that a twin can have.
+    /// The latest source timestamp of a twin: a message from another origin that may equal one of the log's.
     horizon: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     scanned_from: Option<u64>,
 }
 
-/// Other authors' subscriptions that can bring the same messages into the same stream.
+/// Other authors' subscriptions that can write the same messages into the same stream.
 fn rivals(cx: &Context, subscription: &Subscription) -> Vec<Arc<Subscription>> {
     let mut all = cx.registry.subscriptions();
     all.retain(|other| {
@@ -63,9 +63,6 @@ fn began(log: &LogDescriptor) -> u64 {
 }
 
 /// Compares a log with the destination, and adds the watermarks that result to `floors`.
-///
-/// # Errors
-/// When NATS or the provider does not reply.
 pub async fn compare(
     recovery: &Recovery<'_>,
     cursor: &Cursor,
@@ -89,10 +86,10 @@ pub async fn compare(
         return Ok(None);
     }
 
-    // A widened filter inherits a checkpoint, but nobody has scanned its new subjects.
+    // A widened filter inherits a checkpoint, but its new subjects were never scanned.
     let is_unscanned = reached == 0 || reached < recovery.destination.since;
     let after = if recheck.full_scan || is_unscanned { LocalSeq(0) } else { cursor.local };
-    let mut twins = Twins::survey(recovery, &rivals, after).await?;
+    let mut twins = Twins::scan(recovery, &rivals, after).await?;
     if twins.has_original {
         let Recovery { cx, subscription, destination, .. } = recovery;
         cx.state
@@ -144,9 +141,7 @@ pub async fn compare(
 
 impl Guard {
     /// Checks a batch before it is applied. Returns whether later ones need checking too.
-    ///
-    /// # Errors
-    /// [`ApplyError::Recheck`] when the log has to be compared again first.
+    /// Fails with [`ApplyError::Recheck`] if the log has to be compared again first.
     pub fn check(&self, cx: &Context, subscription: &Subscription, batch: &Batch) -> Result<bool, ApplyError> {
         // The applier rejects what does not decode or verify.
         let Ok(operation) = Operation::read_stored(batch.operation.clone()) else { return Ok(true) };
@@ -169,9 +164,7 @@ impl Guard {
     }
 
     /// Ends exclusive access once the log is committed up to `next` and has nothing more.
-    ///
-    /// # Errors
-    /// [`ApplyError::Recheck`] to go on with shared access.
+    /// The [`ApplyError::Recheck`] restarts the session with shared access.
     pub fn check_idle(&self, next: OpSeq, state: Option<&LogState>) -> Result<(), ApplyError> {
         let announced = state.and_then(|state| state.head).map(|head| head.seq).max(self.recheck.seen);
         if self.recheck.exclusive && announced < Some(next) {

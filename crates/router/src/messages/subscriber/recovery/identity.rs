@@ -1,4 +1,4 @@
-//! Recognises a destination stream whose `Created` time has changed.
+//! Recognises a destination stream whose `Created` time has changed, so that its checkpoints still apply.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const MAX_SUBSCRIPTIONS: usize = 32;
 
 /// The identity of a destination stream.
 #[derive(Clone, Copy, Debug)]
-pub struct Destination {
+pub struct DestinationIdentity {
     /// The `Created` time that NATS reports.
     pub created: u64,
     /// The first `Created` time under which it was seen. Checkpoints are stored under this id.
@@ -32,19 +32,20 @@ pub struct Destination {
 }
 
 /// Finds the id under which the checkpoints of a subscription's stream are stored.
-///
-/// # Errors
-/// When NATS does not reply.
-pub async fn resolve(cx: &Context, subscription: &Subscription, sink: &Sink) -> Result<Destination, ApplyError> {
+pub async fn resolve(
+    cx: &Context,
+    subscription: &Subscription,
+    sink: &Sink,
+) -> Result<DestinationIdentity, ApplyError> {
     let (stream, created) = (&subscription.stream, sink.created());
     let known = cx.state.destinations(stream).await?;
     if known.iter().all(|(id, _)| *id == created) {
-        return Ok(Destination { created, id: created, since: 0 });
+        return Ok(DestinationIdentity { created, id: created, since: 0 });
     }
     let subject = records::destination_alias(stream, created);
     let Alias { id, since } = match cx.state.record::<Alias>(&subject).await? {
         (_, Some(alias)) => alias,
-        (note, None) => {
+        (record, None) => {
             let alias = match recognise(cx, sink, known).await? {
                 Some(id) => {
                     info!(
@@ -58,10 +59,10 @@ pub async fn resolve(cx: &Context, subscription: &Subscription, sink: &Sink) -> 
                 None => Alias { id: created, since: 0 },
             };
             // Stored either way: all subscriptions of the stream must agree, also after one has begun to write.
-            alias.store(&cx.state, &subject, note).await?
+            alias.store(&cx.state, &subject, record).await?
         }
     };
-    Ok(Destination { created, id, since })
+    Ok(DestinationIdentity { created, id, since })
 }
 
 /// The earlier id of the stream, if it has one.

@@ -1,4 +1,5 @@
-//! Skips the records that the original rhio has delivered. [`Matcher`] decides which those are.
+//! Skips the records that the original rhio has delivered before a migration. Its messages in the destination, called copies
+//! here, have no source position, so [`Matcher`] recognises them by content.
 //!
 //! Only a marker is stored: that the destination has such messages of an author. A process that resumes within that history
 //! matches the log again from its start, to learn which copies are used.
@@ -30,7 +31,7 @@ const MIN_WINDOW: usize = 1 << 15;
 /// Copies that the node's subscriptions divide among themselves.
 const SHARED_WINDOW: usize = 1 << 22;
 /// Operations whose outcome is kept for the next session, which repeats those that were not committed.
-const REMEMBERED: usize = 2 * rhio_core::messages::subscriber::applier::MAX_STAGED;
+const MAX_RECENT: usize = 2 * rhio_core::messages::subscriber::applier::MAX_STAGED;
 /// Up to this `max_msgs_per_subject`, which is the longest history of a KV bucket, subjects count as keys.
 const MAX_KEY_HISTORY: u64 = 64;
 
@@ -44,7 +45,7 @@ pub struct Target<'a> {
     pub connection: &'a Connection,
     /// The id of the destination stream.
     pub destination: u64,
-    /// What the subscription never wants.
+    /// The watermarks of the messages that the subscription never wants.
     pub floors: Vec<Floor>,
     /// Messages that the destination has dropped from its start are wanted again.
     pub is_resync: bool,
@@ -73,19 +74,16 @@ struct Matching {
 /// The state of the comparison. It outlives sessions, and an interrupted step resumes.
 #[derive(Debug, Default)]
 pub struct Delivered {
-    /// The log and the destination's `Created` time that were looked at, and the copies that were found.
-    surveyed: Option<((LogId, u64), Option<Extent>)>,
+    /// The log and the destination's `Created` time that were scanned, and the copies that were found.
+    scanned: Option<((LogId, u64), Option<Extent>)>,
     matching: Option<Matching>,
 }
 
 impl Delivered {
     /// Removes the records that the original has delivered. They have their local subjects.
-    ///
-    /// # Errors
-    /// When NATS or the provider does not reply.
     pub async fn remove_from(&mut self, write: &mut Write, target: &Target<'_>, sink: &Sink) -> Result<(), ApplyError> {
         let (key, seq) = ((write.operation.log(), sink.created()), write.operation.seq());
-        if self.surveyed.is_some_and(|(of, _)| of != key) {
+        if self.scanned.is_some_and(|(of, _)| of != key) {
             *self = Self::default();
         }
         if let Some(matching) = &self.matching
@@ -101,23 +99,23 @@ impl Delivered {
         }
         let oldest = write.records.iter().map(|record| record.position.time).min();
         let is_within = |horizon: Horizon| oldest.is_some_and(|oldest| horizon.includes(oldest));
-        if self.surveyed.is_none() && is_within(target.horizon(u64::MAX)) {
-            self.surveyed = Some((key, Box::pin(target.survey(sink)).await?));
+        if self.scanned.is_none() && is_within(target.horizon(u64::MAX)) {
+            self.scanned = Some((key, Box::pin(target.find_copies(sink)).await?));
         }
-        let Some((_, Some(extent))) = self.surveyed else { return Ok(()) };
+        let Some((_, Some(extent))) = self.scanned else { return Ok(()) };
         if self.matching.is_none() && is_within(extent.horizon) {
             self.matching = Some(Matching::new(target, sink, extent));
         }
         let Some(matching) = &mut self.matching else { return Ok(()) };
-        Box::pin(matching.replay(seq, target, (sink, extent))).await?;
-        let skipped = Box::pin(matching.next(&write.operation, &write.records, target, (sink, extent))).await?;
+        Box::pin(matching.replay(seq, target, sink, extent)).await?;
+        let skipped = Box::pin(matching.next(&write.operation, &write.records, target, sink, extent)).await?;
         write.records.retain(|record| skipped.binary_search(&record.index).is_err());
         Ok(())
     }
 
     /// Reports the outcome and frees the window, once the log has caught up or is committed past the last copy.
     pub fn finish(&mut self, subscription: &Subscription, committed: u64, has_caught_up: bool) {
-        let Some((_, Some(extent))) = self.surveyed else { return };
+        let Some((_, Some(extent))) = self.scanned else { return };
         let Some(matching) = self.matching.take_if(|_| has_caught_up || !extent.horizon.includes(committed)) else {
             return;
         };
@@ -159,7 +157,7 @@ impl Target<'_> {
     }
 
     /// Scans the destination's headers, if it is marked as having copies.
-    async fn survey(&self, sink: &Sink) -> Result<Option<Extent>, ApplyError> {
+    async fn find_copies(&self, sink: &Sink) -> Result<Option<Extent>, ApplyError> {
         let marker = records::original(&self.subscription.stream, self.destination, self.subscription.author);
         if self.cx.state.inherited_record::<bool>(&marker).await?.is_none() {
             return Ok(None);
@@ -193,7 +191,7 @@ impl Matching {
             source_created: target.log.source().map_or(0, |source| source.created),
             dropped: first.0.saturating_sub(sink.first_ever().0),
             oldest,
-            keeps_last: sink.info().max_messages_per_subject.is_some_and(|most| most <= MAX_KEY_HISTORY),
+            keeps_last: sink.info().max_messages_per_subject.is_some_and(|max| max <= MAX_KEY_HISTORY),
         };
         let share = (SHARED_WINDOW / target.cx.registry.subscriptions().len().max(1)).clamp(MIN_WINDOW, MAX_WINDOW);
         let window = failpoint::setting("RHIO_TEST_ORIGINAL_WINDOW").map_or(share, |window| window as usize);
@@ -201,7 +199,7 @@ impl Matching {
     }
 
     /// Matches the operations before `end` that it has not seen.
-    async fn replay(&mut self, end: OpSeq, target: &Target<'_>, copies: (&Sink, Extent)) -> Result<(), ApplyError> {
+    async fn replay(&mut self, end: OpSeq, target: &Target<'_>, sink: &Sink, extent: Extent) -> Result<(), ApplyError> {
         let subscription = target.subscription;
         let mut reader = Manifests::new(target.connection, target.log, &subscription.filter, self.head)
             .with_payloads_above(target.floors.clone());
@@ -219,7 +217,7 @@ impl Matching {
             };
             let mut records: Vec<_> = operation.records().iter().zip(slots).enumerate().filter_map(verified).collect();
             subscription.map_records(&mut records);
-            self.next(&operation, &records, target, copies).await?;
+            self.next(&operation, &records, target, sink, extent).await?;
         }
         Ok(())
     }
@@ -230,7 +228,8 @@ impl Matching {
         operation: &Operation,
         records: &[Outgoing],
         target: &Target<'_>,
-        (sink, extent): (&Sink, Extent),
+        sink: &Sink,
+        extent: Extent,
     ) -> Result<Vec<usize>, SinkError> {
         while records.first().is_some_and(|first| self.matcher.slide(first.position.time)) {
             let (is_copy, mut walk) = (target.copy_test(), sink.read(&target.local_filter(), self.unread, extent.last));
@@ -255,7 +254,7 @@ impl Matching {
         let skips = self.matcher.skips(&described.collect::<Vec<_>>());
         let skipped: Vec<_> =
             records.iter().zip(skips).filter(|(_, skips)| *skips).map(|(record, _)| record.index).collect();
-        if self.recent.len() == REMEMBERED {
+        if self.recent.len() == MAX_RECENT {
             self.recent.pop_front();
         }
         self.recent.push_back((operation.seq(), skipped.clone()));

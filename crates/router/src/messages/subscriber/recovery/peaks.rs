@@ -1,4 +1,6 @@
 //! Stores and loads the [watermarks for a source whose clock went back](rhio_core::messages::identity::peaks).
+//!
+//! A peak is the last record before such a step back.
 
 use rhio_core::id::LogId;
 use rhio_core::log::record::Position;
@@ -12,20 +14,14 @@ use crate::messages::records::{self, Mark};
 use crate::messages::subscriber::error::ApplyError;
 
 /// Stores an operation's peaks. This must precede its commit.
-///
-/// # Errors
-/// When NATS does not reply.
 pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<Position>) -> Result<(), StateError> {
-    let (note, stored) = state.record::<Vec<Mark>>(&records::peaks(log, subscription)).await?;
+    let (record, stored) = state.record::<Vec<Mark>>(&records::peaks(log, subscription)).await?;
     let mut stored: Vec<Position> = stored.into_iter().flatten().map(Position::from).collect();
     peaks::merge(&mut stored, new);
-    state.write_record(note, &stored.into_iter().map(Mark::from).collect::<Vec<_>>()).await
+    state.write_record(record, &stored.into_iter().map(Mark::from).collect::<Vec<_>>()).await
 }
 
 /// The watermarks that the peaks of other logs about the same stream add.
-///
-/// # Errors
-/// When NATS does not reply.
 pub async fn floors(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
     let mut floors = Vec::new();
     for other in recovery.subscription.held.all() {

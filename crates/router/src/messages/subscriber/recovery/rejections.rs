@@ -1,7 +1,7 @@
-//! Remembers where a destination queue has rejected a write.
+//! Records where a destination queue has rejected a write.
 //!
-//! Recovery takes the jobs before the first one that it finds for consumed. If that one overtook a rejected job, only this
-//! record tells the rejected job from the consumed ones.
+//! Recovery presumes that the jobs before the first one that it finds were consumed. If that one overtook a rejected job, only
+//! this record distinguishes the rejected job from the consumed ones.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
@@ -23,13 +23,13 @@ impl Rejections {
         self.0 = Some((records::rejected(log, subscription), rejection));
     }
 
-    /// Stores it. After a failure, the next session retries.
+    /// Stores the pending rejection. After a failure, the next session retries.
     pub async fn flush(&mut self, state: &StateStore) {
         let Some((subject, rejection)) = &self.0 else { return };
         let storing = async {
             match state.record::<Rejection>(subject).await? {
                 (_, Some(stored)) if stored == *rejection => Ok(()),
-                (note, _) => state.write_record(note, rejection).await,
+                (record, _) => state.write_record(record, rejection).await,
             }
         };
         match storing.await {

@@ -1,4 +1,4 @@
-//! What a failed session teaches the next one.
+//! The state that a failed session passes to the next: why it failed, its limits, and its uncommitted acks.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const FULL_BACKOFF: Duration = Duration::from_secs(120);
 /// How long a replica that advertises more may deliver nothing, at first.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why the destination took no more. The next session checks it before it pulls.
+/// Why the destination rejected writes. The next session checks it before it pulls.
 #[derive(Debug)]
 enum Blocked {
     /// The stream was at a limit.
@@ -40,7 +40,7 @@ enum Blocked {
 pub struct Acknowledged {
     log: LogId,
     /// The stream and the run of its server: a restarted server may have lost them.
-    keeper: String,
+    server: String,
     /// The destination's last sequence then. A stream that ends before it was restored.
     local: LocalSeq,
     pub through: Position,
@@ -76,9 +76,9 @@ pub struct RetryState {
     pub long_subjects: OversizePolicy,
     /// A committed message that a restore has replaced, until recovery has rewound to before it.
     pub overwritten: Option<(LogId, LocalSeq)>,
-    /// Parts of operations that no replica has whole.
+    /// Parts of operations that no replica has completely.
     pub pieces: Option<(LogId, PartialOperations)>,
-    /// What the original rhio has delivered.
+    /// The messages that the original rhio has delivered.
     pub delivered: Delivered,
 }
 
@@ -101,7 +101,7 @@ impl Default for RetryState {
     }
 }
 
-fn keeper(sink: &Sink) -> String {
+fn server_id(sink: &Sink) -> String {
     format!("{} {}", sink.keeper(), sink.created())
 }
 
@@ -177,7 +177,7 @@ impl RetryState {
         let is_further = self.acknowledged(log, sink).is_none_or(|kept| kept.through.seq < through.seq);
         if is_further && applier.durable().through.seq < through.seq {
             let losses = applier.pending_losses(through);
-            self.acknowledged = Some(Acknowledged { log, keeper: keeper(sink), local, through, losses, stored });
+            self.acknowledged = Some(Acknowledged { log, server: server_id(sink), local, through, losses, stored });
         }
     }
 
@@ -186,10 +186,10 @@ impl RetryState {
         self.acknowledged.take_if(|kept| kept.log == log && kept.through.seq <= through.seq);
     }
 
-    /// What [`keep_acknowledged`](Self::keep_acknowledged) has kept of this log and stream.
+    /// The [kept](Self::keep_acknowledged) acks, if they are for this log and the stream cannot have lost them.
     pub fn acknowledged(&self, log: LogId, sink: &Sink) -> Option<&Acknowledged> {
         let kept = self.acknowledged.as_ref()?;
-        (kept.log == log && kept.keeper == keeper(sink) && kept.local <= sink.end_when_opened()).then_some(kept)
+        (kept.log == log && kept.server == server_id(sink) && kept.local <= sink.end_when_opened()).then_some(kept)
     }
 
     /// Records a skipped message. Returns `false` for one that an earlier session has reported.

@@ -58,9 +58,9 @@ pub async fn store(
     subscription: &Subscription,
     position: &StartPosition,
 ) -> Result<(), StateError> {
-    let (note, stored) = state.record::<StartPosition>(&subject(subscription)).await?;
+    let (record, stored) = state.record::<StartPosition>(&subject(subscription)).await?;
     if stored.as_ref() != Some(position) {
-        state.write_record(note, position).await?;
+        state.write_record(record, position).await?;
         failpoint::hit("start-stored");
     }
     Ok(())

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::messages::context::Context;
-use crate::messages::subscriber::recovery::identity::Destination;
+use crate::messages::subscriber::recovery::identity::DestinationIdentity;
 use crate::messages::subscription::Subscription;
 use crate::replication::source_selection::Provider;
 
@@ -21,7 +21,7 @@ pub struct Assignment {
     /// The provider's latest list.
     pub logs: LogList,
     pub provider: Provider,
-    pub destination: Destination,
+    pub destination: DestinationIdentity,
     /// The subscription's `start` skips the messages up to here.
     pub start: Option<Position>,
     /// The source timestamp up to which earlier logs of the same messages were applied.

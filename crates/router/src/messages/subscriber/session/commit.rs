@@ -1,4 +1,4 @@
-//! Commits what the local stream has, and counts it.
+//! Commits the operations that the destination has stored, and updates the counters, metrics and receipts.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use super::{Committing, Session, end_of};
 use crate::messages::subscriber::error::ApplyError;
 use crate::status::Count;
 
-/// Time between two small commits. Consumers do not wait for a commit, and one for each message would cost the local server
+/// The minimum interval between two small commits. Consumers do not wait for a commit, and one for each message would cost the local server
 /// as much as the messages.
 const COMMIT_LINGER: Duration = Duration::from_millis(10);
 
 impl Session<'_> {
-    /// Has what is written committed, and takes the next answer of the state stream or the local stream. Returns what the
-    /// provider is to be told. Cancel-safe.
+    /// Starts a commit if one is due, and handles the next reply of the state stream or the destination. Returns the head to
+    /// acknowledge to the provider. Cancel-safe.
     pub(super) async fn advance(&mut self, committing: &mut Committing) -> Result<Option<Head>, ApplyError> {
-        let lingers = self.lingers();
+        let linger_until = self.linger_until();
         if committing.is_none()
-            && lingers.is_none()
+            && linger_until.is_none()
             && let Some(commit) = self.applier.commit()
         {
             *committing = Some(self.append(commit));
@@ -51,28 +51,29 @@ impl Session<'_> {
                 }
                 Ok(None)
             }
-            Some(()) = OptionFuture::from(lingers.map(tokio::time::sleep_until)) => Ok(None),
+            Some(()) = OptionFuture::from(linger_until.map(tokio::time::sleep_until)) => Ok(None),
         }
     }
 
     /// Until when the next commit waits for more operations, if it does.
-    fn lingers(&self) -> Option<Instant> {
+    fn linger_until(&self) -> Option<Instant> {
         let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.writer.commits_eagerly();
         Some(self.commit_started_at + COMMIT_LINGER).filter(|until| may_wait && *until > Instant::now())
     }
 
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
         let (state, subject, expected) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
-        let held = Arc::clone(&self.replica);
+        let replica = Arc::clone(&self.replica);
         let summary = self.writer.sink().capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
         Box::pin(
-            async move { state.append_copy(&held.descriptor, &subject, &commit, summary.as_ref(), expected).await },
+            async move { state.append_copy(&replica.descriptor, &subject, &commit, summary.as_ref(), expected).await },
         )
     }
 
-    /// The commit is stored. Returns what the provider is to be told.
+    /// Handles a stored commit. Returns the head to acknowledge to the provider.
     pub(super) fn committed(&mut self) -> Option<Head> {
-        let (before, lost, unclear) = (self.applier.durable(), self.applier.lost(), self.applier.possible_losses());
+        let (before, lost, possible_losses) =
+            (self.applier.durable(), self.applier.lost(), self.applier.possible_losses());
         let head = self.applier.committed()?;
         let after = self.applier.durable();
         if let Some(delta) = self.tracker.committed(&after) {
@@ -92,28 +93,28 @@ impl Session<'_> {
         let bytes = after.total.bytes - before.total.bytes;
         self.subscription.status.progress(Count { messages, bytes });
         self.subscription.status.missing(self.applier.lost().since(lost), self.absence.of(before.next()));
-        self.subscription.status.may_have_lost(self.applier.possible_losses().since(unclear));
+        self.subscription.status.may_have_lost(self.applier.possible_losses().since(possible_losses));
         self.report_end();
         self.subscription.status.active();
         self.record_latency(head.seq);
         Some(head)
     }
 
-    /// Shows how far the log is durably applied.
+    /// Reports how far the log is durably applied.
     pub(super) fn report_end(&self) {
         self.subscription.show_end(self.log, end_of(&self.applier.durable()));
     }
 
-    /// Everything up to this operation is committed.
+    /// Observes the latency of the batches up to this operation, which are committed.
     fn record_latency(&mut self, through: OpSeq) {
         let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos()).unwrap_or(u64::MAX);
-        while let Some(timed) = self.pending.pop_front_if(|timed| timed.seq <= through) {
+        while let Some(batch) = self.pending.pop_front_if(|batch| batch.seq <= through) {
             let metrics = &self.cx.metrics;
-            metrics.apply_seconds.observe(timed.arrived.elapsed().as_secs_f64());
+            metrics.apply_seconds.observe(batch.arrived.elapsed().as_secs_f64());
             // Another cluster's clock may be ahead of ours.
-            let age = Duration::from_nanos(now.saturating_sub(timed.oldest));
+            let age = Duration::from_nanos(now.saturating_sub(batch.oldest));
             metrics.replication_seconds.observe(age.as_secs_f64());
-            if let Some(traced) = timed.traced {
+            if let Some(traced) = batch.traced {
                 self.cx.traces.applied(*traced, self.commit_started_at);
             }
         }

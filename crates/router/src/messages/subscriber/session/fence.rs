@@ -17,7 +17,7 @@ use super::assignment::Opening;
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint;
-use crate::messages::subscriber::recovery::identity::Destination;
+use crate::messages::subscriber::recovery::identity::DestinationIdentity;
 use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::writer::exclusive::Exclusive;
 use crate::messages::subscription::Subscription;
@@ -42,7 +42,7 @@ pub async fn connect(
     cx: &Context,
     subscription: &Subscription,
     log: &LogDescriptor,
-    destination: Destination,
+    destination: DestinationIdentity,
     retry: &mut RetryState,
 ) -> Result<Sink, ApplyError> {
     let mut sink =

@@ -1,4 +1,5 @@
-//! Holds a batch back until the subscriptions that write a part of it have committed it. See [`rhio_core::messages::subscriber::overlap`].
+//! Delays a batch until its primaries have committed it: the [overlapping](rhio_core::messages::subscriber::overlap)
+//! subscriptions that write a part of its messages.
 
 use std::time::Duration;
 
@@ -17,10 +18,10 @@ use crate::messages::subscription::Subscription;
 
 /// How long a batch waits before the subscription reports that. It is less than the stall timeout, which blames the provider.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a primary is looked up again. A reload may replace it, and it may not have opened the log yet.
+/// How often a primary is resolved again. A reload may replace it, and it may not have opened the log yet.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A batch that waits.
+/// The operation that a delayed batch waits for.
 #[derive(Clone, Copy)]
 pub(super) struct Turn {
     seq: OpSeq,
@@ -28,7 +29,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// The applier rejects an operation that does not decode.
+    /// An operation that does not decode counts as the first. The applier rejects it.
     pub fn of(batch: &Batch) -> Self {
         let seq = Operation::read_stored(batch.operation.clone()).map_or(OpSeq(0), |operation| operation.seq());
         Self { seq, deadline: Instant::now() + WAIT_TIMEOUT }
@@ -60,8 +61,8 @@ impl<'a> Primaries<'a> {
     }
 
     /// Waits until all have committed the operation. Cancel-safe.
-    pub async fn committed(&self, Turn { seq, deadline }: Turn) -> Result<(), ApplyError> {
-        let has_passed = |end: &Tail| end.head.is_some_and(|head| head.seq >= seq);
+    pub async fn committed(&self, turn: Turn) -> Result<(), ApplyError> {
+        let has_passed = |end: &Tail| end.head.is_some_and(|head| head.seq >= turn.seq);
         for &filter in &self.filters {
             loop {
                 match self.checkpoint(filter) {
@@ -73,7 +74,7 @@ impl<'a> Primaries<'a> {
                     }
                     None => sleep(LOOKUP_INTERVAL).await,
                 }
-                if Instant::now() >= deadline {
+                if Instant::now() >= turn.deadline {
                     return Err(ApplyError::PrimaryBehind(filter.clone()));
                 }
             }

@@ -18,9 +18,9 @@ pub(super) struct Tracker {
     /// The watermarks below which the destination may already have records, and the one of `start`.
     floors: Vec<Position>,
     start: Option<Position>,
-    /// What earlier sessions have stored in a queue and not committed. A watermark skips these records.
+    /// The records that earlier sessions have stored in a queue and not committed. A watermark skips these records.
     inherited: Ranges,
-    /// The records to be stored of the operation that is being written.
+    /// The current operation's records that the destination is to have.
     writing: Vec<SourceSeq>,
     spans: Spans,
     /// The last operation that was added.
@@ -49,13 +49,13 @@ impl Tracker {
         self.writing = records;
     }
 
-    /// Adds that operation. Once it is committed, the destination has its records except those that were `passed` over.
-    pub fn stage(&mut self, write: &Write, mut passed: Vec<SourceSeq>) {
+    /// Adds that operation. Once it is committed, the destination has its records except the `superseded` ones.
+    pub fn stage(&mut self, write: &Write, mut superseded: Vec<SourceSeq>) {
         let mut stored = std::mem::take(&mut self.writing);
         stored.sort_unstable();
-        passed.sort_unstable();
+        superseded.sort_unstable();
         let (operation, mut needs_audit) = (&write.operation, write.late > 0);
-        let mut stored = stored.iter().filter(|seq| passed.binary_search(seq).is_err()).peekable();
+        let mut stored = stored.iter().filter(|seq| superseded.binary_search(seq).is_err()).peekable();
         let records = operation.records().iter().map(|record| {
             let is_stored =
                 stored.next_if_eq(&&record.position.seq).is_some() || self.inherited.contains(record.position.seq.0);
@@ -70,20 +70,20 @@ impl Tracker {
         self.staged.push_back(Delta { after, head, created: self.created, local: 0, stored: ranges, needs_audit });
     }
 
-    /// What the oldest uncommitted `operations` store.
+    /// The records that the oldest uncommitted `operations` store.
     pub fn summary(&self, operations: usize) -> CommitSummary {
         let stored = self.staged.iter().take(operations).flat_map(|delta| delta.stored.iter()).collect();
         CommitSummary { created: self.created, stored }
     }
 
     /// The uncommitted records that are stored, given that every write up to `through` is acknowledged.
-    pub fn acknowledged(&self, through: SourceSeq, passed: &[SourceSeq]) -> Ranges {
+    pub fn acknowledged(&self, through: SourceSeq, superseded: &[SourceSeq]) -> Ranges {
         let mut stored = self.summary(self.staged.len()).stored.union(&self.inherited);
-        self.writing.iter().filter(|seq| !passed.contains(seq)).for_each(|seq| stored.insert_one(seq.0));
+        self.writing.iter().filter(|seq| !superseded.contains(seq)).for_each(|seq| stored.insert_one(seq.0));
         stored.within(0..through.0.saturating_add(1))
     }
 
-    /// What the commit that led to this cursor has stored.
+    /// Takes the coverage that the commit up to this cursor adds.
     pub fn committed(&mut self, cursor: &Cursor) -> Option<Delta> {
         let is_committed = |delta: &mut Delta| delta.head.is_some_and(|head| head.seq < cursor.next());
         let mut all = self.staged.pop_front_if(is_committed)?;

@@ -1,4 +1,4 @@
-//! How far a subscription is behind, and whether it goes on.
+//! A session's periodic checks: reports the lag, schedules polls of the destination, and detects a stall or a slow replica.
 
 use std::time::Duration;
 
@@ -20,52 +20,56 @@ use crate::status::Lag;
 
 /// How often the watchdog runs.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the local stream is looked at.
+/// How often the destination is polled.
 pub(super) const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the copy of the log is pruned.
+/// How often the log replica is pruned.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a lag is logged.
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// A lag below this is not worth a line.
+/// A lag of up to this many messages is not logged.
 const MIN_LOGGED_LAG: u64 = 10_000;
 
-/// Notices when nothing moves.
+/// The counters that show whether a session makes progress.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Progress {
+    committed_operations: u64,
+    received_bytes: u64,
+    sent_records: u64,
+}
+
 pub(super) struct Watchdog {
     timer: PollTimer,
-    /// The last poll of the local stream was put off.
+    /// The timer's backoff has deferred a poll of the destination.
     is_poll_deferred: bool,
-    moved: (u64, u64, u64),
-    patience: IdleTimeout,
-    /// What a holder has to bring next, and since when.
-    next: OpSeq,
-    fed: Instant,
-    logged: Instant,
-    lag: u64,
-    looked: Instant,
-    pruned: Instant,
-    /// Between two prunings.
-    prune: Duration,
+    progress: Progress,
+    stall: IdleTimeout,
+    /// The operation that a replica has to deliver next, and since when.
+    awaited: OpSeq,
+    awaited_since: Instant,
+    lag_logged_at: Instant,
+    /// The lag at that time, in messages.
+    logged_lag: u64,
+    polled_at: Instant,
+    pruned_at: Instant,
+    prune_interval: Duration,
 }
 
 impl Watchdog {
-    /// Begins when `next` is the first operation that is not committed.
+    /// `next` is the first operation that is not committed.
     pub(super) fn new(cx: &Context, next: OpSeq) -> Self {
         let now = Instant::now();
-        let prune = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
-        let patience = IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT);
-        let timer = PollTimer::new(&cx.client, TICK_INTERVAL);
         Self {
-            timer,
+            timer: PollTimer::new(&cx.client, TICK_INTERVAL),
             is_poll_deferred: false,
-            moved: (0, 0, 0),
-            patience,
-            next,
-            fed: now,
-            logged: now,
-            lag: 0,
-            looked: now,
-            pruned: now,
-            prune,
+            progress: Progress::default(),
+            stall: IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT),
+            awaited: next,
+            awaited_since: now,
+            lag_logged_at: now,
+            logged_lag: 0,
+            polled_at: now,
+            pruned_at: now,
+            prune_interval: failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs),
         }
     }
 
@@ -78,31 +82,31 @@ impl Watchdog {
     pub(super) fn touch(&mut self) {
         if self.timer.is_backed_off() {
             // Nothing was outstanding during the backoff.
-            self.patience.came(Instant::now());
+            self.stall.came(Instant::now());
         }
         self.is_poll_deferred |= self.timer.backoff() > STREAM_POLL_INTERVAL;
         self.timer.touch();
     }
 
-    /// Whether a backoff has put off a poll of the local stream. The caller makes up for it.
+    /// Whether a backoff has deferred a poll of the destination. The caller then polls at once.
     pub(super) fn take_overdue_poll(&mut self) -> bool {
-        let is_overdue = std::mem::take(&mut self.is_poll_deferred) && self.looked.elapsed() > STREAM_POLL_INTERVAL;
+        let is_overdue = std::mem::take(&mut self.is_poll_deferred) && self.polled_at.elapsed() > STREAM_POLL_INTERVAL;
         if is_overdue {
-            self.looked = Instant::now();
+            self.polled_at = Instant::now();
         }
         is_overdue
     }
 
-    /// Whether it is time to look at the local stream; and then, whether the copy of the log is to be pruned too.
-    pub(super) fn take_due_poll(&mut self, is_stored: bool) -> Option<bool> {
+    /// `Some` if a poll of the destination is due, with whether to prune the log replica too.
+    pub(super) fn take_due_poll(&mut self, has_commits: bool) -> Option<bool> {
         // Half of the backoff, so that every tick of a timer that has backed off polls.
-        if self.looked.elapsed() < STREAM_POLL_INTERVAL.min(self.prune).max(self.timer.backoff() / 2) {
+        if self.polled_at.elapsed() < STREAM_POLL_INTERVAL.min(self.prune_interval).max(self.timer.backoff() / 2) {
             return None;
         }
-        self.looked = Instant::now();
-        let is_due = is_stored && self.pruned.elapsed() >= self.timer.maintenance_interval(self.prune);
+        self.polled_at = Instant::now();
+        let is_due = has_commits && self.pruned_at.elapsed() >= self.timer.maintenance_interval(self.prune_interval);
         if is_due {
-            self.pruned = self.looked;
+            self.pruned_at = self.polled_at;
         }
         Some(is_due)
     }
@@ -136,7 +140,7 @@ pub fn lag(
 }
 
 impl Session<'_> {
-    /// A closed log whose end is applied.
+    /// Whether the log is closed and applied to its end.
     pub(super) fn is_complete(&self, state: Option<&LogState>) -> bool {
         let Some(state) = state.filter(|state| state.closed && self.applier.is_idle()) else { return false };
         state.head.is_none_or(|head| self.applier.durable().next() > head.seq)
@@ -158,29 +162,33 @@ impl Session<'_> {
             return Err(ApplyError::Unacknowledged);
         }
         let durable = self.applier.durable();
-        let behind = state.and_then(|state| state.head).is_some_and(|head| head.seq >= durable.next());
-        let moved = (durable.next().0, reader.received(), self.writer.state().sent());
-        if state.is_some() && !behind {
+        let is_behind = state.and_then(|state| state.head).is_some_and(|head| head.seq >= durable.next());
+        let progress = Progress {
+            committed_operations: durable.next().0,
+            received_bytes: reader.received(),
+            sent_records: self.writer.state().sent(),
+        };
+        if state.is_some() && !is_behind {
             self.subscription.status.active();
         }
-        if behind || !self.applier.is_idle() {
+        if is_behind || !self.applier.is_idle() {
             watchdog.timer.touch();
         } else if self.provider.is_replica() || self.guard.as_ref().is_some_and(Guard::is_exclusive) {
             // Advertisements do not wake the session, and rival subscriptions wait for its next check.
             watchdog.timer.cancel_backoff();
         }
-        self.check_holder(watchdog, behind)?;
-        if moved != watchdog.moved || !behind {
-            watchdog.moved = moved;
-            watchdog.patience.came(Instant::now());
-        } else if watchdog.patience.is_over(&self.provider.connection) {
+        self.check_replica(watchdog, is_behind)?;
+        if progress != watchdog.progress || !is_behind {
+            watchdog.progress = progress;
+            watchdog.stall.came(Instant::now());
+        } else if watchdog.stall.is_over(&self.provider.connection) {
             return Err(ApplyError::Stalled);
         }
         let lag = state.map_or(0, |s| s.total.items.saturating_sub(durable.total.items));
-        if watchdog.logged.elapsed() > LAG_LOG_INTERVAL {
-            watchdog.logged = Instant::now();
+        if watchdog.lag_logged_at.elapsed() > LAG_LOG_INTERVAL {
+            watchdog.lag_logged_at = Instant::now();
             if lag > MIN_LOGGED_LAG {
-                let trend = if lag > watchdog.lag { "growing" } else { "shrinking" };
+                let trend = if lag > watchdog.logged_lag { "growing" } else { "shrinking" };
                 info!(
                     parent: self.subscription.status.span(),
                     code = "subscription_lagging",
@@ -189,28 +197,29 @@ impl Session<'_> {
                     "subscription is behind the author; catching up"
                 );
             }
-            watchdog.lag = lag;
+            watchdog.logged_lag = lag;
         }
         Ok(())
     }
 
-    /// Whether a holder is to be left for another one. Only what is committed counts: anybody can say to have more, and send
-    /// bytes that never become an operation.
-    fn check_holder(&mut self, watchdog: &mut Watchdog, behind: bool) -> Result<(), ApplyError> {
-        let Some(turn) = self.provider.idle_timeout() else { return Ok(()) };
+    /// Fails if the provider is a replica that should be left for another. Only commits count as progress: any peer can
+    /// advertise more, and send bytes that never become an operation.
+    fn check_replica(&mut self, watchdog: &mut Watchdog, is_behind: bool) -> Result<(), ApplyError> {
+        let Some(idle_timeout) = self.provider.idle_timeout() else { return Ok(()) };
         let (durable, peer) = (self.applier.durable(), self.provider.peer);
-        let is_fed = durable.next() > watchdog.next;
-        if is_fed {
+        let has_delivered = durable.next() > watchdog.awaited;
+        if has_delivered {
             self.writer.retry.replica_delivered();
         }
-        if is_fed || !replica_may_lag(self.cx, self.provider, self.subscription, self.log, durable.total) {
-            (watchdog.next, watchdog.fed) = (durable.next(), Instant::now());
+        if has_delivered || !replica_may_lag(self.cx, self.provider, self.subscription, self.log, durable.total) {
+            watchdog.awaited = durable.next();
+            watchdog.awaited_since = Instant::now();
         }
-        let waited = watchdog.fed.elapsed();
-        if !behind && waited > turn {
+        let waited = watchdog.awaited_since.elapsed();
+        if !is_behind && waited > idle_timeout {
             return Err(ApplyError::Exhausted(peer));
         }
-        if behind && self.provider.has_others && self.writer.retry.is_replica_overdue(waited) {
+        if is_behind && self.provider.has_others && self.writer.retry.is_replica_overdue(waited) {
             return Err(ApplyError::Slow(peer));
         }
         Ok(())

@@ -10,7 +10,7 @@ use rhio_core::id::Digest;
 use rhio_core::log::record::{CanonicalRecord, RecordParts, SubjectProof};
 use rhio_core::messages::subject_map::SubjectMap;
 
-/// Most keys that are indexed, at about 250 bytes each.
+/// Maximum indexed keys, at about 250 bytes each.
 pub const MAX_KEYS: usize = 100_000;
 
 /// The header blocks that clients write for `delete` and `purge`.

@@ -1,4 +1,4 @@
-//! The layout of a NATS object store, and what in one is obsolete. No IO.
+//! The layout of a NATS object store, and which of its messages are obsolete. No IO.
 //!
 //! An object is its chunks under `$O.<bucket>.C.<nuid>`, followed by its metadata under `$O.<bucket>.M.<name>`. Clients remove
 //! old chunks and old names with purge requests, which leave no message to replicate. So they are derived from the metadata.
@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 
-/// Longest nuid that is accepted. Clients use 22 characters.
+/// The maximum length of a nuid. Clients use 22 characters.
 const MAX_NUID: usize = 64;
 
 /// The bucket of a subject `$O.<bucket>.<kind>.…`.
@@ -25,7 +25,7 @@ pub fn is_chunk(subject: &[u8]) -> bool {
     bucket(subject, "C").is_some()
 }
 
-/// What a metadata message says about chunks.
+/// The chunks that a metadata message refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The subject of its chunks; `None` when it is unreadable or names no valid nuid.
@@ -36,7 +36,7 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// The bucket is taken from the subject: the payload is the author's word, and could name any.
+    /// The bucket is taken from the subject: the author controls the payload, which could name any.
     pub fn read(subject: &[u8], payload: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Fields {

@@ -26,22 +26,22 @@ use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// How often the background task looks for work.
+/// How often the background task checks for due probes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff between failed sweeps.
 const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(60));
 /// How long probes may delay one operation.
 const PROBE_BUDGET: Duration = Duration::from_secs(2);
-/// Most metadata messages that are read at once.
+/// Maximum metadata messages that a sweep reads.
 const MAX_METADATA: usize = 1 << 20;
 
-/// What the writer and the background task share.
+/// The cleanup state, which the writer and the background task share.
 pub struct Store {
     purger: Purger,
     prober: Arc<Prober>,
     status: EntryStatus,
-    /// The life of the author's stream.
-    life: String,
+    /// The source stream's incarnation.
+    incarnation: String,
     /// The last sweep completed, and nothing failed since. Until then the writer purges nothing.
     is_swept: bool,
     uploads: Uploads,
@@ -55,11 +55,17 @@ pub struct Objects {
 
 impl Objects {
     /// Starts the first sweep.
-    pub fn start(purger: Purger, prober: Prober, status: EntryStatus, life: String) -> Self {
-        let store =
-            Store { purger, prober: Arc::new(prober), status, life, is_swept: false, uploads: Uploads::default() };
+    pub fn start(purger: Purger, prober: Prober, status: EntryStatus, incarnation: String) -> Self {
+        let store = Store {
+            purger,
+            prober: Arc::new(prober),
+            status,
+            incarnation,
+            is_swept: false,
+            uploads: Uploads::default(),
+        };
         let store = Arc::new(Mutex::new(store));
-        // Locked before the task runs, so that no write precedes the sweep that makes room for it.
+        // Locked before the task runs, so that no write precedes the sweep that frees space for it.
         let first = Arc::clone(&store).try_lock_owned().ok();
         let task = tokio::spawn(maintain(Arc::clone(&store), first));
         Self { store, _task: AbortOnDropHandle::new(task) }
@@ -110,9 +116,9 @@ impl Store {
     /// Reports a failure, and leaves the rest to the next sweep.
     pub fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
         let failed = |error: &SinkError| {
-            let words =
+            let message =
                 format!("failed to purge the chunks of replaced and deleted objects (replication continues): {error}");
-            self.status.set_cleanup_failure(Some(Diagnostic::new(error.into(), words)));
+            self.status.set_cleanup_failure(Some(Diagnostic::new(error.into(), message)));
             self.is_swept = false;
         };
         outcome.inspect_err(failed).ok()
@@ -140,10 +146,10 @@ impl Store {
         self.uploads = Uploads::default();
         if stored.len() >= MAX_METADATA {
             // Unread metadata may name any chunk.
-            let words = format!(
+            let message = format!(
                 "the object store has over {MAX_METADATA} objects; orphaned chunks from earlier runs are not purged"
             );
-            self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamFailed, words));
+            self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamFailed, message));
             return Ok(());
         }
         let obsolete = obsolete(&stored);
@@ -159,8 +165,9 @@ impl Store {
         let unnamed: Vec<_> = chunks.iter().filter(|subject| !named.contains(subject)).take(MAX_UPLOADS).collect();
         for subject in unnamed {
             let Some(last) = self.purger.last(subject).await?.filter(|last| self.is_authors(last)) else { continue };
-            if let Some((life, position)) = headers::get(&last.headers, headers::SOURCE).and_then(headers::read_source)
-                && life == self.life.as_bytes()
+            if let Some((incarnation, position)) =
+                headers::get(&last.headers, headers::SOURCE).and_then(headers::read_source)
+                && incarnation == self.incarnation.as_bytes()
             {
                 self.uploads.add(subject, LastChunk { position, operation: None }, Instant::now());
             }
@@ -177,7 +184,7 @@ impl Store {
         }
     }
 
-    /// Follows the uploads of an operation that is about to be written; `gap` is the last source message that it lacks.
+    /// Tracks the uploads of an operation that is about to be written; `gap` is the last source message that it lacks.
     /// Returns the indexes of metadata whose chunks were not just uploaded: it may rename or delete an object.
     pub fn track(&mut self, operation: OpSeq, records: &[Outgoing], gap: Option<SourceSeq>) -> BTreeSet<usize> {
         let (mut reusing, now) = (BTreeSet::new(), Instant::now());
@@ -194,12 +201,12 @@ impl Store {
             }
         }
         if let Some(missing) = gap {
-            self.uploads.note_gap(missing, now);
+            self.uploads.record_gap(missing, now);
         }
         reusing
     }
 
-    /// Probes suspect uploads now, because they may hold the room that this operation needs.
+    /// Probes suspect uploads now, because they may occupy the space that this operation needs.
     pub async fn free_space(&mut self, operation: OpSeq) {
         let deadline = Instant::now() + PROBE_BUDGET;
         while let Some(left) = deadline.checked_duration_since(Instant::now())
@@ -239,10 +246,10 @@ impl Store {
             match self.purger.last(chunks).await? {
                 Some(last) => stored.extend(self.former_name(subject, chunks, last.seq).await?),
                 None if metadata.has_content => {
-                    let words = format!(
+                    let message = format!(
                         "object '{subject:.200}' has no chunks in the destination stream; put it again at the source"
                     );
-                    self.status.diagnostic(&Diagnostic::new(ErrorCode::MessagesLost, words));
+                    self.status.diagnostic(&Diagnostic::new(ErrorCode::MessagesLost, message));
                 }
                 None => {}
             }

@@ -1,7 +1,7 @@
-//! Chunks in the destination that no metadata names yet.
+//! Tracks the object chunks in the destination that no metadata names yet.
 //!
 //! They belong to an upload in progress, or to one whose metadata never comes: it was aborted, or the object was overwritten
-//! before its metadata was read. Only the author can tell which, so it is asked for the last chunk again.
+//! before its metadata was read. Only the author can distinguish them, so a probe requests the last chunk from it again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use rhio_net::links::Links;
 use rhio_net::stream;
 use tokio::time::Instant;
 
-/// Delay before the author is asked about an upload that has stopped without a gap in the log.
+/// Delay before the first probe of an upload that has stopped without a gap in the log.
 const IDLE: Duration = Duration::from_secs(30);
 /// The backoff between probes of one upload.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
-/// Most uploads that are tracked. The sweep of the next session finds the others.
+/// Maximum tracked uploads. The sweep of the next session finds the others.
 pub const MAX_UPLOADS: usize = 10_000;
 
 /// The last chunk of an upload.
@@ -66,8 +66,8 @@ impl Uploads {
         self.0.get(subject).is_some_and(|upload| upload.last == last)
     }
 
-    /// The source message with this number is missing.
-    pub fn note_gap(&mut self, missing: SourceSeq, now: Instant) {
+    /// Marks the uploads before a missing source message as suspect.
+    pub fn record_gap(&mut self, missing: SourceSeq, now: Instant) {
         for upload in self.0.values_mut().filter(|upload| !upload.is_suspect && upload.last.position.seq < missing) {
             (upload.is_suspect, upload.due) = (true, now + BACKOFF.min);
         }
@@ -91,7 +91,7 @@ impl Uploads {
     }
 }
 
-/// Asks the author whether its stream still has a chunk. A replica's answer would prove nothing.
+/// Checks whether the author's stream still has a chunk. A replica's response would prove nothing.
 pub struct Prober {
     pub links: Links,
     pub state: Arc<StateStore>,
@@ -103,19 +103,20 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Whether the author says, within the timeout, that the chunk is gone.
+    /// Whether the author reports, within the timeout, that the chunk is gone.
     pub async fn is_gone(&self, subject: &str, chunk: LastChunk, timeout: Duration) -> bool {
         tokio::time::timeout(timeout, self.probe(subject, chunk)).await == Ok(Some(true))
     }
 
-    async fn probe(&self, subject: &str, LastChunk { position, operation }: LastChunk) -> Option<bool> {
+    async fn probe(&self, subject: &str, chunk: LastChunk) -> Option<bool> {
+        let LastChunk { position, operation } = chunk;
         let connection = self.links.get(&self.author)?;
         let next = match operation {
             Some(operation) => operation,
             None => self.operation_of(position).await?,
         };
         let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
-        // The floor keeps the earlier chunks from being sent too.
+        // The watermark keeps the earlier chunks from being sent too.
         let through = Position { seq: SourceSeq(position.seq.0.saturating_sub(1)), time: position.time };
         let want = Want::Messages { floors: vec![Floor { filter: filter.clone(), through }], filter };
         let (mut writer, mut reader) = stream::open(&connection).await.ok()?;
@@ -149,13 +150,13 @@ mod tests {
         let (mut uploads, start) = (Uploads::default(), Instant::now());
         let last = LastChunk { position: Position { seq: SourceSeq(5), time: 1 }, operation: Some(OpSeq(1)) };
         uploads.add("c", last, start);
-        uploads.note_gap(SourceSeq(4), start);
+        uploads.record_gap(SourceSeq(4), start);
         assert_eq!(uploads.next_suspect(OpSeq(2), start), None, "the gap is before its last chunk");
         let probed = |second: &u64| uploads.next_due(start + Duration::from_secs(*second)).is_some();
         assert_eq!((0..40).filter(probed).collect::<Vec<_>>(), [30, 31, 33, 37]);
 
         uploads.add("c", last, start);
-        uploads.note_gap(SourceSeq(6), start);
+        uploads.record_gap(SourceSeq(6), start);
         assert_eq!(uploads.next_suspect(OpSeq(1), start), None, "its operation is not written yet");
         assert_eq!(uploads.next_suspect(OpSeq(2), start), Some(("c".to_owned(), last)));
         assert_eq!(uploads.next_suspect(OpSeq(2), start), None);

@@ -1,4 +1,5 @@
-//! Looks for a log's records among the destination's messages and checkpoints of other origins.
+//! Finds twins: the destination's messages, and other logs' checkpointed records, that equal a record of this log but came
+//! from another origin.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ pub(super) enum Twin {
 /// Another log's checkpoint in the same destination.
 struct OtherLog {
     author: PublicKey,
-    life: String,
+    incarnation: String,
     /// The subjects that were replicated from it.
     filter: Filter,
     local: LocalSeq,
@@ -46,12 +47,13 @@ struct OtherLog {
 /// The twins that one destination may hold for one log.
 pub(super) struct Twins<'a> {
     recovery: &'a Recovery<'a>,
-    life: String,
-    /// The keys of the subscription's rivals, as headers have them.
+    incarnation: String,
+    /// The keys of the other authors that write the same subjects, in header format.
     rivals: Vec<String>,
     logs: Vec<OtherLog>,
+    /// The last records of `logs`, each with its log's index.
     anchors: BTreeMap<Position, (usize, Digest)>,
-    /// Who wrote twins, and which subjects they replicated.
+    /// The writers of twins, and the subjects that each replicated.
     origins: Vec<(Writer, Filter)>,
     index: Index,
     /// The original rhio has delivered some of the author's messages. They have no source position, so they are no twins.
@@ -60,17 +62,14 @@ pub(super) struct Twins<'a> {
 
 impl<'a> Twins<'a> {
     /// Reads the checkpoints of other logs, and scans the destination's headers after sequence `after`.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
-    pub async fn survey(
+    pub async fn scan(
         recovery: &'a Recovery<'a>,
         rivals: &[Arc<Subscription>],
         after: LocalSeq,
     ) -> Result<Self, ApplyError> {
         let mut twins = Self {
             recovery,
-            life: recovery.descriptor.incarnation(),
+            incarnation: recovery.descriptor.incarnation(),
             rivals: rivals.iter().map(|rival| rival.author.to_string()).collect(),
             logs: Vec::new(),
             anchors: BTreeMap::new(),
@@ -103,8 +102,8 @@ impl<'a> Twins<'a> {
         for checkpoint in state.checkpoints(id).await? {
             let Some(log) = checkpoint.descriptor else { continue };
             let Some(filter) = log.filter().and_then(|published| published.intersection(subscribed)) else { continue };
-            let life = log.incarnation();
-            if checkpoint.is_own && life == self.life {
+            let incarnation = log.incarnation();
+            if checkpoint.is_own && incarnation == self.incarnation {
                 continue;
             }
             let Some(last) = format1::last_operation(state, &checkpoint.stored)? else { continue };
@@ -112,7 +111,7 @@ impl<'a> Twins<'a> {
                 self.anchors.insert(record.position, (self.logs.len(), record.digest));
             }
             let (local, committed) = (checkpoint.stored.commit.local, checkpoint.stored.time);
-            self.logs.push(OtherLog { author: log.author, life, filter, local, committed });
+            self.logs.push(OtherLog { author: log.author, incarnation, filter, local, committed });
         }
         Ok(())
     }
@@ -125,7 +124,7 @@ impl<'a> Twins<'a> {
     /// The source position of a message that did not come from the log's own stream. Those that did are found by recovery.
     fn position(&self, message: &Scanned) -> Option<Position> {
         match headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source) {
-            Some((life, position)) => (life != self.life.as_bytes()).then_some(position),
+            Some((incarnation, position)) => (incarnation != self.incarnation.as_bytes()).then_some(position),
             None => original::author(&message.headers).is_none().then(|| message.position()),
         }
     }
@@ -148,9 +147,14 @@ impl<'a> Twins<'a> {
 
     /// A message vouches only for the subjects that its log replicated.
     fn origin_of(&mut self, message: &Scanned) -> usize {
-        let life = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source).map(|(life, _)| life);
+        let incarnation = headers::get(&message.headers, headers::SOURCE)
+            .and_then(headers::read_source)
+            .map(|(incarnation, _)| incarnation);
         let subject = self.source_subject(message);
-        let log = self.logs.iter().find(|log| Some(log.life.as_bytes()) == life && log.filter.matches(&subject));
+        let log = self
+            .logs
+            .iter()
+            .find(|log| Some(log.incarnation.as_bytes()) == incarnation && log.filter.matches(&subject));
         let filter = log.map_or(&self.recovery.subscription.filter, |log| &log.filter).clone();
         self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
     }
@@ -179,9 +183,6 @@ impl<'a> Twins<'a> {
     }
 
     /// Compares the log's next record.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
     pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut Prefix<Twin>) -> Result<(), ApplyError> {
         if let Some((origin, twin)) = self.find(record.position).await?
             && let Some(&(writer, _)) = self.origins.get(origin)
@@ -207,18 +208,15 @@ impl<'a> Twins<'a> {
             .is_ok_and(|twin| twin.digest() == digest))
     }
 
-    /// Whether the destination has not lost what a twin stands for.
+    /// Whether the destination still has the message that a twin stands for.
     async fn is_held(&self, twin: Twin) -> Result<bool, ApplyError> {
         let Twin::Checkpoint(index, _) = twin else { return Ok(true) };
         let Some(log) = self.logs.get(index) else { return Ok(false) };
         let any = Position { seq: rhio_core::id::SourceSeq(u64::MAX), time: u64::MAX };
-        Ok(self.recovery.sink.holds(log.local, &log.life, any, log.committed).await? == Presence::Held)
+        Ok(self.recovery.sink.holds(log.local, &log.incarnation, any, log.committed).await? == Presence::Held)
     }
 
     /// The watermark of each origin.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
     pub async fn floors(&self, prefix: Prefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
         let mut floors = Vec::new();
         for (origin, candidates) in prefix.finish() {
