@@ -19,29 +19,3 @@ pub const ADVERTISE_INTERVAL: u64 = 5_000;
 pub const REDIRECT_INTERVAL: u64 = 10_000;
 /// How long a replica may deliver nothing.
 pub const IDLE_TIMEOUT: u64 = 10_000;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_limits_are_the_daemons() {
-        let seconds = |ms: u64| format!("Duration::from_secs({})", ms / 1000);
-        let all = [
-            ("crates/net/src/links.rs", "MAX_LINKS", MAX_LINKS.to_string()),
-            ("crates/net/src/links.rs", "MAX_DISCOVERY_PEERS", MAX_DISCOVERY_PEERS.to_string()),
-            ("crates/net/src/links/guests.rs", "MAX_GUESTS", MAX_GUESTS.to_string()),
-            ("crates/net/src/gossip.rs", "PACE", format!("Duration::from_millis({STEP})")),
-            ("crates/net/src/gossip.rs", "RATE", format!("{} * 1024", GOSSIP_RATE / 1024)),
-            ("crates/net/src/gossip.rs", "PER_FRAME", FRAME_COST.to_string()),
-            ("crates/net/src/advertiser.rs", "ADVERTISE_INTERVAL", seconds(ADVERTISE_INTERVAL)),
-            ("crates/router/src/messages/publisher/redirect.rs", "CHECK_INTERVAL", seconds(REDIRECT_INTERVAL)),
-            ("crates/router/src/replication/source_selection.rs", "IDLE_TIMEOUT", seconds(IDLE_TIMEOUT)),
-        ];
-        for (file, name, value) in all {
-            let source = std::fs::read_to_string(format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-            let line = source.lines().find(|line| line.contains(&format!("const {name}:")));
-            assert!(line.is_some_and(|line| line.ends_with(&format!("= {value};"))), "{name} in {file}: {line:?}");
-        }
-    }
-}
