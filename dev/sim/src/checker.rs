@@ -1,17 +1,18 @@
-//! What must hold when everything has come to rest.
+//! Checks the guarantees for messages at the end of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_core::id::LogId;
-use rhio_core::peers::grant::SignedGrant;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
 use crate::invariant::{Invariant, Problem};
 use crate::model::history::{id_of, is_replica, operations_of};
+use crate::model::stream::Message;
+use crate::model::writes::StoredCopy;
 use crate::world::World;
 
-/// What is not as it must be. Empty when the run is good.
+/// The violated invariants.
 pub fn problems(world: &World) -> Vec<Problem> {
     let mut problems = world.history.failures.clone();
     for (reader, author, filter) in world.history.subscriptions() {
@@ -30,7 +31,7 @@ fn check_drained(world: &World, problems: &mut Vec<Problem>) {
     if !world.sites[0].state.from(0).flat_map(operations_of).any(|operation| Some(operation.log()) == live) {
         return;
     }
-    let stored: BTreeSet<_> = world.sites[1..].iter().flat_map(|site| site.data.from(0)).map(id_of).collect();
+    let stored: BTreeSet<_> = world.sites[1..].iter().flat_map(|site| site.data.received()).map(id_of).collect();
     // Below a skip only a receipt releases a message, and receipts are not modelled.
     let skipped = world.sites.iter().map(|site| site.skipped().seq.0).max().unwrap_or_default();
     let kept = world.sites[0].data.from(skipped + 1).map(id_of).filter(|id| stored.contains(id));
@@ -39,35 +40,80 @@ fn check_drained(world: &World, problems: &mut Vec<Problem>) {
     );
 }
 
+/// No message may be written twice, even if consumers or rhio have removed the first copy.
+fn check_duplicates(world: &World, reader: NodeId, problems: &mut Vec<Problem>) {
+    let history = &world.history;
+    let writes = &history.writes[reader];
+    let stream = &world.sites[reader].data;
+    let stored: BTreeSet<_> = stream.from(0).map(|message| message.time).collect();
+    let received: BTreeSet<_> = stream.received().iter().map(|message| message.time).collect();
+    let mut latest = BTreeMap::new();
+    for copy in &writes.copies {
+        let Some(first) = latest.insert(copy.id, copy) else { continue };
+        let is_permitted = if stored.contains(&first.time) {
+            false
+        } else if received.contains(&first.time) {
+            writes.may_repeat(first, copy.time)
+        } else {
+            // rhio has deleted the first copy. No worker of a queue has seen that, but a stream's consumers may have.
+            let reorders =
+                |other: &StoredCopy| other.time > first.time && other.id < first.id && was_lost(world, other.id);
+            world.config.destination.capabilities.is_queue
+                || writes.may_repeat(first, copy.time)
+                || writes.copies.iter().any(reorders)
+        };
+        if !is_permitted {
+            let detail = format!("{} receives message {} twice", name(reader), copy.id);
+            problems.push(Invariant::Once.violated(detail));
+        }
+    }
+}
+
+/// Whether a message may have counted as lost, and become available later: the destination's size limit is lifted, or
+/// the source has undone its delete.
+fn was_lost(world: &World, id: usize) -> bool {
+    let published = &world.history.published[id];
+    published.is_optional || published.returned
+}
+
+/// Messages must be in source order. In a queue, that is the order of their first copies.
+fn check_order(world: &World, reader: NodeId, stored: &[usize], problems: &mut Vec<Problem>) {
+    let destination = world.config.destination;
+    let writes = &world.history.writes[reader];
+    let written: Vec<_> = writes.copies.iter().map(|copy| copy.id).collect();
+    let is_final = destination.capabilities.is_queue || destination.options.is_idempotent();
+    let mut seen = BTreeSet::new();
+    let mut last = BTreeMap::new();
+    for &id in if destination.capabilities.is_queue { &written } else { stored } {
+        let published = &world.history.published[id];
+        // A message that was deleted before it was signed can only come late when a restore brings it back.
+        let is_restored = published.returned && world.config.faults.mean_restore > 0;
+        if !seen.insert(id) || is_restored || is_final && was_lost(world, id) {
+            continue;
+        }
+        // Numbers follow the order of publishing, so they must grow within each incarnation of the source stream.
+        let before = last.entry(published.created).or_insert(id);
+        if *before > id && !writes.may_be_late(id) {
+            let detail = format!("{} holds message {id} after message {before}", name(reader));
+            problems.push(Invariant::Ordered.violated(detail));
+        }
+        *before = id.max(*before);
+    }
+}
+
+/// Checks one subscription.
 fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problems: &mut Vec<Problem>) {
     let history = &world.history;
     let (from, to) = (name(author), name(reader));
-    let replicas = world.sites[reader].data.from(0).filter(|m| is_replica(m)).map(id_of);
+    let replicas = world.sites[reader].data.received().into_iter().filter(|m| is_replica(m)).map(id_of);
     let here: Vec<_> = replicas.filter(|id| history.published[*id].site == author).collect();
-    let mut seen = BTreeSet::new();
-    let mut last = BTreeMap::new();
-    for id in &here {
-        let published = &history.published[*id];
-        if !filter.matches(&published.subject) {
-            problems.push(
-                Invariant::Subscribed.violated(format!("{to} holds message {id} of {from}, which it did not ask for")),
-            );
-        }
-        if !seen.insert(*id) {
-            problems.push(Invariant::Once.violated(format!("{to} holds message {id} of {from} twice")));
-        }
-        // Numbers are given in the order of publishing, so they must grow within each life of the author's stream.
-        // A message that was deleted before it was signed can only come late when a restore brings it back.
-        if published.returned && world.config.faults.mean_restore > 0 {
-            continue;
-        }
-        if let Some(before) = last.insert(published.created, *id)
-            && before > *id
-        {
-            problems
-                .push(Invariant::Ordered.violated(format!("{to} holds message {id} of {from} after message {before}")));
-        }
+    for id in here.iter().filter(|id| !filter.matches(&history.published[**id].subject)) {
+        let detail = format!("{to} holds message {id} of {from}, which it did not ask for");
+        problems.push(Invariant::Subscribed.violated(detail));
     }
+    check_duplicates(world, reader, problems);
+    check_order(world, reader, &here, problems);
+    let seen: BTreeSet<_> = here.iter().copied().collect();
     if world.config.replicas.as_ref().is_some_and(|replicas| replicas.author_leaves) {
         check_without_author(world, reader, author, &seen, problems);
         return;
@@ -81,6 +127,9 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
     for (id, published) in history.published.iter().enumerate() {
         let wanted = published.site == author && filter.matches(&published.subject) && !published.is_optional;
         if !wanted || published.returned || seen.contains(&id) || history.removed.contains(&(reader, id)) {
+            continue;
+        }
+        if history.writes[reader].may_lose(id) {
             continue;
         }
         if !published.gone && published.place.0 > world.sites[reader].skipped().seq.0 {
@@ -124,7 +173,7 @@ fn check_without_author(
     let others = world.config.readers(author).into_iter().filter(|other| *other != reader && Some(*other) != liar);
     for other in others.filter(|other| world.config.wanted(*other, author) == whole) {
         let state = world.sites[other].state.from(0).filter(|message| message.subject.starts_with("grant."));
-        let Some(grant) = state.filter_map(|m| SignedGrant::read(m.payload.clone()).ok()).next_back() else {
+        let Some(grant) = state.map(Message::grant).next_back() else {
             continue;
         };
         let covered = covered(world, other, author, |log| grant.statement().terms(grant.by(), log).is_some());

@@ -1,113 +1,12 @@
 //! What a run is made of, drawn from its seed.
 
 use rhio_core::messages::publisher::signer::MAX_CLOSED;
-use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
+use rhio_core::messages::subscriber::write_strategy::{StreamCapabilities, WriteOptions};
 use rhio_core::subject::Filter;
 
-use crate::base::{NodeId, SECOND};
+use crate::base::{MS, NodeId, SECOND};
+use crate::broken::Broken;
 use crate::rng::Rng;
-
-/// A rule of the driver that is broken on purpose, to see that the checker notices. What no driver can break, because
-/// rhio-core's machines keep it by themselves, is for their own tests and fuzz targets: that operations follow each other, and
-/// that a batch is verified before anything changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Broken {
-    /// The subscriber commits an operation whose records are still in flight.
-    CommitBeforeWritten,
-    /// The subscriber acknowledges an operation whose commit is still in flight.
-    AcknowledgeBeforeCommit,
-    /// The subscriber does not scan its stream beyond the last commit.
-    SkipScan,
-    /// The subscriber does not check that its stream still holds what the last commit says.
-    SkipPresence,
-    /// The subscriber keeps to itself what it has from earlier logs.
-    IgnoreFloors,
-    /// The author appends without compare-and-set.
-    NoCompareAndSet,
-    /// The author lets an operation out before the state stream has it.
-    ReleaseEarly,
-    /// The author goes on behind the end that it sees, without asking its readers.
-    SkipRecall,
-    /// The author takes messages again that its log has.
-    SealAgain,
-    /// The author sends what its stream has under a number, without a look whether that is what it has signed.
-    SendAnything,
-    /// The author serves revoked subscribers.
-    ServeAnyone,
-    /// The author does not check that its stream still holds what its log covers.
-    SkipTailRecord,
-    /// Two processes of a subscriber write to its stream at the same time.
-    SkipClaim,
-    /// The subscriber knows its stream's records by their numbers alone, without their times.
-    NumbersOnly,
-    /// The subscriber does not tie a log's cursor to what other logs wrote of the same messages.
-    OneLogOnly,
-    /// The subscriber does not notice that its stream was deleted and created again.
-    SkipCreated,
-    /// The author takes a stream with another `Created` time for a new one.
-    SkipIdentity,
-    /// The author publishes again what came through rhio.
-    Echo,
-    /// The subscriber begins a log before it is done with those that were closed before it.
-    SkipTurn,
-    /// The author of a catalog goes on with it although its end is in doubt.
-    ContinueInDoubt,
-    /// The author of a catalog concludes from an empty listing that everything is gone.
-    TrustEmpty,
-    /// The author of a catalog concludes from a listing that lacks a key that the object is gone.
-    TrustListing,
-    /// The author of a catalog takes absent objects for gone without asking whether the bucket is there at all.
-    SkipWitness,
-    /// A subscriber follows deletes although it is configured to keep objects.
-    FollowAlways,
-    /// A subscriber overwrites an application's object.
-    Overwrite,
-    /// A subscriber's writes do not name what they replace.
-    Unconditional,
-    /// A subscriber does not verify content.
-    Unverified,
-    /// A subscriber counts an object as settled before it is there.
-    SettleEarly,
-    /// A subscriber counts an object as here that the bucket has not confirmed.
-    TrustWrite,
-    /// A subscriber acts upon entries before its copy of the catalog has them.
-    ActBeforeStored,
-    /// A subscriber forgets what is here when a new epoch of the catalog begins.
-    SkipSucceed,
-    /// A subscriber takes an object that this node publishes for the author's, because it has the same content.
-    AdoptOwn,
-    /// The author of a catalog waits with its mark until everything can be read.
-    WaitForUnread,
-    /// The author of a catalog takes what it can't read for gone.
-    UnreadIsGone,
-    /// A subscriber does not look for what is put again with the same content.
-    SkipAgain,
-    /// A subscriber trusts a replica like the author.
-    TrustReplica,
-    /// A replica serves subscribers that the grant does not admit.
-    ForwardToAnyone,
-    /// A replica serves after the grant has expired.
-    ForwardForever,
-    /// The author of a queue signs deliveries in the order in which they come.
-    TrustDeliveryOrder,
-    /// The same, and it acknowledges a message because the log has passed its sequence.
-    AckByPosition,
-    /// A queue's author takes a subscriber's position for proof that it was sent the payloads.
-    TrustPosition,
-    /// A queue's author ignores a subscriber's report of skipped messages.
-    IgnoreSkips,
-    /// The subscriber skips an oversized message of a queue.
-    SkipOversizedInQueue,
-    /// The subscriber takes one acknowledgement for a whole batch, from a stream that may drop messages.
-    PipelineLossy,
-    /// The subscriber skips what its stream had acknowledged before the server failed.
-    TrustLostAcks,
-    /// The subscriber sends more messages before the first one of a session is stored.
-    PipelineFirstWrite,
-    /// The subscriber forgets the losses among the messages that it skips as acknowledged.
-    DropPendingLosses,
-}
 
 /// A node.
 #[derive(Clone, Debug)]
@@ -128,6 +27,8 @@ pub struct Faults {
     pub lost_answer: u64,
     /// When a connection to NATS breaks: one request is left out of the middle of those still carried out.
     pub hole: u64,
+    /// The server declines a fast ingest batch.
+    pub declined_batch: u64,
     /// A process is killed and started again.
     pub mean_kill: u64,
     /// A second process with the same key runs for a while.
@@ -224,11 +125,41 @@ impl Queue {
     }
 }
 
+/// The leader changes of replicated streams. Rates are in thousandths; `mean_*` are mean times between faults, 0 for never.
+#[derive(Clone, Copy, Debug)]
+pub struct Cluster {
+    /// A leader steps down or crashes.
+    pub mean_election: u64,
+    /// A leader is cut off from its followers.
+    pub mean_partition: u64,
+    /// The rate of writes to a destination at which an election starts.
+    pub election_at_write: u64,
+    /// The rate of writes at which a partition starts.
+    pub partition_at_write: u64,
+    /// The rate of partitions in which a successor is elected before the old leader's lease ends.
+    pub staggered: u64,
+}
+
+/// The consumers of a destination queue.
+#[derive(Clone, Copy, Debug)]
+pub struct Workers {
+    /// The longest time until a message is consumed.
+    pub max_delay: u64,
+    /// Messages are consumed in stream order.
+    pub is_ordered: bool,
+}
+
 /// The subscribers' streams. Their limits are lifted when the faults end.
 #[derive(Clone, Copy, Debug)]
 pub struct Destination {
     /// What subscribers know of them.
     pub capabilities: StreamCapabilities,
+    /// The subscriptions' `exclusive`, `deduplicate` and `strict_order`.
+    pub options: WriteOptions,
+    /// The streams have `allow_batched`.
+    pub allows_batches: bool,
+    /// Their consumers, if they are work queues.
+    pub workers: Option<Workers>,
     /// Applications publish to them too.
     pub has_apps: bool,
     /// Subscribers know that from the start.
@@ -250,6 +181,9 @@ impl Destination {
             may_drop: false,
             may_reject: false,
         },
+        options: WriteOptions { exclusive: false, deduplicate: false, strict_order: false },
+        allows_batches: false,
+        workers: None,
         has_apps: true,
         is_known_shared: true,
         max_buffered: None,
@@ -263,7 +197,23 @@ impl Destination {
         let (may_drop, may_reject) = (faults.lost_request > 0, has_apps && max_buffered.is_some());
         let capabilities = StreamCapabilities { may_drop, may_reject, ..Self::SHARED.capabilities };
         let max_payload = rng.chance(400).then(|| rng.between(22, 26) as usize);
-        Self { capabilities, has_apps, is_known_shared: false, max_buffered, max_payload }
+        Self { capabilities, has_apps, is_known_shared: false, max_buffered, max_payload, ..Self::SHARED }
+    }
+
+    /// Draws the write mode, and whether the streams are queues.
+    fn draw_mode(&mut self, rng: &mut Rng) {
+        let mode = rng.below(3);
+        self.options = WriteOptions { exclusive: mode == 1, deduplicate: mode == 2, strict_order: rng.chance(150) };
+        self.allows_batches = rng.chance(500);
+        self.is_known_shared = self.has_apps && rng.chance(500);
+        let max_delay = [MS, 50 * MS, 3 * SECOND][rng.below(3) as usize];
+        self.workers = rng.chance(600).then(|| Workers { max_delay, is_ordered: rng.chance(500) });
+        self.capabilities.is_queue = self.workers.is_some();
+    }
+
+    /// Whether no write can overtake a dropped one.
+    pub fn enforces_order(&self) -> bool {
+        self.allows_batches || self.options.exclusive || self.options.strict_order
     }
 }
 
@@ -292,6 +242,8 @@ pub struct Config {
     pub queue: Option<Queue>,
     /// The streams that subscribers write to.
     pub destination: Destination,
+    /// The leader changes, if the streams are replicated.
+    pub cluster: Option<Cluster>,
     /// The rule that is broken.
     pub broken: Option<Broken>,
 }
@@ -325,6 +277,7 @@ impl Config {
             replicas: None,
             queue: None,
             destination: Destination::SHARED,
+            cluster: None,
             broken: None,
         }
     }
@@ -364,7 +317,11 @@ impl Config {
         // A limit of the model: its checker expects a destination to get back what it loses, and counts every gap in the
         // queue as a false loss. An acknowledged message has no other copy, so neither holds once a stream loses data.
         let faults = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..common.faults.clone() };
-        let destination = Destination::draw(rng, &faults, false);
+        let mut destination = Destination::draw(rng, &faults, false);
+        // A replica serves from its destination, so that must not be a queue.
+        if !has_replicas && rng.chance(500) {
+            destination.draw_mode(rng);
+        }
         let replicas = has_replicas.then(|| Replicas {
             valid_for: 10_000 * SECOND,
             severed: Vec::new(),
@@ -388,27 +345,37 @@ impl Config {
         drawn
     }
 
-    /// The same with more of what it takes to see that its rule is broken, where that is rare.
-    #[must_use]
-    pub fn provoked(mut self) -> Self {
-        if self.broken == Some(Broken::ActBeforeStored)
-            && let Some(buckets) = &mut self.buckets
-        {
-            // An object is here and its entry is not stored; before it comes again the author deletes the object.
-            (buckets.follow, buckets.mean_change) = (true, SECOND / 5);
-            self.faults.lost_request = 150;
-        }
-        if self.broken == Some(Broken::UnreadIsGone)
-            && let Some(buckets) = &mut self.buckets
-        {
-            // A listing must omit the unreadable object, so that the author sends a HEAD for it.
-            (buckets.follow, buckets.left_out, buckets.mean_change) = (true, 200, SECOND / 5);
-        }
-        if self.broken == Some(Broken::PipelineLossy) {
-            // An application's message must take the sequence of a dropped one.
-            (self.faults.lost_request, self.destination.capabilities.may_drop) = (30, false);
-        }
-        self
+    /// Draws a run about fast ingest, `exclusive`, `deduplicate`, `strict_order` and destination queues.
+    pub fn draw_write_modes(rng: &mut Rng) -> Self {
+        let mut drawn = Self::draw(rng);
+        // A queue cannot be published and consumed by workers at once, so messages flow in one direction.
+        drawn.nodes[0].subscriptions.clear();
+        drawn.nodes[1].publishes = None;
+        // These runs are short and write in few bursts, so single writes fail more often.
+        drawn.faults.lost_request *= 3;
+        drawn.faults.lost_answer *= 3;
+        drawn.faults.declined_batch = if rng.chance(200) { rng.between(1, 300) } else { 0 };
+        let has_apps = rng.chance(350);
+        drawn.destination = Destination::draw(rng, &drawn.faults, has_apps);
+        drawn.destination.draw_mode(rng);
+        drawn
+    }
+
+    /// Draws the same on replicated streams, with leader changes and stale leaders.
+    pub fn draw_clusters(rng: &mut Rng) -> Self {
+        let mut drawn = Self::draw_write_modes(rng);
+        let mut some = |low, high| if rng.chance(600) { rng.between(low, high) } else { 0 };
+        drawn.cluster = Some(Cluster {
+            mean_election: some(1, 10) * SECOND,
+            mean_partition: some(4, 20) * SECOND,
+            election_at_write: some(10, 200),
+            partition_at_write: some(5, 50),
+            staggered: some(0, 500),
+        });
+        drawn.destination.capabilities.may_drop = true;
+        // A partition lasts up to 20 s, and other faults must strike during and after it.
+        drawn.active *= 2;
+        drawn
     }
 
     /// Draws a run with forwarding replicas.
@@ -483,6 +450,7 @@ impl Config {
             replicas: None,
             queue: None,
             destination: Destination::SHARED,
+            cluster: None,
             broken: None,
         }
     }
@@ -497,6 +465,92 @@ impl Config {
             (buckets.both, buckets.severed) = (false, (2..count).collect());
         }
         drawn
+    }
+
+    /// Makes the faults more likely that expose a broken rule.
+    #[must_use]
+    pub fn provoking(mut self, rule: Option<Broken>) -> Self {
+        match (rule, &mut self.buckets) {
+            (Some(Broken::ActBeforeStored), Some(buckets)) => {
+                // An object is stored and its entry is not. The author deletes it before the entry is sent again.
+                buckets.follow = true;
+                buckets.mean_change = SECOND / 5;
+                self.faults.lost_request = 150;
+            }
+            (Some(Broken::UnreadIsGone), Some(buckets)) => {
+                // A listing must omit the unreadable object, so that the author sends a HEAD for it.
+                buckets.follow = true;
+                buckets.left_out = 200;
+                buckets.mean_change = SECOND / 5;
+            }
+            (Some(Broken::PipelineLossy), _) => {
+                // An application's message must take the sequence of a dropped one.
+                self.faults.lost_request = 30;
+                self.destination.capabilities.may_drop = true;
+            }
+            (Some(Broken::AllowBatchGaps | Broken::SkipBatch), _) => {
+                // A write in the middle of a burst must be dropped.
+                self.destination.allows_batches = true;
+                self.destination.options = WriteOptions::default();
+                self.destination.capabilities.may_drop = true;
+                self.faults.lost_request = 60;
+            }
+            (Some(Broken::DeleteOldestFirst), _) => {
+                // Writes must reach a re-created stream before the history, and a power cut undo a part of their deletion.
+                self.faults = Faults { mean_recreate: SECOND, mean_cut: SECOND, cut_depth: 15, ..Faults::default() };
+                self.messages = 70;
+            }
+            (Some(Broken::TrustRefilledSequence), _) => {
+                // One power cut must rewind the checkpoint, and another undo that.
+                self.faults =
+                    Faults { mean_cut: 3 * SECOND / 2, cut_depth: 8, mean_remove: SECOND, ..Faults::default() };
+            }
+            (Some(Broken::SkipPastIncarnations), _) => {
+                // The destination must lose messages of a log that the author no longer lists.
+                self.faults =
+                    Faults { mean_cut: SECOND, cut_depth: 15, mean_recreate: 2 * SECOND, ..Faults::default() };
+                self.max_closed = 2;
+            }
+            (Some(Broken::PipelineFirstWrite), _) => {
+                // The first write must be dropped, every checkpoint lost, and an earlier message removed.
+                self.destination = Destination::SHARED;
+                let mean_remove = SECOND / 4;
+                self.faults =
+                    Faults { lost_request: 60, mean_cut: SECOND, cut_depth: 15, mean_remove, ..Faults::default() };
+            }
+            (Some(Broken::DropPendingLosses), _) => {
+                // A rejection must interrupt an operation of which the source has lost a part.
+                self.destination.max_buffered = Some(2);
+                self.destination.capabilities.may_reject = true;
+                self.faults = Faults { mean_remove: SECOND / 5, mean_part: SECOND, ..Faults::default() };
+                self.fetch = 8;
+            }
+            (Some(Broken::IgnoreSkips | Broken::TrustPosition), _) => {
+                // A subscriber must skip messages while a replica serves it.
+                self.destination.max_payload = None;
+                self.faults.mean_part = SECOND;
+            }
+            (Some(Broken::SkipFreshnessCheck), Some(buckets)) => {
+                // One process must be behind the other while a key is deleted and put again.
+                buckets.follow = true;
+                buckets.keys = 2;
+                buckets.mean_change = SECOND / 10;
+                self.faults.mean_twin = SECOND;
+            }
+            (Some(Broken::SkipProbe | Broken::IgnoreLease | Broken::SkipLeaderGate), _) => {
+                // Only a leader change may cause the failure.
+                self.faults = Faults { mean_kill: 2 * SECOND, ..Faults::default() };
+                self.cluster = self.cluster.map(|cluster| Cluster { staggered: 0, ..cluster });
+            }
+            (Some(Broken::SkipQuorum), _) => {
+                // A deposed leader must be behind while its lease lasts.
+                self.faults = Faults::default();
+                self.cluster =
+                    self.cluster.map(|cluster| Cluster { partition_at_write: 100, staggered: 1000, ..cluster });
+            }
+            _ => {}
+        }
+        self
     }
 
     /// Whom a reader asks for an author's bucket.
@@ -552,6 +606,7 @@ impl Faults {
             lost_request: rate(rng, 15),
             lost_answer: rate(rng, 15),
             hole: rate(rng, 500),
+            declined_batch: 0,
             mean_kill: mean(rng, 600, 5, 60),
             mean_twin: mean(rng, 250, 20, 100),
             mean_blip: mean(rng, 400, 5, 60),

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use crate::base::{NodeId, ProcId};
+use crate::broken::Broken;
 use crate::world::{Task, World};
 
 /// A future that a task polls concurrently with its other work.
@@ -58,9 +59,24 @@ impl Cx {
         self.with(|w| w.now)
     }
 
+    /// Whether the run breaks this rule.
+    pub fn breaks(&self, rule: Broken) -> bool {
+        self.with(|w| w.config.broken == Some(rule))
+    }
+
     /// Waits until `ask` returns a value.
     pub async fn until<T>(&self, mut ask: impl FnMut() -> Option<T>) -> T {
         poll_fn(|_| ask().map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// The same for at most `timeout`.
+    pub async fn timeout<T>(&self, timeout: u64, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
+        if let Some(value) = ask() {
+            return Some(value);
+        }
+        let deadline = self.now() + timeout;
+        self.wake_in(timeout);
+        self.until(|| ask().map(Some).or_else(|| (self.now() >= deadline).then_some(None))).await
     }
 
     /// Waits until something happened: an answer, a frame, a timer, or another task's [`Cx::touch`].

@@ -3,8 +3,10 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::base::{MS, NodeId, SECOND, name};
-use crate::model::history::is_replica;
+use crate::model::history::{id_of, is_replica};
+use crate::model::raft::Raft;
 use crate::model::stream::{Forgotten, Message, Stream};
+use crate::model::writes::Incident;
 use crate::nats::Which;
 use crate::world::World;
 
@@ -35,6 +37,11 @@ impl World {
         let mean_revoke = self.config.replicas.as_ref().map_or(0, |replicas| replicas.mean_revoke);
         if mean_revoke > 0 {
             self.strike_later(mean_revoke, Self::strike_revoke);
+        }
+        if let Some(cluster) = self.config.cluster {
+            let kinds: [(u64, Strike); 2] =
+                [(cluster.mean_election, Self::strike_election), (cluster.mean_partition, Self::strike_partition)];
+            kinds.into_iter().filter(|(mean, _)| *mean > 0).for_each(|(mean, strike)| self.strike_later(mean, strike));
         }
         let active = self.config.active;
         self.after(active, Self::heal);
@@ -82,7 +89,8 @@ impl World {
         let delay = if self.rng.chance(500) { self.rng.below(MS) } else { self.rng.below(4 * mean) };
         self.after(delay, |w| {
             let site = if !w.config.destination.has_apps || w.rng.chance(700) { 0 } else { w.random_site() };
-            if w.sites[site].up {
+            let has_leader = w.sites[site].data_raft.leader(w.now).is_some();
+            if w.sites[site].up && has_leader {
                 w.publish(site);
             }
             w.publish_later();
@@ -114,6 +122,22 @@ impl World {
 
     fn random_site(&mut self) -> NodeId {
         self.rng.below(self.sites.len() as u64) as NodeId
+    }
+
+    fn random_stream(&mut self) -> Which {
+        if self.rng.chance(700) { Which::Data } else { Which::State }
+    }
+
+    fn strike_election(&mut self) {
+        let site = self.random_site();
+        let which = self.random_stream();
+        self.change_leader(site, which);
+    }
+
+    fn strike_partition(&mut self) {
+        let site = self.random_site();
+        let which = self.random_stream();
+        self.isolate_leader(site, which);
     }
 
     fn random_proc(&mut self) -> Option<u32> {
@@ -190,10 +214,17 @@ impl World {
         let now = self.now;
         let server = &mut self.sites[site];
         server.up = false;
+        server.data_raft = Raft::Stable;
+        server.state_raft = Raft::Stable;
         server.identity += 1;
         let (data, state) = (server.data.forget(data), server.state.forget(state));
         if !data.is_empty() || !state.is_empty() {
             server.unnoticed = now + 60 * MS;
+        }
+        self.history.writes[site].record(now, Incident::Restarted);
+        self.history.writes[site].record(now, Incident::Interrupted);
+        if !state.is_empty() {
+            self.history.writes[site].record(now, Incident::StateLost);
         }
         for change in state {
             // A commit whose *delete* was forgotten is back, and its operations do not count in the fork check:
@@ -212,11 +243,15 @@ impl World {
     }
 
     fn data_forgotten(&mut self, site: NodeId, changes: Vec<Forgotten>) {
+        if !changes.is_empty() {
+            self.history.writes[site].record(self.now, Incident::Truncated);
+        }
         for change in changes {
             match change {
                 Forgotten::Message(message) => {
                     self.note(|| format!("NATS {} forgets data {}", name(site), message.seq));
                     self.history.data_gone(site, &message, true, &self.sites);
+                    self.history.writes[site].truncated.entry(id_of(&message)).or_insert(self.now);
                 }
                 Forgotten::Delete(message) => self.history.data_back(site, &message),
             }
@@ -257,9 +292,13 @@ impl World {
         }
         self.note(|| format!("the users' stream at {} is deleted and created again", name(site)));
         let old = std::mem::replace(&mut self.sites[site].data, Stream::new(self.now));
-        // Subscribers look once a second.
+        self.sites[site].data_raft = Raft::Stable;
+        self.clients.all.values_mut().filter(|client| client.site == site).for_each(|client| client.batches.clear());
+        self.history.writes[site].copies.clear();
+        self.history.writes[site].record(self.now, Incident::Recreated);
+        // Subscribers poll once a second.
         self.sites[site].unnoticed = self.now + SECOND + SECOND / 10;
-        for message in old.from(0) {
+        for message in old.received() {
             // A reader's stream that is gone is filled again, as after a power cut.
             let forgotten = is_replica(message);
             self.history.data_gone(site, message, forgotten, &self.sites);

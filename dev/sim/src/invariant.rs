@@ -7,7 +7,7 @@ use std::fmt;
 pub enum Invariant {
     /// A subscriber ends up with every message or object version that it should have.
     Delivered,
-    /// No message is stored twice.
+    /// No message is stored twice, except as the guarantees permit for the write mode.
     Once,
     /// Messages are in source order, and no object goes back to an older version.
     Ordered,
@@ -23,6 +23,8 @@ pub enum Invariant {
     ValidFrames,
     /// A checkpoint covers only messages that the destination has stored.
     StoredBeforeCheckpoint,
+    /// A checkpoint moves back only after a stream has lost data.
+    NoFalseRollback,
     /// A subscriber acknowledges only operations that it has committed.
     CheckpointBeforeAck,
     /// A queue releases a message only after a subscriber has stored it.

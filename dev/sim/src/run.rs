@@ -1,9 +1,10 @@
 //! One run, from its seed to its verdict.
 
 use crate::base::SECOND;
+use crate::broken::Broken;
 use crate::bucket;
 use crate::checker;
-use crate::config::{Broken, Config};
+use crate::config::Config;
 use crate::exec::Sim;
 use crate::invariant::Problem;
 use crate::node;
@@ -19,7 +20,7 @@ const REPLICA_TIMEOUT: u64 = 400 * SECOND;
 /// How long it must then stay converged.
 const STABLE_FOR: u64 = 4 * SECOND;
 
-/// What a run is about.
+/// A kind of run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// Messages of streams.
@@ -36,11 +37,15 @@ pub enum Scenario {
     Queues,
     /// Messages for streams that drop, reject or limit them.
     Destinations,
+    /// Fast ingest, `exclusive`, `deduplicate`, `strict_order` and destination queues.
+    WriteModes,
+    /// The same on replicated streams, with leader changes and stale leaders.
+    Clusters,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 9] = [
         Self::Messages,
         Self::Buckets,
         Self::Replicas,
@@ -48,6 +53,8 @@ impl Scenario {
         Self::Restores,
         Self::Queues,
         Self::Destinations,
+        Self::WriteModes,
+        Self::Clusters,
     ];
 
     /// The scenario's name on the command line.
@@ -60,20 +67,43 @@ impl Scenario {
             Self::Restores => "restores",
             Self::Queues => "queues",
             Self::Destinations => "destinations",
+            Self::WriteModes => "write-modes",
+            Self::Clusters => "clusters",
+        }
+    }
+
+    fn draw(self, rng: &mut Rng) -> Config {
+        match self {
+            Self::Messages => Config::draw(rng),
+            Self::Buckets => Config::draw_buckets(rng),
+            Self::Replicas => Config::draw_replicas(rng),
+            Self::ReplicaBuckets => Config::draw_replica_buckets(rng),
+            Self::Restores => Config::draw_restores(rng),
+            Self::Queues => Config::draw_queues(rng),
+            Self::Destinations => Config::draw_destinations(rng),
+            Self::WriteModes => Config::draw_write_modes(rng),
+            Self::Clusters => Config::draw_clusters(rng),
+        }
+    }
+
+    fn timeout(self) -> u64 {
+        match self {
+            Self::Buckets | Self::ReplicaBuckets => BUCKET_TIMEOUT,
+            Self::Replicas => REPLICA_TIMEOUT,
+            _ => TIMEOUT,
         }
     }
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Verdict {
-    /// Everything that is not as it must be.
+    /// The violated invariants.
     pub problems: Vec<Problem>,
     /// The event log, when it was wanted.
     pub trace: Vec<String>,
 }
 
-/// Everything that is not as it must be.
 fn problems(world: &World) -> Vec<Problem> {
     [checker::problems(world), bucket::checker::problems(world)].concat()
 }
@@ -81,16 +111,18 @@ fn problems(world: &World) -> Vec<Problem> {
 /// Runs a seed.
 pub fn run(scenario: Scenario, seed: u64, broken: Option<Broken>, traced: bool) -> Verdict {
     let mut rng = Rng::new(seed);
-    let (drawn, timeout) = match scenario {
-        Scenario::Messages => (Config::draw(&mut rng), TIMEOUT),
-        Scenario::Restores => (Config::draw_restores(&mut rng), TIMEOUT),
-        Scenario::Queues => (Config::draw_queues(&mut rng), TIMEOUT),
-        Scenario::Destinations => (Config::draw_destinations(&mut rng), TIMEOUT),
-        Scenario::Buckets => (Config::draw_buckets(&mut rng), BUCKET_TIMEOUT),
-        Scenario::ReplicaBuckets => (Config::draw_replica_buckets(&mut rng), BUCKET_TIMEOUT),
-        Scenario::Replicas => (Config::draw_replicas(&mut rng), REPLICA_TIMEOUT),
-    };
-    let config = Config { broken, ..drawn }.provoked();
+    let config = Config { broken, ..scenario.draw(&mut rng).provoking(broken) };
+    simulate(config, rng, scenario.timeout(), traced)
+}
+
+/// Runs a seed with the faults that expose a rule, and without breaking it.
+pub fn run_control(scenario: Scenario, seed: u64, rule: Broken) -> Verdict {
+    let mut rng = Rng::new(seed);
+    let config = scenario.draw(&mut rng).provoking(Some(rule));
+    simulate(config, rng, scenario.timeout(), false)
+}
+
+fn simulate(config: Config, rng: Rng, timeout: u64, traced: bool) -> Verdict {
     let end = config.active;
     let mut world = World::new(config, rng, traced);
     world.note_config();

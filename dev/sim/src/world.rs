@@ -15,6 +15,7 @@ use crate::model::consumer::Consumer;
 use crate::model::history::History;
 use crate::model::links::Network;
 use crate::model::objects::ObjectHistory;
+use crate::model::raft::Raft;
 use crate::model::site::Site;
 use crate::model::stream::Stream;
 use crate::rng::Rng;
@@ -75,6 +76,10 @@ impl World {
             data: Stream::new(EPOCH + id as u64),
             consumer: Consumer::default(),
             state: Stream::new(EPOCH),
+            data_raft: Raft::Stable,
+            state_raft: Raft::Stable,
+            terms: [0; 2],
+            claimant: None,
             bucket: Bucket::default(),
         };
         let count = config.nodes.len();
@@ -121,7 +126,8 @@ impl World {
             _ => return false,
         }
         if let Some(((at, _), action)) = self.queue.pop_first() {
-            self.now = at;
+            // `stamp` may have passed it, and timestamps must not repeat.
+            self.now = self.now.max(at);
             action(self);
         }
         true

@@ -1,14 +1,15 @@
-//! What is asked and answered, and the connections that it goes over.
+//! Requests to NATS, their responses, and the state of a connection.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
 use crate::base::{NodeId, ProcId};
 use crate::model::consumer::{Consumer, Delivery};
-use crate::model::stream::Message;
+use crate::model::publish::{Batch, Publish, Reply, ReplyTo};
+use crate::model::stream::{Info, Leadership, Message};
 
-/// No answer: whether the request was carried out is not known.
+/// No response: the request may have been executed or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost;
 
@@ -21,7 +22,7 @@ pub enum Which {
     State,
 }
 
-/// What is asked.
+/// A request.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub enum Request {
@@ -37,17 +38,34 @@ pub enum Request {
         max: usize,
         subject: Option<String>,
     },
+    /// An append to the state stream, if `expected` is absent or the subject's last sequence.
     Append {
-        which: Which,
         subject: String,
-        headers: Vec<(String, String)>,
         payload: Bytes,
         expected: Option<u64>,
     },
+    /// A write to the users' stream. Its replies arrive separately.
+    Publish(Publish),
+    /// The end of the users' stream, once the connection's earlier writes are committed or dropped.
+    Probe,
+    /// `STREAM.INFO`, with the responses of all leaders.
+    Leaders(Which),
     Delete(Which, u64),
     /// Everything in the state stream under a subject, below a number.
     Purge(String, u64),
     Queue(QueueRequest),
+}
+
+impl Request {
+    /// The stream that it addresses.
+    pub fn stream(&self) -> Which {
+        match self {
+            Self::Info(which) | Self::Get(which, _) | Self::Read { which, .. } => *which,
+            Self::Delete(which, _) | Self::Leaders(which) => *which,
+            Self::After(_) | Self::Publish(_) | Self::Probe | Self::Queue(_) => Which::Data,
+            Self::Append { .. } | Self::Purge(..) => Which::State,
+        }
+    }
 }
 
 /// A request about the work queue.
@@ -70,43 +88,43 @@ pub enum QueueRequest {
     Redeliver,
 }
 
-/// What is answered.
+/// A response.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub enum Response {
     Info(Info),
     Messages(Vec<Message>, Info),
+    Leaders(Vec<Leadership>),
     Stored(u64),
-    /// The compare-and-set failed, or the message exceeds a limit.
+    /// The compare-and-set failed.
     Refused,
     Deleted,
     Consumer(Consumer),
     Deliveries(Vec<Delivery>),
 }
 
-/// What a stream says of itself.
-#[derive(Clone, Copy, Debug)]
-pub struct Info {
-    /// When it was created.
-    pub created: u64,
-    /// The first sequence number that is there.
-    pub first: u64,
-    /// The last one that was given.
-    pub last: u64,
-}
-
 pub(crate) type ClientId = u64;
 pub(crate) type RequestId = u64;
 
 /// A connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Client {
-    /// Whose.
+    /// The process that has opened it.
     pub proc: ProcId,
-    /// Where to.
+    /// The site whose NATS it leads to.
     pub site: NodeId,
     pub(crate) pending: VecDeque<(RequestId, Request)>,
     pub(crate) answers: BTreeMap<RequestId, Result<Response, Lost>>,
+    /// Replies to writes, with their arrival times.
+    pub(crate) replies: VecDeque<(u64, ReplyTo, Reply)>,
+    /// When the last of those arrives.
+    pub(crate) replied_at: u64,
+    /// Its open fast ingest batches, by id.
+    pub(crate) batches: BTreeMap<u64, Batch>,
+    /// The messages that it has sent and the stream has not stored.
+    pub(crate) missing: BTreeSet<usize>,
+    /// Until when each stream is known to have a sole leader.
+    pub(crate) lease_ends: [u64; 2],
     /// When the last request that was sent will be carried out.
     pub(crate) busy: u64,
     pub(crate) broken: bool,
@@ -114,7 +132,7 @@ pub struct Client {
     pub(crate) lost: bool,
     /// A message was stored in the users' stream since the process last checked.
     pub(crate) news: bool,
-    /// What this connection alone may write.
+    /// The author whose messages only this connection may write.
     pub(crate) claim: Option<NodeId>,
 }
 

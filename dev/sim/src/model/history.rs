@@ -3,9 +3,10 @@
 //! hold at every moment is checked here as it happens; what must hold in the end, in [`crate::checker`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use rhio_core::codec::Decoder;
-use rhio_core::id::{LogId, OpHash};
+use rhio_core::id::{LogId, OpHash, OpSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
@@ -17,6 +18,7 @@ use crate::config::Config;
 use crate::invariant::{Invariant, Problem};
 use crate::model::site::Site;
 use crate::model::stream::Message;
+use crate::model::writes::{Incident, WriteLog};
 
 /// A message that an app published.
 #[derive(Clone, Debug)]
@@ -56,13 +58,22 @@ pub struct History {
     /// Readers whose state stream has once lost commits. If it was all of them, what came before the first record that
     /// the reader still held counts as had before, and so not as gone.
     pub lost_commits: BTreeSet<NodeId>,
+    /// The writes to each site's stream.
+    pub writes: Vec<WriteLog>,
+    /// The last committed operation on each checkpoint subject.
+    checkpoints: BTreeMap<(NodeId, Rc<str>), OpSeq>,
     /// What must never happen and did.
     pub failures: Vec<Problem>,
 }
 
 /// The number of the message.
 pub fn id_of(message: &Message) -> usize {
-    message.payload.first_chunk::<8>().map_or(usize::MAX, |bytes| u64::from_be_bytes(*bytes) as usize)
+    id_in(&message.payload)
+}
+
+/// The number of the message with this payload.
+pub fn id_in(payload: &[u8]) -> usize {
+    payload.first_chunk::<8>().map_or(usize::MAX, |bytes| u64::from_be_bytes(*bytes) as usize)
 }
 
 /// Whether the message came through rhio.
@@ -87,6 +98,8 @@ impl History {
             operations: BTreeMap::new(),
             removed: BTreeSet::new(),
             lost_commits: BTreeSet::new(),
+            writes: vec![WriteLog::new(config.destination); config.nodes.len()],
+            checkpoints: BTreeMap::new(),
             failures: Vec::new(),
         }
     }
@@ -117,7 +130,9 @@ impl History {
     /// A message was stored in a users' stream.
     pub fn data_stored(&mut self, site: NodeId, message: &Message) {
         let id = id_of(message);
-        if is_replica(message) && self.published[id].site == site {
+        if !is_replica(message) {
+            self.writes[site].record(message.time, Incident::ForeignStored);
+        } else if self.published[id].site == site {
             self.failures.push(Invariant::NoEcho.violated(format!("echo: message {id} came back to {}", name(site))));
         }
     }
@@ -129,6 +144,7 @@ impl History {
             if forgotten {
                 // The reader lost it; whether it can get it again depends on the source.
                 self.published[id].kept_by.remove(&site);
+                self.writes[site].copies.retain(|copy| copy.time != message.time);
             } else {
                 self.removed.insert((site, id));
             }
@@ -146,7 +162,7 @@ impl History {
     pub fn consumed(&mut self, site: NodeId, message: &Message, sites: &[Site]) {
         self.data_gone(site, message, false, sites);
         let id = id_of(message);
-        if self.published[id].kept_by.is_empty() {
+        if self.published[id].kept_by.is_empty() && !self.writes.iter().any(|writes| writes.may_lose(id)) {
             self.fail(
                 Invariant::StoredBeforeRelease,
                 format!("{} acknowledges message {id}, which no subscriber has stored", name(site)),
@@ -174,7 +190,7 @@ impl History {
     fn is_committed(&self, reader: NodeId, id: usize, sites: &[Site]) -> bool {
         let published = &self.published[id];
         let site = &sites[reader];
-        let held = site.data.from(0).any(|message| id_of(message) == id && is_replica(message));
+        let held = site.data.received().into_iter().any(|message| id_of(message) == id && is_replica(message));
         let covers = |op: &Operation| {
             self.logs.get(&op.log()).is_some_and(|(author, _)| {
                 let mut entries = op.records().iter();
@@ -193,6 +209,7 @@ impl History {
                 self.logs.entry(descriptor.id()).or_insert((site, descriptor));
             }
         }
+        self.check_rollback(site, message);
         for operation in operations_of(message) {
             let key = (operation.log(), operation.seq().0);
             let there = self.operations.entry(key).or_default();
@@ -208,6 +225,20 @@ impl History {
             if message.subject.ends_with(&format!(".{}", sites[site].destination_id())) {
                 self.check_commit(site, operation, message.time, sites);
             }
+        }
+    }
+
+    /// A subscriber's checkpoint must advance, unless its site has lost data.
+    fn check_rollback(&mut self, site: NodeId, message: &Message) {
+        let Some(last) = operations_of(message).last() else { return };
+        let author = self.logs.get(&last.log()).map(|(author, _)| *author);
+        if author.is_some_and(|author| self.wanted.contains_key(&(site, author)))
+            && let Some(previous) = self.checkpoints.insert((site, Rc::clone(&message.subject)), last.seq())
+            && last.seq() <= previous
+            && !self.writes[site].may_roll_back()
+        {
+            let detail = format!("{} moves its checkpoint from operation {previous} to {}", name(site), last.seq());
+            self.fail(Invariant::NoFalseRollback, detail);
         }
     }
 
@@ -232,10 +263,19 @@ impl History {
     fn check_commit(&mut self, site: NodeId, operation: &Operation, now: u64, sites: &[Site]) {
         let Some((author, _)) = self.logs.get(&operation.log()) else { return };
         let Some(filter) = self.wanted.get(&(site, *author)) else { return };
+        let ids = operation
+            .records()
+            .iter()
+            .filter_map(|entry| self.places.get(&(*author, entry.position.seq.0, entry.position.time)));
+        for id in ids {
+            if let Some(copy) = self.writes[site].copies.iter_mut().rfind(|copy| copy.id == *id) {
+                copy.checkpointed.get_or_insert(now);
+            }
+        }
         if now <= sites[site].unnoticed {
             return;
         }
-        let held: BTreeSet<_> = sites[site].data.from(0).filter(|m| is_replica(m)).map(id_of).collect();
+        let held: BTreeSet<_> = sites[site].data.received().into_iter().filter(|m| is_replica(m)).map(id_of).collect();
         let skipped = sites[site].skipped().seq;
         for entry in operation.records().iter().filter(|entry| entry.position.seq > skipped) {
             let place = (*author, entry.position.seq.0, entry.position.time);
@@ -243,7 +283,8 @@ impl History {
             let published = &self.published[id];
             let missing =
                 filter.matches(&published.subject) && !held.contains(&id) && !published.gone && !published.returned;
-            if missing && !published.is_optional && !self.removed.contains(&(site, id)) {
+            let is_excused = published.is_optional || self.removed.contains(&(site, id));
+            if missing && !is_excused && !self.writes[site].may_lose(id) {
                 let (seq, site) = (operation.seq(), name(site));
                 self.failures.push(
                     Invariant::StoredBeforeCheckpoint
@@ -277,7 +318,7 @@ pub fn operations_of(message: &Message) -> &[Operation] {
     if !message.subject.starts_with("ops.") {
         return &[];
     }
-    message.operations.get_or_init(|| {
+    message.decoded.operations.get_or_init(|| {
         let Ok(commit) = Commit::decode(message.payload.clone()) else { return Vec::new() };
         commit.operations.into_iter().filter_map(|raw| Operation::read_stored(raw).ok()).collect()
     })

@@ -6,5 +6,8 @@ pub mod consumer;
 pub mod history;
 pub mod links;
 pub mod objects;
+pub mod publish;
+pub mod raft;
 pub mod site;
 pub mod stream;
+pub mod writes;

@@ -3,8 +3,11 @@
 use rhio_core::id::SourceSeq;
 use rhio_core::log::record::Position;
 
+use crate::base::ProcId;
 use crate::model::bucket::Bucket;
+use crate::model::clients::Which;
 use crate::model::consumer::Consumer;
+use crate::model::raft::Raft;
 use crate::model::stream::Stream;
 
 /// The state subject of [`Site::skipped`].
@@ -25,11 +28,51 @@ pub struct Site {
     pub consumer: Consumer,
     /// rhio's own stream.
     pub state: Stream,
+    /// Who leads the users' stream.
+    pub data_raft: Raft,
+    /// Who leads the state stream.
+    pub state_raft: Raft,
+    /// How many leader changes each stream has had.
+    pub terms: [u64; 2],
+    /// The process that last claimed the right to write to the users' stream.
+    pub claimant: Option<ProcId>,
     /// The bucket beside it.
     pub bucket: Bucket,
 }
 
 impl Site {
+    /// One of its streams.
+    pub fn stream(&self, which: Which) -> &Stream {
+        match which {
+            Which::Data => &self.data,
+            Which::State => &self.state,
+        }
+    }
+
+    /// One of its streams, to change it.
+    pub fn stream_mut(&mut self, which: Which) -> &mut Stream {
+        match which {
+            Which::Data => &mut self.data,
+            Which::State => &mut self.state,
+        }
+    }
+
+    /// Who leads a stream.
+    pub fn raft(&self, which: Which) -> &Raft {
+        match which {
+            Which::Data => &self.data_raft,
+            Which::State => &self.state_raft,
+        }
+    }
+
+    /// Who leads a stream, to change that.
+    pub fn raft_mut(&mut self, which: Which) -> &mut Raft {
+        match which {
+            Which::Data => &mut self.data_raft,
+            Which::State => &mut self.state_raft,
+        }
+    }
+
     /// The position up to which its subscriber has skipped what replicas lacked.
     pub fn skipped(&self) -> Position {
         let record =

@@ -1,19 +1,44 @@
-//! A JetStream that can forget.
+//! A JetStream stream that can lose its last changes.
 //!
-//! Modelled: streams with sequence numbers and times, compare-and-set on the last message of a subject, deletes, and an
-//! acknowledgement that is no fsync: [`Stream::forget`] takes back the last changes (appended messages *and* deletes),
-//! as a power cut does, and the sequence numbers are given again.
+//! It has sequences and timestamps, compare-and-set on a subject's last message, deletes and message ids. An
+//! acknowledgement is no fsync: [`Stream::forget`] undoes the last appends and deletes, as a power cut does, and their
+//! sequences are assigned again.
 //!
-//! Not modelled: replicas (one server stands for the cluster; what a leader change does to requests in flight is in
-//! [`crate::nats`]), the duplicate window (rhio sets no `Nats-Msg-Id`), limits by size or age (a run deletes
-//! and expires messages explicitly), and clocks that go back.
+//! Not modelled: limits by size or age (faults delete and expire messages instead), the end of the duplicate window, and
+//! clocks that step back.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use rhio_core::id::OpSeq;
+use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
+use rhio_core::peers::grant::SignedGrant;
+
+/// The header with a message's id, for deduplication.
+pub const MESSAGE_ID: &str = "Nats-Msg-Id";
+
+/// A response to `STREAM.INFO`.
+#[derive(Clone, Copy, Debug)]
+pub struct Info {
+    /// The `Created` time.
+    pub created: u64,
+    /// The first sequence that is stored.
+    pub first: u64,
+    /// The last assigned sequence.
+    pub last: u64,
+    /// `None` if the sender knows no leader.
+    pub leader: Option<Leadership>,
+}
+
+/// What a leader's `STREAM.INFO` shows about its followers.
+#[derive(Clone, Copy, Debug)]
+pub struct Leadership {
+    /// The time since a majority has responded to it.
+    pub silence: u64,
+}
 
 /// A stored message.
 #[derive(Clone, Debug)]
@@ -28,11 +53,29 @@ pub struct Message {
     pub headers: Rc<[(String, String)]>,
     /// Its payload.
     pub payload: Bytes,
-    /// Its decoded operations, cached for all clones, because every scan of a stream needs them.
-    pub operations: Rc<OnceCell<Vec<Operation>>>,
+    /// Its decoded payload, shared by all clones.
+    pub decoded: Rc<Decoded>,
+}
+
+/// A cache for the payload of a state message, because every scan would decode and verify it again.
+#[derive(Debug, Default)]
+pub struct Decoded {
+    /// The operations of a commit.
+    pub operations: OnceCell<Vec<Operation>>,
+    /// Their verified omissions.
+    pub omissions: OnceCell<Vec<(OpSeq, SignedOmission)>>,
+    grant: OnceCell<SignedGrant>,
 }
 
 impl Message {
+    /// The forwarding grant that it holds.
+    ///
+    /// # Panics
+    /// If it holds none.
+    pub fn grant(&self) -> &SignedGrant {
+        self.decoded.grant.get_or_init(|| SignedGrant::read(self.payload.clone()).expect("a verified grant"))
+    }
+
     /// The first value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.as_str())
@@ -71,6 +114,10 @@ pub struct Stream {
     /// The id under which its author has last published it.
     pub published_as: Option<u64>,
     messages: BTreeMap<u64, Message>,
+    /// The messages that workers have removed. Only the checker knows them.
+    consumed: BTreeMap<u64, Message>,
+    /// The sequence of each message id. Ids outlive their messages until a restart.
+    ids: BTreeMap<String, u64>,
     last: u64,
     /// The greatest number that it ever gave.
     peak: u64,
@@ -86,11 +133,30 @@ impl Stream {
             life: created,
             published_as: None,
             messages: BTreeMap::new(),
+            consumed: BTreeMap::new(),
+            ids: BTreeMap::new(),
             last: 0,
             peak: 0,
             again: BTreeSet::new(),
             changes: Vec::new(),
         }
+    }
+
+    /// Its info, as sent by `leader`.
+    pub fn info(&self, leader: Option<Leadership>) -> Info {
+        Info { created: self.created, first: self.first(), last: self.last, leader }
+    }
+
+    /// The messages that are stored or consumed, in stream order.
+    pub fn received(&self) -> Vec<&Message> {
+        let mut all: Vec<_> = self.consumed.values().chain(self.messages.values()).collect();
+        all.sort_by_key(|message| message.seq);
+        all
+    }
+
+    /// The sequence of the message that was stored with this id.
+    pub fn seq_of_id(&self, id: &str) -> Option<u64> {
+        self.ids.get(id).copied()
     }
 
     /// The last sequence number that it gave.
@@ -141,8 +207,9 @@ impl Stream {
         }
         self.peak = self.peak.max(self.last);
         let (subject, headers) = (subject.into(), headers.into());
-        let message = Message { seq: self.last, time: now, subject, headers, payload, operations: Rc::default() };
+        let message = Message { seq: self.last, time: now, subject, headers, payload, decoded: Rc::default() };
         self.messages.insert(self.last, message.clone());
+        self.ids.extend(message.header(MESSAGE_ID).map(|id| (id.to_owned(), message.seq)));
         self.changes.push(Change::Appended(self.last));
         Ok(message)
     }
@@ -151,6 +218,14 @@ impl Stream {
     pub fn delete(&mut self, seq: u64) -> Option<Message> {
         let message = self.messages.remove(&seq)?;
         self.changes.push(Change::Deleted(message.clone()));
+        Some(message)
+    }
+
+    /// Removes the first message from `seq` on, as a worker's acknowledgement does.
+    pub fn consume(&mut self, seq: u64) -> Option<Message> {
+        let seq = self.from(seq).next()?.seq;
+        let message = self.delete(seq)?;
+        self.consumed.insert(seq, message.clone());
         Some(message)
     }
 
@@ -165,7 +240,7 @@ impl Stream {
         gone
     }
 
-    /// Takes back the last `count` changes, the latest first.
+    /// Restarts without the last `count` changes. The ids are rebuilt from the stored messages.
     pub fn forget(&mut self, count: usize) -> Vec<Forgotten> {
         let mut forgotten = Vec::new();
         for _ in 0..count {
@@ -181,11 +256,14 @@ impl Stream {
                 }
             }
         }
+        let id = |message: &Message| Some((message.header(MESSAGE_ID)?.to_owned(), message.seq));
+        self.ids = self.messages.values().filter_map(id).collect();
         forgotten
     }
 
     /// A message is there again.
     fn restore(&mut self, message: Message, forgotten: &mut Vec<Forgotten>) {
+        self.consumed.remove(&message.seq);
         self.messages.insert(message.seq, message.clone());
         forgotten.push(Forgotten::Delete(message));
     }

@@ -1,11 +1,11 @@
 //! The server's side of a work queue. Single deliveries and acknowledgements get lost.
 
 use crate::base::{NodeId, name};
-use crate::model::clients::{Info, QueueRequest, Response};
+use crate::model::clients::{QueueRequest, Response};
 use crate::world::World;
 
 impl World {
-    pub(super) fn carry_out_on_queue(&mut self, site: NodeId, request: QueueRequest) -> Response {
+    pub(super) fn execute_on_queue(&mut self, site: NodeId, request: QueueRequest) -> Response {
         let queue = self.config.queue.clone().expect("a run with a queue");
         let server = &mut self.sites[site];
         match request {
@@ -24,8 +24,7 @@ impl World {
             QueueRequest::Read { from, max } => {
                 let data = &server.data;
                 let messages = data.from(from).filter(|message| queue.matches(&message.subject)).take(max);
-                let info = Info { created: data.created, first: data.first(), last: data.last() };
-                return Response::Messages(messages.cloned().collect(), info);
+                return Response::Messages(messages.cloned().collect(), data.info(server.data_raft.leader(self.now)));
             }
             QueueRequest::Ack(_) if self.faulty && self.rng.chance(queue.lost_ack) => {}
             QueueRequest::Ack(seq) => {

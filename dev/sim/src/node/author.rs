@@ -22,7 +22,7 @@ use super::shared::{End, Memory, OwnLog, Shared};
 use super::store::{bounds, logs_of, ops_subject, position, record_of, source};
 use super::{grant, serve};
 use crate::base::{MS, SECOND};
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::model::history::id_of;
 use crate::model::stream::Message;
@@ -131,7 +131,7 @@ fn take(cx: &Cx, ingest: &mut Ingest<u64>, message: &Message, ack: Option<u64>) 
 /// The request that makes an operation durable.
 fn append(subject: &str, operation: &Operation, expected: Option<u64>) -> Request {
     let payload = Commit::own(operation.raw().clone()).encode();
-    Request::Append { which: Which::State, subject: subject.to_owned(), headers: vec![], payload, expected }
+    Request::Append { subject: subject.to_owned(), payload, expected }
 }
 
 /// Gives an operation to readers before it is durable, which is wrong.

@@ -13,6 +13,7 @@ use super::recover::Users;
 use super::shared::{OwnLog, Shared};
 use super::store::{Stored, ops_subject, source};
 use crate::base::MS;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::nats::{Info, Lost, Nats, Which};
 
@@ -20,7 +21,7 @@ pub async fn keep(cx: Cx, filter: Filter, shared: Rc<RefCell<Shared>>) {
     loop {
         let (nats, generation) = (shared.borrow().nats.clone(), shared.borrow().generation);
         if let Some(nats) = nats
-            && let Ok(logs) = terms(&nats, &shared).await
+            && let Ok(logs) = terms(&cx, &nats, &shared).await
             && shared.borrow().generation == generation
         {
             // From here on nothing can change until it is signed.
@@ -43,12 +44,15 @@ pub async fn keep(cx: Cx, filter: Filter, shared: Rc<RefCell<Shared>>) {
     }
 }
 
-async fn terms(nats: &Nats, shared: &Rc<RefCell<Shared>>) -> Result<Vec<LogTerms>, Lost> {
+async fn terms(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>) -> Result<Vec<LogTerms>, Lost> {
     let info = nats.info(Which::Data).await?;
     let logs: Vec<_> = shared.borrow().logs.values().cloned().collect();
     let mut all = Vec::new();
     for log in logs {
-        let trimmed = trimmed(nats, info, &log).await?;
+        let mut trimmed = trimmed(nats, info, &log).await?;
+        if cx.breaks(Broken::OmitTruncatedRange) {
+            trimmed.to = SourceSeq(u64::MAX);
+        }
         let closed = log.closed.then_some(log.tail.head);
         all.push(LogTerms { epoch: log.descriptor.epoch, created: source(&log.descriptor).created, closed, trimmed });
     }

@@ -8,7 +8,7 @@ use rhio_core::messages::identity::destination::DestinationEvidence;
 use rhio_core::messages::identity::source::{Listing, SourceEvidence, precedes};
 
 use super::store::{Stored, StoredLog, logs_of, source};
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::model::history::is_replica;
 use crate::model::site::alias_subject;

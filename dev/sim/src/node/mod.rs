@@ -3,7 +3,6 @@
 //! the daemon must keep as well; each stands where it is kept.
 
 mod author;
-mod copies;
 mod grant;
 mod identity;
 mod objects;
@@ -17,7 +16,6 @@ mod serve;
 mod shared;
 mod store;
 mod subscriber;
-mod writer;
 
 use std::rc::Rc;
 

@@ -17,7 +17,7 @@ use super::recall::{AskedReader, HELD};
 use super::shared::{End, Memory, Shared};
 use super::store::{Stored, StoredLog, descriptor_subject, logs_of, ops_subject, server_subject, source};
 use crate::base::MS;
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats, Request, Which};
 
@@ -199,6 +199,10 @@ impl SourceEnd for Users<'_> {
             return Ok(SourceSeq(u64::MAX));
         }
         Ok(SourceSeq(self.nats.info(Which::Data).await?.last))
+    }
+
+    async fn confirmed_last(&self) -> Result<SourceSeq, Lost> {
+        self.nats.confirmed_last().await.map(SourceSeq)
     }
 
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, Lost> {

@@ -18,7 +18,7 @@ use rhio_core::wire::{Frame, LogState, Pull, Want};
 use super::sending::{Operations, Over, head, leave, open, operations, receive_acks, send};
 use super::store::{Stored, copy_subject, grant_subject, position_of, source};
 use crate::base::{MS, NodeId};
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::model::stream::Message;
 use crate::nats::{Lost, Nats, Request, Which};
@@ -30,8 +30,7 @@ const POLL_INTERVAL: u64 = 200 * MS;
 /// The author's newest forwarding grant that this node has stored.
 pub async fn grant(nats: &Nats, author: PublicKey) -> Result<Option<SignedGrant>, Lost> {
     let kept = nats.state(Some(grant_subject(author))).await?;
-    let read = |message: &Message| SignedGrant::read(message.payload.clone()).expect("a grant that was read before");
-    Ok(kept.iter().map(read).max_by_key(|grant| grant.statement().version))
+    Ok(kept.iter().map(Message::grant).max_by_key(|grant| grant.statement().version).cloned())
 }
 
 fn admits(cx: &Cx, grant: &SignedGrant, reader: NodeId) -> bool {
@@ -104,16 +103,18 @@ async fn stored(nats: &Nats, descriptor: &LogDescriptor) -> Result<Vec<Message>,
 /// What their author has left out of operations.
 type Omissions = BTreeMap<OpSeq, SignedOmission>;
 
+fn omissions_of(message: &Message) -> &[(OpSeq, SignedOmission)] {
+    message.decoded.omissions.get_or_init(|| {
+        let Stored { commit, operations, .. } = Stored::read(message);
+        let read = |index| commit.omission(index).and_then(|raw| SignedOmission::read(raw.clone()).ok());
+        operations.iter().enumerate().filter_map(|(index, operation)| Some((operation.seq(), read(index)?))).collect()
+    })
+}
+
 /// The operations in it.
 async fn copy(nats: &Nats, descriptor: &LogDescriptor) -> Result<(Operations, Omissions), Lost> {
     let stored = stored(nats, descriptor).await?;
-    let mut omissions = Omissions::new();
-    for stored in stored.iter().map(Stored::read) {
-        for (index, operation) in stored.operations.iter().enumerate() {
-            let omission = stored.commit.omission(index).and_then(|raw| SignedOmission::read(raw.clone()).ok());
-            omissions.extend(omission.map(|omission| (operation.seq(), omission)));
-        }
-    }
+    let omissions = stored.iter().flat_map(omissions_of).cloned().collect();
     Ok((operations(&stored), omissions))
 }
 

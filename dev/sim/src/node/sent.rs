@@ -12,7 +12,7 @@ use rhio_core::messages::queue::{Acknowledged, LogOffset};
 use rhio_core::messages::select::Selected;
 
 use crate::base::NodeId;
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats};
 

@@ -21,7 +21,7 @@ use super::sent::SentStore;
 use super::shared::{OwnLog, Shared};
 use super::store::{Stored, ops_subject, record_of, source};
 use crate::base::NodeId;
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::nats::{Nats, Request, Response, Which};
 use crate::network::{Closed, Connection, Wire};

@@ -7,6 +7,8 @@
 //! | `ops.<author>.<log>.copy` | a subscriber's copy of a catalog |
 //! | `settled.<log>` | which entries of a catalog are settled |
 //! | `log.<author>.<log>` | the log's descriptor |
+//! | `intents.<created>` | the uncommitted writes to an exclusive stream |
+//! | `rejected.<incarnation>.<created>` | where a destination queue last rejected a write |
 //! | `drained` | the sequence and time below which a queue's messages were acknowledged |
 //! | `grant.<author>` | forwarding grants; the newest counts |
 //! | `server.<log>` | which run of the NATS server the author of the log knew when it last made sure of its end, and where |
@@ -24,9 +26,8 @@ use rhio_core::messages::publisher::ingest::recovery::Bounds;
 use rhio_core::messages::subscriber::applier::{Cursor, Outgoing};
 use rhio_core::messages::subscriber::resume::Committed;
 
-use crate::model::clients::Info;
 use crate::model::history::operations_of;
-use crate::model::stream::Message;
+use crate::model::stream::{Info, Message};
 
 pub fn ops_subject(author: PublicKey, log: LogId) -> String {
     format!("ops.{author}.{log}")
@@ -157,11 +158,10 @@ pub fn source(descriptor: &LogDescriptor) -> &Source {
 /// The mark names the *life of the author's stream*, not the log: what was written under one log, and never committed,
 /// must be known again under the next one. And it holds the time besides the sequence number, because after a power cut
 /// the author's stream gives the same numbers to other messages.
-pub fn headers_of(descriptor: &LogDescriptor, operation: &Operation, record: &Outgoing) -> Vec<(String, String)> {
+pub fn headers_of(descriptor: &LogDescriptor, record: &Outgoing) -> Vec<(String, String)> {
     let Position { seq, time } = record.position;
     vec![
         (headers::PUBLIC_KEY.to_owned(), descriptor.author.to_string()),
-        (headers::OPERATION.to_owned(), format!("{}/{}", operation.hash().mark(), record.index)),
         (headers::SOURCE.to_owned(), format!("{}/{seq}/{time}", descriptor.incarnation())),
     ]
 }

@@ -8,7 +8,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::objects::publisher::resume::Commits;
 
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::nats::{Lost, Nats};
 use crate::node::store::{Stored, descriptor_subject};
 

@@ -13,8 +13,8 @@ use rhio_core::objects::writer::bucket::{
     BucketCapabilities, Check, Evidence, Existing, Observations, Origin, PutAction, WriteAttempts,
 };
 
+use crate::broken::Broken;
 use crate::bucket::client::{self, Failed};
-use crate::config::Broken;
 use crate::exec::Cx;
 use crate::model::bucket::{Condition, Object, Version};
 use crate::network::Connection;
@@ -74,7 +74,11 @@ impl Fetcher {
         });
         let last = last.and_then(|payload| Commit::decode(payload).expect("a commit").operations.pop());
         let stored = last.map_or(0, |raw| Operation::read_stored(raw).expect("an operation").after().items);
-        if stored > received { Err(Failed::Conflict) } else { Ok(()) }
+        if stored > received && self.broken != Some(Broken::SkipFreshnessCheck) {
+            Err(Failed::Conflict)
+        } else {
+            Ok(())
+        }
     }
 
     /// Does a task. `here` is the key of another object of ours that has the same content.

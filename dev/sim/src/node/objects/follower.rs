@@ -17,11 +17,11 @@ use super::commits::{CatalogCommit, Unappended};
 use super::fetcher::Fetcher;
 use super::held::{Copied, Unread, load, rule};
 use crate::base::{MS, NodeId, SECOND};
+use crate::broken::Broken;
 use crate::bucket::client::Failed;
-use crate::config::Broken;
 use crate::exec::{Cx, Job, ended};
 use crate::invariant::Invariant;
-use crate::nats::{Lost, Nats, Request, Response, Ticket, Which};
+use crate::nats::{Lost, Nats, Request, Response, Ticket};
 use crate::network::{Closed, Connection, SILENCE, Wire};
 use crate::node::store::{catalog_copy_subject, descriptor_subject, settled_subject};
 
@@ -250,7 +250,7 @@ impl FollowRun {
 
     fn append(&self, subject: String, payload: Bytes, expected: u64) -> Ticket {
         let expected = (self.broken != Some(Broken::NoCompareAndSet)).then_some(expected);
-        self.nats.send(Request::Append { which: Which::State, subject, headers: vec![], payload, expected })
+        self.nats.send(Request::Append { subject, payload, expected })
     }
 
     /// The copy has what was being stored.

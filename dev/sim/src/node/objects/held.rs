@@ -9,7 +9,7 @@ use rhio_core::objects::subscriber::transfer_plan::Deletes;
 
 use super::commits::CommitReader;
 use crate::base::MS;
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::invariant::Invariant;
 use crate::nats::{Lost, Nats};

@@ -10,8 +10,8 @@ use rhio_core::objects::publisher::resume::Resumed;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 
 use crate::base::MS;
+use crate::broken::Broken;
 use crate::bucket::client;
-use crate::config::Broken;
 use crate::exec::{Cx, Job};
 use crate::model::bucket::Object;
 

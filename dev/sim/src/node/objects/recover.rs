@@ -7,7 +7,7 @@ use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, re
 use super::BUCKET;
 use super::commits::CommitReader;
 use crate::base::MS;
-use crate::config::Broken;
+use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats};
 use crate::node::store::{catalogs_of, descriptor_subject, ops_subject, server_subject};

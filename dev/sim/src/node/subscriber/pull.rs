@@ -1,0 +1,373 @@
+//! Replicates one log: passes the provider's batches through rhio-core's applier and stream writer, and stores checkpoints.
+
+use std::slice;
+use std::time::Duration;
+
+use rhio_core::id::{LocalSeq, LogId};
+use rhio_core::log::operation::Head;
+use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::applier::{Applier, LossBounds, PartialOperations, Violation, Write};
+use rhio_core::messages::subscriber::intent::Stored;
+use rhio_core::messages::subscriber::resume::{self, Copies, ResumePoint};
+use rhio_core::messages::subscriber::write_strategy::{Oversized, SessionEnd};
+use rhio_core::messages::subscriber::writer::{Destination, WriteError, WriteHistory, Writer, WriterConfig};
+use rhio_core::peers::grant::RetainedRange;
+use rhio_core::sources::providers::Gap;
+use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
+
+use super::error::SessionError;
+use super::recovery::Recovery;
+use super::rejections;
+use super::session::{Acknowledged, RejectedRange, Session};
+use super::sink::Sink;
+use crate::base::MS;
+use crate::broken::Broken;
+use crate::exec::{Job, ended};
+use crate::invariant::Invariant;
+use crate::model::publish::Rejection;
+use crate::model::site::SKIPPED;
+use crate::nats::{Lost, Request, Which};
+use crate::network::{Connection, Wire};
+use crate::node::store::{descriptor_subject, source};
+
+/// How long an oversized message blocks the rest.
+const OVERSIZE_GRACE_MS: u64 = 1_000;
+/// How long a pipelined record may wait for its ack. The daemon's timeout would take up most of a run.
+const ACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long an interrupted session may take to complete and checkpoint its writes.
+const FLUSH_TIMEOUT: u64 = 800 * MS;
+
+/// The log that is being replicated.
+pub struct Pull<'a> {
+    pub id: LogId,
+    pub applier: Applier,
+    session: Session<'a>,
+    wire: Wire,
+    writer: Writer,
+    history: WriteHistory,
+    sink: Sink<'a>,
+    /// The uncommitted messages that earlier sessions' intents show as stored.
+    stored: Stored,
+    /// The sequence of the last checkpoint in the state stream.
+    state_seq: u64,
+    committing: Option<Job<Result<Option<u64>, Lost>>>,
+    /// The last accepted operation, and its last record.
+    accepted: Option<(Head, Position)>,
+    is_from_queue: bool,
+    is_from_replica: bool,
+    /// The provider may send false frames.
+    is_from_liar: bool,
+    /// What the provider lacks. The session ends once everything before it is committed.
+    lacking: Option<Gap>,
+}
+
+/// Whether subscriptions have `missing: skip`.
+fn skips_missing(session: &Session<'_>) -> bool {
+    session.cx.with(|w| w.config.queue.as_ref().is_some_and(|queue| queue.skips_missing))
+}
+
+/// Finds where to resume, and returns the applier with the checkpoint's state sequence.
+async fn recover(recovery: &Recovery<'_>, end: LocalSeq) -> Result<(Applier, u64), SessionError> {
+    let Recovery { session, log, .. } = *recovery;
+    let ResumePoint { mut cursor, state_seq, mut found, mut floors, bygone } =
+        resume::load(recovery, &[], recovery, log, false).await?;
+    if bygone > 0 {
+        session.cx.note(|| format!("has lost up to {bygone} records of earlier incarnations of the source"));
+    }
+    if session.breaks(Broken::OneLogOnly) {
+        cursor.local = recovery.last(log).await?.map_or(LocalSeq(0), |commit| commit.cursor.local);
+    }
+    if session.breaks(Broken::IgnoreFloors) {
+        floors.clear();
+    }
+    if session.destination.options.is_idempotent() {
+        found = found.without_deletes();
+    }
+    let filter = &source(log).filter;
+    let acknowledged = session.acknowledged(log.id(), end);
+    floors.extend(acknowledged.as_ref().map(|kept| Floor { filter: filter.clone(), through: kept.through }));
+    // A conflict means that it is stored already.
+    session.nats.put(&descriptor_subject(log.author, log.id()), log.encode(), Some(0)).await?;
+    session.cx.note(|| format!("pulls {:?} from {:?}, found {found:?}, floors {floors:?}", log.id(), cursor.next()));
+    let losses = acknowledged.filter(|_| !session.breaks(Broken::DropPendingLosses)).map(|kept| kept.losses);
+    let applier = Applier::new((log.author, log.id(), filter.clone()), session.filter.clone(), floors, cursor, found);
+    Ok((applier.with_pending_losses(losses.unwrap_or_default()), state_seq))
+}
+
+impl<'a> Pull<'a> {
+    /// Recovers a log's checkpoint, and pulls from there. `None` if the log is closed and complete. `conceded` is set if the
+    /// provider is a replica.
+    pub async fn start(
+        session: Session<'a>,
+        conn: &Connection,
+        state: &LogState,
+        conceded: Option<LossBounds>,
+        pieces: PartialOperations,
+    ) -> Result<Option<Self>, SessionError> {
+        let Session { cx, nats, destination, .. } = session;
+        let log = &state.descriptor;
+        rejections::flush(&session).await;
+        let info = nats.info(Which::Data).await?;
+        if info.created != session.created && !session.breaks(Broken::SkipCreated) {
+            return Err(WriteError::Changed.into());
+        }
+        let end = LocalSeq(info.last);
+        let sink = Sink::new(session, log.clone(), end);
+        let stored = if destination.options.exclusive { sink.open_intents().await? } else { Stored::default() };
+        let recovery = Recovery { session, log, has_intents: !stored.is_empty() };
+        if state.closed && resume::is_done(state, &resume::end(&recovery, &[], &recovery, log).await?) {
+            return Ok(None);
+        }
+        let (mut applier, state_seq) = recover(&recovery, end).await?;
+        let cursor = applier.durable();
+        sink.committed(cursor.through.seq);
+        if let Some(conceded) = conceded {
+            if state.head.is_none_or(|head| head.seq < cursor.next()) {
+                return Err(SessionError::Exhausted);
+            }
+            let trimmed = if skips_missing(&session) { RetainedRange::ALL } else { conceded.trimmed };
+            applier = applier.with_replica_provider(LossBounds { trimmed, ..conceded });
+        }
+        let wire = conn.open();
+        wire.send(&Frame::Pull(applier.pull()));
+        // A queue's author may have missed the last acknowledgement.
+        if let Some(head) = cursor.head.filter(|_| state.consumed) {
+            wire.send(&Frame::Applied(head));
+        }
+        let mut capabilities = destination.capabilities;
+        capabilities.is_queue &= !session.breaks(Broken::IgnoreRetention);
+        capabilities.may_drop &= !session.breaks(Broken::PipelineLossy);
+        let options = destination.options;
+        let config = WriterConfig { options, capabilities, replaces_by_subject: false, writers: 1, is_rewrite: false };
+        Ok(Some(Self {
+            id: log.id(),
+            applier: applier.with_pieces(pieces),
+            session,
+            wire,
+            writer: Writer::new(config, cursor.local.max(end)),
+            history: session.retry.borrow().history,
+            sink,
+            stored,
+            state_seq,
+            committing: None,
+            accepted: None,
+            is_from_queue: state.consumed,
+            is_from_replica: conceded.is_some(),
+            is_from_liar: cx.with(|w| w.config.replicas.as_ref().and_then(|replicas| replicas.liar)) == Some(conn.peer),
+            lacking: None,
+        }))
+    }
+
+    /// Handles the frames and replies that have arrived. Returns whether a checkpoint was stored.
+    pub async fn step(&mut self) -> Result<bool, SessionError> {
+        let mut has_committed = self.advance()?;
+        while self.applier.has_capacity()
+            && self.writer.has_capacity()
+            && self.lacking.is_none()
+            && let Some(frame) = self.wire.receive()?
+        {
+            let accepted = match frame {
+                Frame::Batch(batch) => self.accept(batch).await?,
+                Frame::Pruned { first } => self.applier.pruned(first),
+                _ => return Err(SessionError::Refused),
+            };
+            match accepted {
+                Err(Violation::Lacking { from, until }) => self.lacking = Some(Gap { log: self.id, from, until }),
+                accepted => self.check(accepted)?,
+            }
+            has_committed |= self.advance()?;
+        }
+        if self.writer.is_overdue(ACK_TIMEOUT, self.sink.now()) {
+            return Err(WriteError::Unacknowledged.into());
+        }
+        let Some(gap) = self.lacking.filter(|_| self.applier.is_idle()) else { return Ok(has_committed) };
+        while self.applier.gathers()
+            && let Some(Frame::Batch(batch)) = self.wire.receive()?
+        {
+            let gathered = self.applier.gather(batch);
+            self.check(gathered)?;
+        }
+        Err(SessionError::Lacking(gap))
+    }
+
+    /// Verifies a batch, and writes its records if it is valid.
+    async fn accept(&mut self, batch: Batch) -> Result<Result<(), Violation>, SessionError> {
+        let lacks_records = batch.slots.contains(&Slot::Gone);
+        let expected = self.accepted.map_or(self.applier.durable().next(), |(head, _)| head.seq.next());
+        let mut write = match self.applier.accept(batch) {
+            Ok(write) => write,
+            Err(violation) => return Ok(Err(violation)),
+        };
+        self.accepted = Some((write.operation.head(), write.operation.through()));
+        if self.is_from_replica {
+            self.record_skip(&write, lacks_records || write.operation.seq() > expected).await?;
+        }
+        self.skip_oversized(&mut write).await?;
+        self.applier.place_among(&mut write, |record| self.stored.contains(record.position, &record.parts.subject));
+        write.records.retain(|record| !self.stored.contains(record.position, &record.parts.subject));
+        if self.session.breaks(Broken::DeleteOldestFirst) {
+            write.delete.reverse();
+        }
+        for local in &write.delete {
+            self.session.nats.call(Request::Delete(Which::Data, local.0)).await?;
+        }
+        self.writer.write(&mut self.sink, &mut self.history, slice::from_ref(&write)).await?;
+        if self.session.breaks(Broken::CommitBeforeWritten) {
+            self.applier.written(None);
+        }
+        Ok(Ok(()))
+    }
+
+    /// The destination's size limit. It is lifted when the faults end.
+    fn max_payload(&self) -> Option<usize> {
+        self.session.destination.max_payload.filter(|_| self.session.cx.with(|w| w.faulty))
+    }
+
+    /// Records that messages of a queue may be skipped in or before a replica's batch.
+    async fn record_skip(&self, write: &Write, is_incomplete: bool) -> Result<(), SessionError> {
+        let Session { cx, nats, .. } = self.session;
+        let limit = self.max_payload().filter(|_| cx.with(|w| w.config.queue.is_some()));
+        let is_oversized =
+            limit.is_some_and(|limit| write.records.iter().any(|record| record.parts.payload.len() > limit));
+        if is_oversized || is_incomplete && skips_missing(&self.session) {
+            let through = write.operation.through().max(cx.with(|w| w.sites[cx.node].skipped()));
+            nats.put(SKIPPED, serde_json::to_vec(&(through.seq.0, through.time)).expect("JSON").into(), None).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the records that exceed the size limit, or fails if one of them may not be skipped yet.
+    async fn skip_oversized(&mut self, write: &mut Write) -> Result<(), SessionError> {
+        let Some(limit) = self.max_payload() else { return Ok(()) };
+        let is_from_queue = self.is_from_queue && !self.session.breaks(Broken::SkipOversizedInQueue);
+        for record in write.records.iter().filter(|record| record.parts.payload.len() > limit) {
+            let position = record.position;
+            let is_passed = self.applier.is_passed(position);
+            let message = Oversized { position, limit, is_from_queue, is_passed, is_limit_current: true };
+            let is_skipped =
+                self.session.retry.borrow_mut().oversize.skips(message, OVERSIZE_GRACE_MS, self.sink.now());
+            if !is_skipped {
+                self.writer.drain(&mut self.sink, &mut self.history).await?;
+                return Err(SessionError::Oversized);
+            }
+        }
+        write.records.retain(|record| record.parts.payload.len() <= limit);
+        Ok(())
+    }
+
+    /// Handles the acks that have arrived, and checkpoints what is stored. Returns whether a checkpoint was stored.
+    fn advance(&mut self) -> Result<bool, SessionError> {
+        while let Some(ack) = self.sink.ready_ack() {
+            self.writer.on_ack(&mut self.history, ack, self.sink.now())?;
+        }
+        self.take_stored();
+        let mut has_committed = false;
+        loop {
+            self.start_commit();
+            if !self.poll_commit()? {
+                return Ok(has_committed);
+            }
+            has_committed = true;
+        }
+    }
+
+    fn take_stored(&mut self) {
+        while let Some(stored) = self.writer.pop_stored() {
+            if !self.session.breaks(Broken::CommitBeforeWritten) {
+                self.applier.written(stored.last);
+            }
+        }
+    }
+
+    fn start_commit(&mut self) {
+        let Some(commit) = self.applier.commit() else { return };
+        let nats = self.session.nats.clone();
+        let subject = self.session.subject(self.id);
+        let expected = (!self.session.breaks(Broken::NoCompareAndSet)).then_some(self.state_seq);
+        self.committing = Some(Box::pin(async move { nats.put(&subject, commit.encode(), expected).await }));
+        if let Some((head, _)) = self.accepted.filter(|_| self.session.breaks(Broken::AcknowledgeBeforeCommit)) {
+            self.acknowledge(head);
+        }
+    }
+
+    /// Returns whether the commit in flight has been stored.
+    fn poll_commit(&mut self) -> Result<bool, SessionError> {
+        let Some(result) = ended(&mut self.committing) else { return Ok(false) };
+        self.state_seq = result.map_err(|Lost| SessionError::Checkpoint)?.ok_or(SessionError::Conflict)?;
+        // A session that has lost NATS reports nothing more: the server may have lost the checkpoint since.
+        if let Some(head) = self.applier.committed().filter(|_| self.session.nats.check().is_ok()) {
+            self.acknowledge(head);
+        }
+        let through = self.applier.durable().through.seq;
+        self.sink.committed(through);
+        self.session.retry.borrow_mut().acknowledged.take_if(|kept| kept.log == self.id && kept.through.seq <= through);
+        Ok(true)
+    }
+
+    fn acknowledge(&self, head: Head) {
+        let cx = self.session.cx;
+        cx.note(|| format!("acknowledges {:?} up to {}, {} gone", self.id, head.seq, self.applier.durable().gone));
+        cx.with(|w| w.history.acknowledged(cx.node, self.id, head, w.now, &w.sites));
+        self.wire.send(&Frame::Applied(head));
+    }
+
+    /// Only a liar may send what the applier rejects.
+    fn check(&self, accepted: Result<(), Violation>) -> Result<(), SessionError> {
+        let Err(violation) = accepted else { return Ok(()) };
+        if self.is_from_liar {
+            return Err(SessionError::Lied);
+        }
+        let detail = format!("node {} rejects an honest provider's frame: {violation}", self.session.cx.node);
+        self.session.cx.with(|w| w.history.fail(Invariant::ValidFrames, detail));
+        Ok(())
+    }
+
+    /// Ends the pull of a complete log.
+    pub fn finish(&self) {
+        self.wire.finish();
+        self.session.retry.borrow_mut().history = self.history;
+    }
+
+    /// Ends the pull after an error, and leaves what it has learned to the next one. Returns whether everything is committed.
+    pub async fn abort(mut self, error: &SessionError) -> bool {
+        let cx = self.session.cx;
+        if error.allows_flush() {
+            cx.timeout(FLUSH_TIMEOUT, || (self.advance().is_err() || self.applier.is_idle()).then_some(())).await;
+        }
+        cx.until(|| (self.poll_commit().is_err() || self.committing.is_none()).then_some(())).await;
+        self.take_stored();
+        match error {
+            SessionError::Write(WriteError::Dropped) | SessionError::Rejected(Rejection::Overrun) => {
+                self.history.throttle.overrun(self.writer.unacknowledged(), self.sink.now());
+            }
+            SessionError::Write(WriteError::Recreated) => self.session.retry.borrow_mut().acknowledged = None,
+            _ => {}
+        }
+        self.keep_acknowledged(error);
+        self.finish();
+        rejections::flush(&self.session).await;
+        self.applier.is_idle()
+    }
+
+    /// Keeps how far the destination has acknowledged the log, if the next session may rely on that.
+    fn keep_acknowledged(&self, error: &SessionError) {
+        let Session { destination, retry, .. } = self.session;
+        let durable = self.applier.durable().through;
+        let mut end = error.session_end(!self.applier.is_idle());
+        if let Some((_, sent)) = self.accepted.filter(|_| self.writer.has_rejected_job()) {
+            let acknowledged = self.writer.acknowledged().map_or(durable, |(through, _)| through);
+            rejections::add(&self.session, &self.sink.log, RejectedRange { acknowledged, sent });
+            end = SessionEnd::Rejected;
+        }
+        let is_trusted = !destination.options.exclusive && destination.capabilities.trusts_acks_after(end);
+        if let Some((through, local)) = self.writer.acknowledged()
+            && (is_trusted || self.session.breaks(Broken::TrustLostAcks))
+            && durable.seq < through.seq
+            && self.session.acknowledged(self.id, local).is_none_or(|kept| kept.through.seq < through.seq)
+        {
+            let losses = self.applier.pending_losses(through);
+            let kept = Acknowledged { log: self.id, store: self.session.store_id(), local, through, losses };
+            retry.borrow_mut().acknowledged = Some(kept);
+        }
+    }
+}
