@@ -65,9 +65,3 @@ impl Request {
 /// The payload of a [`RESPONSE`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response(pub Bytes);
-
-/// The service's name and the body.
-pub fn split(payload: &Bytes) -> Option<(&str, Bytes)> {
-    let name = payload.split(|byte| *byte == 0).next().filter(|name| name.len() < payload.len())?;
-    Some((std::str::from_utf8(name).ok()?, payload.slice(name.len() + 1..)))
-}
