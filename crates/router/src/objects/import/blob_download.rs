@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::source::Source;
 use crate::objects::context::Context;
-use crate::objects::transfer::content_stream::{self, fetch_range, patiently};
+use crate::objects::transfer::content_stream::{self, fetch_range, idle_timeout};
 use crate::objects::transfer::download::{Download, Event, Sources};
 use crate::objects::transfer::error::WriteError;
 
@@ -92,13 +92,13 @@ impl Sources for BlobSources<'_> {
 
     async fn receive(&mut self, remaining: &Range<u64>) -> Result<Event, String> {
         let Some(current) = &mut self.current else { return Ok(Event::Failover) };
-        let error = match patiently(&current.connection, current.body.next()).await {
-            Ok(Some(Ok(piece))) => return Ok(Event::Piece(piece)),
+        let error = match idle_timeout().run(&current.connection, current.body.next()).await {
+            Some(Some(Ok(piece))) => return Ok(Event::Piece(piece)),
             // An empty blob has no piece, but its hash is verified too.
-            Ok(None) if remaining.start == current.size => return Ok(Event::End),
-            Ok(None) => WriteError::Fetch(FetchError::Ended { offset: remaining.start }),
-            Ok(Some(Err(error))) => error.into(),
-            Err(error) => error,
+            Some(None) if remaining.start == current.size => return Ok(Event::End),
+            Some(None) => WriteError::Fetch(FetchError::Ended { offset: remaining.start }),
+            Some(Some(Err(error))) => error.into(),
+            None => WriteError::Stalled,
         };
         if is_misbehavior(&error) {
             // A peer that reports another size may be right, so the first one is blamed.
@@ -175,7 +175,7 @@ async fn request_whole(connection: &Connection, hash: BlobHash) -> Result<(u64, 
         let body: Fetch = Box::pin(stream::iter(first.map(Ok)).chain(body));
         Ok::<_, FetchError>((size, body))
     };
-    Ok(patiently(connection, first_piece).await??)
+    Ok(idle_timeout().run(connection, first_piece).await.ok_or(WriteError::Stalled)??)
 }
 
 /// The content for an upload, and the channel that [`feed`] fills it through.

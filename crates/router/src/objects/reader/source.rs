@@ -20,7 +20,7 @@ use crate::objects::context::Context;
 use crate::objects::publication::Location;
 use crate::objects::publisher::content_server::{self, BlobError};
 use crate::objects::publisher::hashing;
-use crate::objects::transfer::content_stream::{self, fetch_range, patiently};
+use crate::objects::transfer::content_stream::{self, fetch_range, idle_timeout};
 use crate::objects::transfer::error::WriteError;
 use crate::replication::source_selection::CONNECT_TIMEOUT;
 
@@ -79,8 +79,8 @@ impl Source {
         let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
         let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(WriteError::from)?;
         loop {
-            let status =
-                patiently(&connection, response.frames.next_extension(content::STATUS, content::PAYLOAD_LEN)).await??;
+            let frame = response.frames.next_extension(content::STATUS, content::PAYLOAD_LEN);
+            let status = idle_timeout().run(&connection, frame).await.ok_or(WriteError::Stalled)??;
             if *status.ok_or(StreamError::Truncated)? == content::READY {
                 break;
             }
@@ -96,7 +96,8 @@ impl Source {
                 Err(error) => return Err(report(cx, wanted, at, error.into()).await),
             },
             Self::Peer { connection, body, .. } => {
-                patiently(connection, body.next()).await?.transpose().map_err(WriteError::from)?
+                let piece = idle_timeout().run(connection, body.next()).await.ok_or(WriteError::Stalled)?;
+                piece.transpose().map_err(WriteError::from)?
             }
         };
         Ok((self, piece.ok_or(StreamError::Truncated)?))

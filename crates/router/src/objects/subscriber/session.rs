@@ -16,6 +16,7 @@ use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogCopi
 use rhio_core::peers::grant::Offer;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
 use rhio_nats::state::{Note, StateError};
+use rhio_net::rpc::IdleTimeout;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -32,7 +33,7 @@ use crate::replication::client::{self, Compared};
 use crate::replication::log_watch::LogWatch;
 use crate::replication::source_selection::Provider;
 use crate::runtime::clock::now_millis;
-use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
+use crate::runtime::timeouts::FRAME_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, Lag, Rejection};
 use author_listing::AuthorListing;

@@ -2,8 +2,6 @@
 //! supports.
 
 use std::ops::Range;
-use std::pin::pin;
-use std::time::Duration;
 
 use rhio_blobs::chunks::{ChunkReader, RecvStream};
 use rhio_blobs::fetch::{Fetch, fetch};
@@ -13,14 +11,13 @@ use rhio_core::wire::Frame;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use rhio_net::protocol::content;
+use rhio_net::rpc::IdleTimeout;
 use rhio_net::savings::{Method, Savings};
 use rhio_net::stream::{self, FrameReader};
 
 use super::error::{WriteError, stall_timeout};
-use crate::runtime::timeouts::{IdleTimeout, within};
+use crate::runtime::timeouts::within;
 
-/// How often a request is checked for a stall.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A request times out after this many [`stall_timeout`] periods, even if the connection carries other data.
 const MAX_STALLS: u32 = 10;
 
@@ -77,19 +74,7 @@ pub(crate) async fn fetch_range(
     Ok(fetch(response.into_body()?, send, hash, size, range))
 }
 
+/// The timeout for a response about content. When it expires, the request fails with [`WriteError::Stalled`].
 pub(crate) fn idle_timeout() -> IdleTimeout {
     IdleTimeout::new(stall_timeout(), stall_timeout() * MAX_STALLS)
-}
-
-/// Waits for a response until the connection is idle for too long.
-pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Output = T>) -> Result<T, WriteError> {
-    let mut idle = idle_timeout();
-    let mut future = pin!(future);
-    loop {
-        match tokio::time::timeout(POLL_INTERVAL, future.as_mut()).await {
-            Ok(output) => return Ok(output),
-            Err(_) if idle.is_over(connection) => return Err(WriteError::Stalled),
-            Err(_) => {}
-        }
-    }
 }

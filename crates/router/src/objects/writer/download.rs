@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use rhio_blobs::fetch::Fetch;
@@ -11,20 +12,21 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::sources::balancer::WantedContent;
+use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::sources::ContentSource;
-use crate::objects::transfer::content_stream::{POLL_INTERVAL, fetch_range, idle_timeout};
+use crate::objects::transfer::content_stream::{fetch_range, idle_timeout};
 use crate::objects::transfer::download::{Download, Event, Sources};
 use crate::objects::transfer::error::WriteError;
 use crate::status::Rejection;
 use crate::status::diagnostic::Diagnostic;
 
-pub(crate) use crate::objects::transfer::content_stream::patiently; // alias
-
+/// How often the transfer is checked for a stall or a faster source.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of switches for speed alone.
 const MAX_SWITCHES: u32 = 4;
 
@@ -196,4 +198,9 @@ pub(super) fn reject_content(subscription: &BucketSubscription, peer: PublicKey,
         );
     }
     subscription.sources.ban(peer);
+}
+
+/// Waits for a response until the connection is idle for too long.
+pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Output = T>) -> Result<T, WriteError> {
+    idle_timeout().run(connection, future).await.ok_or(WriteError::Stalled)
 }
