@@ -1,4 +1,4 @@
-//! What a peer can do after its removal.
+//! Access of a peer after its removal.
 
 use serde_json::{Value, json};
 

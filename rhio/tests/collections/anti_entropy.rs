@@ -1,4 +1,4 @@
-//! What members learn and report about each other.
+//! Anti-entropy: member state and definition mismatches.
 
 use serde_json::{Value, json};
 use testkit::LogEvent;
@@ -81,7 +81,7 @@ async fn a_delta_that_cannot_be_stored_is_reported_and_blocks_no_other() {
     gone.ok("PUT", "/collections/c/entities/tiny", json!({"properties": {"x": 1}})).await;
     large.wait_for_entity("c", "tiny", json!({"x": 1})).await;
     gone.rhio.kill();
-    // Its connection outlives it, and is denied once it is a former member.
+    // Its connection stays open after the kill, and is denied once it is a former member.
     large.rhio.allow_event(LogEvent::code("subject_subscription_denied"));
 
     small.nats.configure(|options| options.max_payload(48 * 1024));

@@ -107,7 +107,7 @@ async fn the_library_reports_every_bad_item_by_its_number() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_library_retries_a_request_and_says_how_far_it_got() {
+async fn the_library_retries_a_request_and_reports_progress() {
     let [a] = sharing(["a"], users()).await;
     let faulty = Faulty::new(&a);
     let client = Client::new(faulty.clone());
@@ -134,7 +134,7 @@ async fn the_library_retries_a_request_and_says_how_far_it_got() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_reports_each_bad_line_and_goes_on() {
+async fn an_import_reports_each_bad_line_and_continues() {
     let [a] = sharing(["a"], users()).await;
     let line = |id: &str| format!(r#"{{"id":"{id}","properties":{{"name":"Ada"}}}}"#);
     let padded = |id: &str, len: usize| line(id) + &" ".repeat(len - line(id).len());
@@ -330,7 +330,7 @@ async fn importing_an_export_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_and_an_export_that_fail_midway_say_so() {
+async fn an_import_and_an_export_report_a_midway_failure() {
     let [mut a] = sharing(["a"], users()).await;
     let client = Client::http(&a.rhio.http_url(), Some(TOKEN)).unwrap();
     client.collection::<Value>("users").put_all(large(50)).await.unwrap();

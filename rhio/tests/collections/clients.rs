@@ -129,7 +129,7 @@ pub fn spawn(site: &Site, arguments: &[&str]) -> Child {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-/// Runs a command with the site's configuration. No output may contain what steers a terminal.
+/// Runs a command with the site's configuration. No output may contain terminal control characters.
 pub async fn run(site: &Site, arguments: &[&str], input: &str) -> Output {
     let mut child = spawn(site, arguments);
     child.stdin.take().unwrap().write_all(input.as_bytes()).await.unwrap();

@@ -178,7 +178,7 @@ async fn a_site_that_lost_its_stream_or_all_of_jetstream_recovers_its_own_deltas
         site.ok("PUT", &format!("{ENTITIES}/{}", site.rhio.name()), json!({"properties": {"x": 1}})).await;
     }
     c.wait_for("/collections/c/deltas/count", |count| count["count"] == 4).await;
-    // Replication can never bring these two to `c`.
+    // Replication can never deliver these two to `c`.
     c.rhio.terminate().await;
     add(&a, "second", 10).await;
     a.ok("DELETE", &format!("{ENTITIES}/a"), Value::Null).await;
@@ -237,10 +237,10 @@ async fn a_new_member_gets_the_deltas_of_an_author_that_is_gone_without_forwardi
     // They push the author's deltas out of the first window of the search.
     futures_util::stream::iter(0..100).for_each_concurrent(16, async |key| add(&old, &key.to_string(), 10).await).await;
     gone.rhio.kill();
-    // Its connection outlives it, and is denied once it is a former member.
+    // Its connection stays open after the kill, and is denied once it is a former member.
     old.rhio.allow_event(LogEvent::code("subject_subscription_denied"));
 
-    // While it is still listed, as an author that is away.
+    // The author is offline but still listed.
     for site in [&mut old, &mut new] {
         configure(site, collection(&["gone", "old", "new"]));
     }

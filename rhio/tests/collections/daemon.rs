@@ -1,4 +1,4 @@
-//! What the daemon makes of `collections`: configuration errors, `rhio check`, replication, reloads, status and failover.
+//! `collections` in the daemon: configuration errors, `rhio check`, replication, reloads, status and failover.
 
 use common::ha::{self, Fault};
 use common::{SOON, counted};

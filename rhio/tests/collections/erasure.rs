@@ -1,4 +1,4 @@
-//! Erasure: what is left in each member's streams, and who has confirmed.
+//! Erasure: purging each member's streams, and confirmations.
 
 use common::{SOON, records, update_stream};
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ fn collection() -> Value {
 }
 
 /// The streams that hold the secret.
-async fn holders(site: &Site) -> Vec<&'static str> {
+async fn streams_with_secret(site: &Site) -> Vec<&'static str> {
     let mut found = Vec::new();
     for stream in ["RHIO_DELTAS_c", "RHIO_INDEX_c", "KV_rhio_c", "RHIO"] {
         let holds = |payload: &[u8]| String::from_utf8_lossy(payload).contains(SECRET);
@@ -58,18 +58,18 @@ async fn an_erasure_reaches_every_stream_of_an_offline_member_and_its_unseen_wri
     a.ok("DELETE", ADA, Value::Null).await;
     let erasure = a.ok("DELETE", ERASE, Value::Null).await;
     assert_eq!((&erasure["deleted"], &erasure["confirmed"][0]), (&json!(true), &json!("a")), "{erasure}");
-    assert_eq!(holders(&a).await, [""; 0]);
+    assert_eq!(streams_with_secret(&a).await, [""; 0]);
     a.wait_for(ERASURE, |erasure| erasure["confirmed"] == json!(["a", "b"]) && erasure["pending"] == json!(["c"]))
         .await;
-    assert_eq!(holders(&b).await, [""; 0]);
-    assert_eq!(holders(&c).await, ["RHIO_DELTAS_c", "RHIO_INDEX_c", "KV_rhio_c"]);
+    assert_eq!(streams_with_secret(&b).await, [""; 0]);
+    assert_eq!(streams_with_secret(&c).await, ["RHIO_DELTAS_c", "RHIO_INDEX_c", "KV_rhio_c"]);
 
     c.rejoin().await;
     wait_for_confirmations(&a).await;
     for site in [&a, &b, &c] {
         wait_until_synced(site).await;
         // The write that `c` made alone may pass through the others.
-        eventually!(SOON, "no stream to hold the secret", holders(site).await.is_empty());
+        eventually!(SOON, "no stream to hold the secret", streams_with_secret(site).await.is_empty());
         assert_eq!(site.send("GET", ADA, Value::Null).await.status, 404);
     }
 
@@ -86,7 +86,7 @@ async fn an_erasure_reaches_every_stream_of_an_offline_member_and_its_unseen_wri
             let listed = site.get("/collections/c/deltas").await["deltas"].as_array().unwrap().len();
             site.get("/collections/c/deltas/count").await["count"] == listed
         });
-        assert_eq!(holders(site).await, [""; 0]);
+        assert_eq!(streams_with_secret(site).await, [""; 0]);
         assert_eq!(common::counted(site, "rhio_gone_messages_total").await, 0.0, "an erasure is no loss");
     }
     assert_eq!(b.status().await["collections"][0]["rebuilds"], 0);
@@ -157,7 +157,7 @@ async fn late_writes_of_two_sites_keep_their_order() {
     // `b` reissues its writes before it has those of `c` again.
     a.rejoin().await;
     b.wait_for(ERASURE, |erasure| erasure["pending"] == json!(["c"])).await;
-    assert_eq!(holders(&b).await, [""; 0]);
+    assert_eq!(streams_with_secret(&b).await, [""; 0]);
     c.start().await;
     for site in [&a, &b, &c] {
         wait_for_confirmations(site).await;
@@ -212,7 +212,7 @@ async fn a_long_history_and_rejected_deltas_are_purged_and_a_retry_spares_later_
     let erase = async || a.send_with("DELETE", ERASE, &[("Idempotency-Key", "once")], Value::Null).await.json();
     let first = erase().await;
     wait_for_confirmations(&a).await;
-    assert_eq!(holders(&a).await, [""; 0]);
+    assert_eq!(streams_with_secret(&a).await, [""; 0]);
     a.ok("PUT", ADA, json!({"properties": {"name": "new"}})).await;
     assert_eq!(erase().await["erased"], first["erased"]);
     assert_eq!(a.get(ADA).await["properties"], json!({"name": "new"}));
@@ -252,7 +252,7 @@ async fn a_crash_during_a_purge_is_no_loss_and_the_purge_resumes() {
         a.rhio.remove_env("RHIO_FAILPOINTS");
         a.start().await;
         wait_for_confirmations(&a).await;
-        assert_eq!(holders(&a).await, [""; 0], "{point}");
+        assert_eq!(streams_with_secret(&a).await, [""; 0], "{point}");
         let listed = a.get("/collections/c/deltas").await["deltas"].as_array().unwrap().len();
         assert_eq!(a.get("/collections/c/deltas/count").await["count"], listed, "{point}");
         finish([a]).await;

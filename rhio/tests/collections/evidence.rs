@@ -14,7 +14,7 @@ async fn outcome(site: &Site, line: &str) -> (Option<i32>, String) {
     (output.status.code(), text(&output.stderr))
 }
 
-/// What `rhio check` says about the collection.
+/// The `rhio check` finding for the collection.
 async fn finding(site: &Site) -> Value {
     let output = run(site, &["check", "--json"], "").await;
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -75,7 +75,7 @@ pub async fn finish(sites: impl IntoIterator<Item = Site>) {
 
 impl Site {
     /// Sets top-level keys such as `collections` and `validation`, in place of those of an earlier call. A running rhio
-    /// is told to reload.
+    /// is reloaded.
     pub fn configure(&mut self, mut keys: Value) {
         keys["name"] = json!(self.rhio.name());
         keys["api"] = json!({"token": TOKEN});
@@ -121,7 +121,7 @@ impl Site {
         self.send_with(method, path, &[], body).await
     }
 
-    /// The same with more headers.
+    /// Like `send`, with extra headers.
     pub async fn send_with(&self, method: &str, path: &str, headers: &[(&str, &str)], body: Value) -> Answer {
         let response = try_send(&self.rhio.http_url(), method, path, headers, body).await;
         response.unwrap_or_else(|| panic!("no response from {} to {method} {path}", self.rhio.name()))

@@ -50,7 +50,7 @@ async fn wait_for_votes(site: &Site, content: &str, verdict: &str, expected: &[&
     site.wait_for(&votes_path(content), is_expected).await
 }
 
-/// Waits until the subscription holds back so many objects, and lists one with this code.
+/// Waits until the subscription holds back the given numbers of objects, and lists one with this code.
 async fn wait_until_held(site: &Site, undecided: u64, invalid: u64, code: &str) {
     let is_held = |status: &Value| {
         let subscription = status["subscriptions"].as_array().unwrap().iter().find(|one| one["bucket"] == "inbox");
@@ -67,7 +67,7 @@ async fn catalog_verdict(site: &Site) -> Value {
 }
 
 #[tokio::test]
-async fn a_majority_releases_what_is_held_back() {
+async fn a_majority_releases_held_objects() {
     let mut all = voters(json!({})).await;
     start(&mut all).await;
     let [mut a, mut b, mut c] = all;
@@ -234,7 +234,7 @@ async fn validators_vote_once_and_their_failures_are_no_votes() {
     wait_until_idle(&a).await;
     wait_for_votes(&a, "slow", "undecided", &["a invalid", "b valid"]).await;
 
-    // A subscriber that stores everything is asked about what is undecided, and about what becomes so.
+    // A subscriber that stores everything validates objects that are, or become, undecided.
     c.start().await;
     for key in ["good", "bad", "garbled"] {
         c.wait_for(&votes_path(key), |votes| votes["verdict"] != "undecided").await;
@@ -249,7 +249,7 @@ async fn validators_vote_once_and_their_failures_are_no_votes() {
     vote(&b, "bad", "valid").await;
     wait_for_object(&b, "inbox", "bad", b"bad").await;
 
-    // After a restart, only the new object is asked about. A timeout is no vote.
+    // After a restart, only the new object is validated. A timeout is no vote.
     a.rhio.kill();
     a.configure(json!({"validation": {"voters": ["b", "c"], "subject": SUBJECT, "timeout": "1s"}}));
     put(&a, "out", "silent", "silent").await;
