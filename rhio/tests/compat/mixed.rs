@@ -27,7 +27,7 @@ async fn publish_messages(author: &Cluster, subject: &str, count: u64) {
     author.publisher(&[subject]).await.sizes(0..=3_000).header("Nats-Msg-Id", &id).publish(count).await;
 }
 
-/// Asserts that the reader gets so many messages, each once, in order and unchanged.
+/// Asserts that the reader gets the given number of messages, each once, in order and unchanged.
 async fn assert_replicated(author: &Cluster, filter: &str, reader: &Cluster, count: usize) {
     let report = author.check("S", filter, reader, "S").await.until_clean(SOON).await;
     report.assert_clean();

@@ -67,7 +67,7 @@ impl Load {
         }
     }
 
-    /// Changes one node's version while an object is on its way.
+    /// Changes one node's version while an object is in flight.
     async fn switch(&mut self, end: End, version: Version) {
         self.put_object().await;
         match end {

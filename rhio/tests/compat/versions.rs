@@ -82,7 +82,7 @@ pub async fn cluster(name: &str, kind: Kind, version: Version) -> Cluster {
     // A symbolic link in the node's working directory.
     cluster.rhio = Rhio::builder(name).nats(&cluster.nats).s3(s3).binary("./rhio").build();
     common::expect_departures(&mut cluster);
-    // The same from released binaries, which log no codes.
+    // The same events from released binaries, which log no codes.
     for text in [
         "can't reach node",
         "not connected to",
