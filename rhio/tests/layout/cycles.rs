@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The crates that are looked at: those of the program, and what tests and measurements stand on.
+/// The crates to check: the product's and the test support crates.
 const CRATES: &[&str] = &[
     "rhio-core",
     "crates/failpoint",
@@ -26,7 +26,7 @@ const CRATES: &[&str] = &[
     "dev/benches",
 ];
 
-/// A module's path in its crate; the crate's own is empty.
+/// A module's path within its crate; empty for the crate root.
 type Module = Vec<String>;
 
 fn sources(folder: &Path, all: &mut Vec<PathBuf>) {
@@ -40,7 +40,7 @@ fn sources(folder: &Path, all: &mut Vec<PathBuf>) {
     }
 }
 
-/// Which module a file is; `None` for tests and for programs beside the library.
+/// The module of a file; `None` for tests and for binaries beside the library.
 fn module_of(source: &Path, file: &Path) -> Option<Module> {
     let below = file.strip_prefix(source).expect("below the source").with_extension("");
     let mut parts: Module = below.iter().map(|part| part.to_string_lossy().into_owned()).collect();
@@ -60,8 +60,8 @@ fn code(file: &Path) -> String {
     text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
 }
 
-/// Every path from `crate`, `super` or `self` that the code names, lists in braces written out. That a module names
-/// the files below it counts for nothing: they are parts of it.
+/// Every `crate`, `super` or `self` path in the code, with brace lists expanded. References to a module's own children
+/// are ignored.
 fn paths(code: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for root in ["crate::", "super::", "self::"] {
@@ -75,14 +75,14 @@ fn paths(code: &str) -> Vec<Vec<String>> {
     found
 }
 
-/// Reads a path, with lists in braces, from the front of a text. Returns what is behind it.
+/// Parses a path, including brace lists, from the start of `text`. Returns the rest.
 fn expand<'a>(mut text: &'a str, mut path: Vec<String>, found: &mut Vec<Vec<String>>) -> &'a str {
     loop {
         text = text.trim_start();
         if let Some(mut list) = text.strip_prefix('{') {
             loop {
                 list = expand(list, path.clone(), found).trim_start();
-                // What is renamed keeps its path.
+                // An `as` rename keeps its path.
                 if let Some(renamed) = list.strip_prefix("as ") {
                     list =
                         renamed.trim_start().trim_start_matches(|c: char| c.is_alphanumeric() || c == '_').trim_start();
@@ -107,7 +107,7 @@ fn expand<'a>(mut text: &'a str, mut path: Vec<String>, found: &mut Vec<Vec<Stri
     }
 }
 
-/// The module that a path leads to, as deep as there is a file for it.
+/// The deepest module on a path that has a file of its own.
 fn resolve(from: &Module, path: &[String], modules: &BTreeMap<Module, PathBuf>) -> Module {
     let mut at = from.clone();
     for part in path {
@@ -122,8 +122,8 @@ fn resolve(from: &Module, path: &[String], modules: &BTreeMap<Module, PathBuf>) 
     at
 }
 
-/// A way from a module back to itself.
-fn circle(start: &Module, edges: &BTreeMap<Module, BTreeSet<Module>>) -> Option<Vec<String>> {
+/// An import cycle through `start`.
+fn find_cycle(start: &Module, edges: &BTreeMap<Module, BTreeSet<Module>>) -> Option<Vec<String>> {
     let mut before: BTreeMap<&Module, &Module> = BTreeMap::new();
     let mut next = vec![start];
     while let Some(at) = next.pop() {
@@ -162,7 +162,7 @@ fn imports(name: &str) -> BTreeMap<Module, BTreeSet<Module>> {
     edges
 }
 
-/// The same between siblings: a folder imports whatever a file in it imports.
+/// Imports between siblings: a folder imports whatever its files import.
 fn between_folders(files: &BTreeMap<Module, BTreeSet<Module>>) -> BTreeMap<Module, BTreeSet<Module>> {
     let mut edges: BTreeMap<Module, BTreeSet<Module>> = BTreeMap::new();
     for (from, to) in files.iter().flat_map(|(from, all)| all.iter().map(move |to| (from, to))) {
@@ -182,7 +182,7 @@ fn files_and_folders_import_each_other_in_one_direction() {
         let folders = between_folders(&files);
         for edges in [folders, files] {
             for module in edges.keys().filter(|module| !module.is_empty()) {
-                cycles.extend(circle(module, &edges).map(|cycle| format!("{name}: {}", cycle.join(" <- "))));
+                cycles.extend(find_cycle(module, &edges).map(|cycle| format!("{name}: {}", cycle.join(" <- "))));
             }
         }
     }
@@ -209,17 +209,17 @@ fn a_cycle_between_folders_is_found_where_files_have_none() {
     let module = |text: &str| -> Module { text.split("::").map(str::to_owned).collect() };
     let edge = |from: &str, to: &str| (module(from), BTreeSet::from([module(to)]));
     let folders = between_folders(&BTreeMap::from([edge("a::x", "b::x"), edge("b::y", "a::y")]));
-    assert!(circle(&module("a"), &folders).is_some());
+    assert!(find_cycle(&module("a"), &folders).is_some());
 }
 
 #[test]
-fn a_circle_is_found_through_lists_and_parents() {
+fn a_cycle_is_found_through_lists_and_parents() {
     let paths = paths("use super::{b::{C, D as E}, f};\nuse crate::g::H;\nlet x = crate::i::j();");
     let text: Vec<String> = paths.iter().map(|path| path.join("::")).collect();
     assert_eq!(text, ["crate::g::H", "crate::i::j", "super::b::C", "super::b::D", "super::f"]);
     let module = |text: &str| -> Module { text.split("::").map(str::to_owned).collect() };
     let edge = |from: &str, to: &str| (module(from), BTreeSet::from([module(to)]));
     let edges = BTreeMap::from([edge("a", "b"), edge("b", "c"), edge("c", "b")]);
-    assert_eq!(circle(&module("a"), &edges), None);
-    assert_eq!(circle(&module("b"), &edges), Some(vec!["c".to_owned(), "b".to_owned()]));
+    assert_eq!(find_cycle(&module("a"), &edges), None);
+    assert_eq!(find_cycle(&module("b"), &edges), Some(vec!["c".to_owned(), "b".to_owned()]));
 }

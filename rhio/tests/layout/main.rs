@@ -1,4 +1,4 @@
-//! Dependencies between crates point one way, and what a library is for is behind one crate.
+//! Dependencies between crates point one way, and each third-party library is confined to specific crates.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +20,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// What each crate of the program may use of the others.
+/// The workspace crates that each crate may depend on.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-api", &[]),
     ("rhio-core", &[]),
@@ -55,7 +55,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-operator", &["rhio-config", "rhio-core", "rhio-key", "rhio-process"]),
 ];
 
-/// Who may use a library.
+/// The crates that may use each library.
 const BEHIND: &[(&str, &[&str])] = &[
     ("async-nats", &["rhio-nats"]),
     ("iroh", &["rhio-blobs", "rhio-net"]),
@@ -72,10 +72,10 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("k8s-openapi", &["rhio-operator"]),
 ];
 
-/// What the core knows nothing of.
+/// Libraries that the core must not depend on.
 const NOT_IN_CORE: &[&str] = &["tokio", "rand", "fastrand", "reqwest", "time"];
 
-/// What each crate of the program depends on outside of its tests.
+/// The non-test dependencies of each product crate.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let asked = Command::new(cargo)
@@ -106,7 +106,7 @@ fn dependencies_between_crates_point_one_way() {
 }
 
 #[test]
-fn each_library_is_behind_the_crates_that_it_is_for() {
+fn each_library_is_confined_to_its_crates() {
     let all = dependencies();
     for (library, allowed) in BEHIND {
         let users: Vec<_> =
