@@ -1,4 +1,4 @@
-//! `rhio check` beside real servers: what it finds, what it says, and that it leaves nothing behind.
+//! `rhio check` against real servers: its findings, its output, and the absence of side effects.
 
 use std::net::UdpSocket;
 use std::process::{Command, Output};
@@ -12,7 +12,7 @@ use testkit::{Cluster, NatsOptions, Node, PublishBucket, eventually, link};
 
 use crate::relay::Relay;
 
-/// Runs it with a cluster's configuration.
+/// Runs `rhio check` with a cluster's configuration.
 async fn check(cluster: &Cluster, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
     command.arg("--config").arg(cluster.rhio.config_path()).arg("check").args(arguments);
@@ -20,7 +20,7 @@ async fn check(cluster: &Cluster, arguments: &[&str]) -> Output {
     tokio::task::spawn_blocking(move || command.output().expect("rhio runs")).await.expect("it ends")
 }
 
-/// What it found, as JSON, with its exit status.
+/// The findings as JSON, and the exit status.
 async fn findings(cluster: &Cluster) -> (Vec<Value>, Option<i32>) {
     let output = check(cluster, &["--json"]).await;
     let found: Vec<Value> = serde_json::from_slice(&output.stdout)
@@ -36,14 +36,14 @@ fn of<'a>(found: &'a [Value], check: &str) -> &'a Value {
     all[0]
 }
 
-/// Expects that a kind of check has this result, and that what it says holds these words.
+/// Asserts that a check has this result, and that its text contains these substrings.
 fn expect(found: &[Value], check: &str, result: &str, words: &[&str]) {
     let finding = of(found, check);
     let said = format!("{} → {}", finding["detail"].as_str().unwrap_or_default(), finding["remedy"]);
     assert!(finding["result"] == result && words.iter().all(|words| said.contains(words)), "{finding:#}");
 }
 
-/// Expects that everything else is fine.
+/// Asserts that all other checks pass.
 fn expect_only(found: &[Value], failing: &[&str]) {
     let others = found.iter().filter(|finding| !failing.contains(&finding["check"].as_str().expect("a name")));
     let bad: Vec<_> = others.filter(|finding| finding["result"] != "ok").collect();
@@ -59,7 +59,7 @@ async fn streams(cluster: &Cluster) -> Vec<(String, usize)> {
     all
 }
 
-/// Two clusters that know each other, where what `a` publishes goes to `b`; `a` runs.
+/// Two linked clusters that replicate from `a` to `b`. Only `a` runs.
 async fn author_running() -> (Cluster, Cluster) {
     let (mut a, mut b) = pair().await;
     a.publish("s.>", "S");
@@ -69,7 +69,7 @@ async fn author_running() -> (Cluster, Cluster) {
 }
 
 #[tokio::test]
-async fn all_is_well_and_nothing_is_left_behind() {
+async fn a_healthy_setup_passes_without_side_effects() {
     let (mut a, mut b) = tokio::join!(Cluster::with_s3("a"), Cluster::with_s3("b"));
     a.create_stream("S", &["s.>"]).await;
     b.create_stream("S", &["s.>"]).await;
@@ -130,7 +130,7 @@ async fn all_is_well_and_nothing_is_left_behind() {
     let key = b.rhio.signing_key().to_hex();
     assert!(!text.contains(secret) && !text.contains(&key), "no secret: {text}");
 
-    // While the daemon runs its ports are its own, and it says who is connected.
+    // The running daemon's ports are no conflict, and it reports the connected peers.
     expect_departures(&mut b);
     b.start().await;
     let before = streams(&b).await;
@@ -145,7 +145,7 @@ async fn all_is_well_and_nothing_is_left_behind() {
 }
 
 #[tokio::test]
-async fn nats_away_or_refusing() {
+async fn nats_unreachable_or_refusing() {
     let mut cluster = Cluster::with("a", NatsOptions::new().password("ann", "ge-heim"), |rhio| rhio).await;
     cluster.publish("s.>", "S");
     cluster.rhio.rewrite_config(|config| {
@@ -158,7 +158,7 @@ async fn nats_away_or_refusing() {
     let text = found.iter().map(Value::to_string).collect::<String>();
     assert!(!text.contains("fal-sch"), "{text}");
 
-    // A daemon that can't begin knows nobody yet.
+    // A daemon that cannot start has no peers yet.
     let public_key = "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c".to_owned();
     let node = Node { public_key, endpoints: Vec::new() };
     cluster.rhio.rewrite_config(|config| config.nodes.push(node));
@@ -178,7 +178,7 @@ async fn nats_away_or_refusing() {
 }
 
 #[tokio::test]
-async fn streams_that_are_not_as_they_should_be() {
+async fn misconfigured_streams() {
     let mut cluster = Cluster::new("a").await;
     let author = Peer::beside(&cluster).await;
     cluster.create_stream("OTHER", &["other.>"]).await;
@@ -277,7 +277,7 @@ async fn a_queue_that_can_fill_the_storage_of_the_state_stream_is_a_warning() {
 }
 
 #[tokio::test]
-async fn buckets_missing_and_servers_away() {
+async fn missing_buckets_and_unreachable_servers() {
     let mut cluster = Cluster::with_s3("a").await;
     cluster.publish_bucket("missing");
     let (found, code) = findings(&cluster).await;
@@ -308,7 +308,7 @@ async fn buckets_missing_and_servers_away() {
 }
 
 #[tokio::test]
-async fn a_node_that_does_not_answer() {
+async fn an_unreachable_node() {
     let (a, b) = {
         let (mut a, mut b) = pair().await;
         a.publish("s.>", "S");
@@ -365,7 +365,7 @@ async fn another_key_or_another_network_at_a_nodes_address() {
 }
 
 #[tokio::test]
-async fn ports_that_strangers_have() {
+async fn ports_in_use_by_other_programs() {
     let mut cluster = Cluster::new("a").await;
     let _udp = UdpSocket::bind(("0.0.0.0", cluster.rhio.port())).expect("it is ours");
     let tcp = std::net::TcpListener::bind(("127.0.0.1", 0)).expect("a port");
@@ -378,7 +378,7 @@ async fn ports_that_strangers_have() {
 }
 
 #[tokio::test]
-async fn a_key_that_is_missing_is_not_made() {
+async fn a_missing_key_is_not_generated() {
     let (a, mut b) = author_running().await;
     std::fs::remove_file(b.rhio.key_path()).expect("it was there");
     let (found, code) = findings(&b).await;
@@ -407,7 +407,7 @@ async fn a_wrong_configuration_is_exit_2() {
 }
 
 #[tokio::test]
-async fn a_relay_that_answers_and_one_that_does_not() {
+async fn reachable_and_unreachable_relays() {
     let mut cluster = Cluster::new("a").await;
     let relay = Relay::start(&[cluster.rhio.signing_key()], String::new()).await;
     for (address, result, words) in [

@@ -1,14 +1,14 @@
-//! The program as it is called from a shell.
+//! The command line.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Runs rhio in a folder, with an empty environment so that nothing of this machine's gets in.
+/// Runs rhio in a folder, with an empty environment so that the host's variables have no effect.
 pub fn rhio(folder: &Path, arguments: &[&str]) -> Output {
     command(folder, arguments).output().expect("rhio runs")
 }
 
-/// The same, not started yet.
+/// The command that `rhio` runs, not yet started.
 pub fn command(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
     command.args(arguments).current_dir(folder).env_clear().env("AWS_EC2_METADATA_DISABLED", "true");
@@ -24,7 +24,7 @@ pub fn err(output: &Output) -> String {
 }
 
 #[test]
-fn keygen_makes_a_key_that_id_knows() {
+fn id_prints_the_key_from_keygen() {
     let folder = tempfile::tempdir().unwrap();
     let made = rhio(folder.path(), &["keygen", "keys/node.txt"]);
     assert!(made.status.success(), "{}", err(&made));
@@ -56,9 +56,9 @@ fn keygen_without_a_path_uses_the_configured_one_and_never_overwrites() {
     assert_eq!(std::fs::read(folder.path().join("private-key.txt")).unwrap(), before);
 }
 
-/// No shell makes a folder of `~` behind an equals sign, or in a file.
+/// Shells do not expand `~` after an equals sign or in a file.
 #[test]
-fn a_key_at_home_is_the_same_from_every_folder() {
+fn a_tilde_key_path_is_independent_of_the_working_directory() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("c.yaml"), "private_key_path: ~/keys/node.txt\n").unwrap();
     let run = |command: &str| {
@@ -174,7 +174,7 @@ fn the_environment_is_read() {
 }
 
 #[test]
-fn help_helps_and_version_is_known() {
+fn help_and_version() {
     let folder = tempfile::tempdir().unwrap();
     let help = rhio(folder.path(), &["--help"]);
     assert!(help.status.success());

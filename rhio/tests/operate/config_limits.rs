@@ -13,7 +13,7 @@ fn aliased_scalar() -> String {
     format!("network_id: &a {}\nimport: {{dirs: [{}]}}\n", "x".repeat(1 << 20), "*a, ".repeat(5000))
 }
 
-/// Expects exit status 2 and a short error with these words.
+/// Expects exit status 2 and a short error with this substring.
 #[track_caller]
 fn refused(text: &str, words: &str) {
     let folder = tempfile::tempdir().unwrap();
@@ -70,7 +70,7 @@ fn many_mistakes_make_few_lines() {
 }
 
 #[tokio::test]
-async fn a_reload_of_an_oversized_file_is_refused_and_replication_goes_on() {
+async fn a_reload_of_an_oversized_file_is_refused_and_replication_continues() {
     let (mut a, mut b) = replicating_pair().await;
     b.rhio.allow_event("config_reload_failed");
     start(&mut a, &mut b).await;

@@ -199,7 +199,7 @@ async fn s3_keys_rotate_during_a_transfer_whether_the_files_or_the_server_change
         config.extra = format!("s3: {}", json!({"endpoint": endpoint, "credentials": files}));
     });
     b.rhio.allow_events([LogEvent::code(PENDING), LogEvent::subscription()]);
-    // It takes longer than the rotation, until the limit is lifted.
+    // The transfer outlasts the rotation, until the rate limit is lifted.
     a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: 1MB/s }".into());
     let large = content(1, 40 << 20);
     put(&a, "out", "large", large.clone()).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
 use testkit::{Cluster, LogEvent, NatsOptions, PortLease, Rhio, eventually};
 
-/// Replicates while `disturb` happens, and sees that everything arrived once and in order.
+/// Replicates while `disturb` happens, and asserts that everything arrived once and in order.
 async fn survives(disturb: impl AsyncFnOnce(&mut Cluster, &mut Cluster)) {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
@@ -25,7 +25,7 @@ async fn survives(disturb: impl AsyncFnOnce(&mut Cluster, &mut Cluster)) {
 }
 
 #[tokio::test]
-async fn a_subscriber_stopped_in_the_middle_ends_in_time_and_goes_on_later() {
+async fn a_subscriber_stops_in_time_and_resumes() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     let mut publisher = a.publisher(&["s.x"]).await.size(2000);
@@ -43,7 +43,7 @@ async fn a_subscriber_stopped_in_the_middle_ends_in_time_and_goes_on_later() {
 }
 
 #[tokio::test]
-async fn an_author_stopped_in_the_middle_ends_in_time_and_goes_on_later() {
+async fn an_author_stops_in_time_and_resumes() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     let mut publisher = a.publisher(&["s.x"]).await.size(2000);
@@ -93,7 +93,7 @@ async fn a_nats_that_is_down_at_the_start_is_waited_for() {
 }
 
 #[tokio::test]
-async fn what_is_configured_while_nats_is_down_counts_from_the_start() {
+async fn a_reload_while_nats_is_down_applies_at_startup() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
         expect_outages(cluster);
@@ -143,7 +143,7 @@ async fn a_rhio_that_waits_for_nats_can_be_stopped() {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_is_there_first_waits_for_its_author() {
+async fn a_subscriber_that_starts_first_waits_for_its_author() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     publish(&a, "s.x", &[], "one").await;
@@ -187,7 +187,7 @@ async fn the_subscribers_nats_may_be_killed() {
 async fn the_authors_nats_may_freeze_for_a_while() {
     survives(async |a, _| {
         a.nats.pause();
-        // Longer than an answer may take.
+        // Longer than the request timeout.
         tokio::time::sleep(Duration::from_secs(16)).await;
         a.nats.resume();
     })
@@ -198,7 +198,7 @@ async fn the_authors_nats_may_freeze_for_a_while() {
 async fn the_subscribers_nats_may_freeze_for_a_while() {
     survives(async |_, b| {
         b.nats.pause();
-        // Longer than an acknowledgement may take.
+        // Longer than the ack timeout.
         tokio::time::sleep(Duration::from_secs(16)).await;
         b.rhio.wait_for_event(LogEvent::waiting().has("subscription").field("subject", "s.>"), SOON).await;
         b.nats.resume();
@@ -207,7 +207,7 @@ async fn the_subscribers_nats_may_freeze_for_a_while() {
 }
 
 #[tokio::test]
-async fn the_start_is_summed_up_in_the_log() {
+async fn startup_logs_a_summary() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     let me = a.rhio.wait_for_event("config_loaded", SOON).await;
@@ -229,7 +229,7 @@ async fn the_start_is_summed_up_in_the_log() {
 }
 
 #[tokio::test]
-async fn the_log_is_text_where_that_is_wanted() {
+async fn the_log_format_can_be_text() {
     let nats = testkit::NatsServer::start(NatsOptions::new()).await;
     let rhio = Rhio::builder("text").nats(&nats).configure(|config| config.log_format = "text".into());
     let rhio = rhio.start().await;

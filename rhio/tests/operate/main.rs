@@ -1,4 +1,4 @@
-//! What an operator has in hand: the command line, the configuration, HTTP, the dashboard, traces, and the process itself.
+//! Operating rhio: the command line, the configuration, HTTP, the dashboard, traces, and the process itself.
 
 #![allow(
     clippy::unwrap_used,

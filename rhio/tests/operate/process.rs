@@ -73,7 +73,7 @@ async fn status_of(port: u16, path: &str) -> String {
     response.split(' ').nth(1).unwrap_or_default().to_owned()
 }
 
-/// Has the process log until it drops lines. A reload logs the new `log_level`, so twenty long ones fill the queue.
+/// Makes the process log until it drops lines. A reload logs the new `log_level`, so twenty long ones fill the queue.
 async fn overflow_log(rhio: &Rhio, child: &Child) {
     wait_until_live(rhio).await;
     let config = fs::read_to_string(rhio.config_path()).unwrap();

@@ -1,4 +1,4 @@
-//! `rhio relay`: who may use it, and what changes while it runs. What goes by it between clusters is tested among the links.
+//! `rhio relay`: access control and reloads. The `links` tests cover relayed traffic between clusters.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use testkit::login::Certificates;
 use testkit::{PortLease, Rhio, eventually};
 use tokio::sync::mpsc;
 
-/// A relay on this machine. Nodes may find the direct way afterwards; here it is about being let in.
+/// A local relay. Nodes may switch to a direct path later; these tests cover only admission.
 pub struct Relay {
     pub rhio: Rhio,
     pub port: PortLease,
@@ -30,7 +30,7 @@ impl Relay {
         relay
     }
 
-    /// Where nodes find it, without TLS.
+    /// The relay's URL, without TLS.
     pub fn url(&self) -> String {
         format!("http://localhost:{}", self.port.port())
     }
@@ -48,7 +48,7 @@ impl Relay {
         ));
     }
 
-    /// Waits until a metric is at least so large.
+    /// Waits until a metric reaches `least`.
     pub async fn until(&self, name: &str, least: f64) {
         eventually!(SOON, name, {
             let page = self.rhio.get("/metrics").await.body;
@@ -58,7 +58,7 @@ impl Relay {
         });
     }
 
-    /// A node that knows nobody's address but the relay's.
+    /// A node that knows only the relay's address.
     async fn node(&self, key: &SigningKey, authority: Option<&Path>) -> (Network, mpsc::Receiver<Connection>) {
         let scheme = if authority.is_some() { "https" } else { "http" };
         node_at(&format!("{scheme}://localhost:{}", self.port.port()), key, authority).await
@@ -80,7 +80,7 @@ pub async fn dial(from: &Network, to: &SigningKey) -> Result<Connection, Network
 }
 
 #[tokio::test]
-async fn only_listed_nodes_meet_at_a_relay_and_a_reload_lists_another() {
+async fn only_listed_nodes_are_admitted_and_the_list_reloads() {
     let (a, b) = (SigningKey::generate(), SigningKey::generate());
     let mut relay = Relay::start(&[&a], String::new()).await;
     let ((at_a, _), (_at_b, _incoming)) = (relay.node(&a, None).await, relay.node(&b, None).await);
@@ -92,7 +92,7 @@ async fn only_listed_nodes_meet_at_a_relay_and_a_reload_lists_another() {
     let connection = eventually!(SOON, "a connection by the relay", dial(&at_a, &b).await.map_err(|e| e.to_string()));
     assert!(connection.close_reason().is_none());
     relay.until("rhio_relay_bytes_total", 1000.0).await;
-    // Who is taken off has to go.
+    // A removed node is disconnected.
     relay.list(&[&a]);
     relay.rhio.reload();
     relay.rhio.wait_for_event("relay_node_disconnected", SOON).await;
@@ -100,7 +100,7 @@ async fn only_listed_nodes_meet_at_a_relay_and_a_reload_lists_another() {
 }
 
 #[tokio::test]
-async fn a_relay_takes_no_more_connections_than_it_may() {
+async fn a_relay_enforces_its_connection_limit() {
     let (a, b) = (SigningKey::generate(), SigningKey::generate());
     let mut relay = Relay::start(&[&a, &b], ", max_connections: 1".to_owned()).await;
     relay.rhio.allow_event("relay_full");
@@ -114,7 +114,7 @@ async fn a_relay_takes_no_more_connections_than_it_may() {
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_shown_without_a_restart() {
+async fn a_new_certificate_is_served_without_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = |name: &str| folder.path().join(name);
     let install = |from: &Certificates| {

@@ -1,4 +1,4 @@
-//! The configuration is read again on SIGHUP and when the file changes; what is unchanged goes on undisturbed.
+//! The configuration is read again on SIGHUP and when the file changes; unchanged entries keep running.
 
 use std::collections::BTreeSet;
 
@@ -49,8 +49,8 @@ pub async fn wait_until_healthy(cluster: &Cluster) {
     });
 }
 
-/// Lines that a connection, or an entry, says when it begins or ends.
-fn upheavals(rhio: &Rhio, mark: usize) -> Vec<String> {
+/// Log lines about connections or entries that start or stop.
+fn lifecycle_events(rhio: &Rhio, mark: usize) -> Vec<String> {
     let logs = rhio.logs();
     let entries = [LogEvent::publication(), LogEvent::subscription()].map(|entry| entry.field("subject", "s.>"));
     let late = logs.into_iter().skip(mark).filter(|line| {
@@ -68,7 +68,7 @@ async fn add_streams(a: &Cluster, b: &Cluster) {
 }
 
 #[tokio::test]
-async fn entries_that_are_added_begin_while_a_transfer_goes_on_undisturbed() {
+async fn added_entries_start_without_disturbing_a_transfer() {
     let (mut a, mut b) = replicating_pair().await;
     add_streams(&a, &b).await;
     publish(&a, "other.x", &[], "history").await;
@@ -80,7 +80,7 @@ async fn entries_that_are_added_begin_while_a_transfer_goes_on_undisturbed() {
     b.rhio.wait_for_event(LogEvent::code("replication_active").has("subscription").field("stream", "S"), SOON).await;
 
     let (mark_a, mark_b) = (a.rhio.logs().len(), b.rhio.logs().len());
-    // The author is told by a signal, the subscriber by its file alone.
+    // The author reloads on a signal, the subscriber on the file change alone.
     a.publish("other.>", "OTHER");
     a.rhio.reload();
     b.subscribe("other.>", "OTHER", &a);
@@ -92,12 +92,12 @@ async fn entries_that_are_added_begin_while_a_transfer_goes_on_undisturbed() {
     let publisher = running.stop().await;
     let report = check.until_clean(SOON).await;
     assert_eq!(report.arrived as u64, publisher.sent());
-    assert_eq!((upheavals(&a.rhio, mark_a), upheavals(&b.rhio, mark_b)), (vec![], vec![]));
+    assert_eq!((lifecycle_events(&a.rhio, mark_a), lifecycle_events(&b.rhio, mark_b)), (vec![], vec![]));
     finish(a, b).await;
 }
 
 #[tokio::test]
-async fn a_subscription_that_is_removed_stops_alone_and_goes_on_when_it_is_back() {
+async fn a_removed_subscription_stops_alone_and_resumes() {
     let (mut a, mut b) = replicating_pair().await;
     add_streams(&a, &b).await;
     a.publish("other.>", "OTHER");
@@ -124,7 +124,7 @@ async fn a_subscription_that_is_removed_stops_alone_and_goes_on_when_it_is_back(
 }
 
 #[tokio::test]
-async fn a_publication_that_is_removed_stops_alone_and_goes_on_when_it_is_back() {
+async fn a_removed_publication_stops_alone_and_resumes() {
     let (mut a, mut b) = replicating_pair().await;
     add_streams(&a, &b).await;
     a.publish("other.>", "OTHER");
@@ -153,7 +153,7 @@ async fn a_publication_that_is_removed_stops_alone_and_goes_on_when_it_is_back()
 }
 
 #[tokio::test]
-async fn a_publication_that_is_widened_sends_what_was_not_covered_before_and_nothing_twice() {
+async fn a_widened_publication_backfills_without_duplicates() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow.*".into());
     b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
@@ -196,7 +196,7 @@ async fn a_wider_publication_beside_a_narrow_one_takes_over_and_sends_nothing_tw
     finish(a, b).await;
 }
 
-/// Changes what the only subscription wants while rhio runs.
+/// Changes the filter of the only subscription while rhio runs.
 async fn resubscribe(b: &mut Cluster, filter: &str) {
     let mark = b.rhio.log_mark();
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = filter.into());
@@ -204,13 +204,13 @@ async fn resubscribe(b: &mut Cluster, filter: &str) {
     b.rhio.wait_for_event_after(mark, RELOADED, SOON).await;
 }
 
-/// The last number that a stream has given: how many messages it ever got.
+/// A stream's last sequence: the number of messages that it has ever stored.
 async fn last_number(cluster: &Cluster, name: &str) -> u64 {
     stream(cluster, name).await.cached_info().state.last_sequence
 }
 
 #[tokio::test]
-async fn a_subscription_that_is_widened_and_narrowed_in_full_flow_gets_each_message_once() {
+async fn a_subscription_that_is_widened_and_narrowed_under_load_gets_each_message_once() {
     let (mut a, mut b) = replicating_pair().await;
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.one".into());
     start(&mut a, &mut b).await;
@@ -220,7 +220,7 @@ async fn a_subscription_that_is_widened_and_narrowed_in_full_flow_gets_each_mess
         if turn > 0 {
             resubscribe(&mut b, filter).await;
         }
-        // Once this is there, so is all that was published before.
+        // Once this arrives, all earlier messages have arrived.
         publish(&a, "s.one", &[], filter).await;
         eventually!(SOON, format!("what came under {filter}"), {
             let there = records(&b, "S").await;
@@ -242,7 +242,7 @@ async fn a_subscription_that_is_widened_and_narrowed_in_full_flow_gets_each_mess
 }
 
 #[tokio::test]
-async fn a_subscription_that_is_narrowed_brings_nothing_again_that_its_stream_has_dropped() {
+async fn a_narrowed_subscription_does_not_refetch_dropped_messages() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"max_msgs": 10})).await;
     start(&mut a, &mut b).await;
@@ -259,7 +259,7 @@ async fn a_subscription_that_is_narrowed_brings_nothing_again_that_its_stream_ha
     finish(a, b).await;
 }
 
-/// What a worker gets next, which acknowledges everything.
+/// Consumes and acknowledges the worker's next messages.
 async fn work(worker: &PullConsumer, count: usize) -> Vec<String> {
     let mut done = Vec::new();
     eventually!(SOON, format!("{count} messages for the worker"), {
@@ -275,7 +275,7 @@ async fn work(worker: &PullConsumer, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_queue_gets_nothing_again_that_was_consumed_before_the_subscription_changed() {
+async fn a_changed_subscription_does_not_redeliver_consumed_jobs() {
     let (mut a, mut b) = pair().await;
     a.create_stream("Q", &["q.>"]).await;
     b.create_stream_with("Q", &["q.>"], json!({"retention": "workqueue"})).await;
@@ -309,7 +309,7 @@ async fn a_queue_gets_nothing_again_that_was_consumed_before_the_subscription_ch
 }
 
 #[tokio::test]
-async fn what_is_kept_for_a_filter_goes_when_a_wider_one_has_come_as_far() {
+async fn a_filters_state_is_dropped_once_a_wider_one_catches_up() {
     let (mut a, mut b) = replicating_pair().await;
     b.rhio.set_env("RHIO_TEST_CERTAIN_SECONDS", "0");
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.one".into());
@@ -334,7 +334,7 @@ async fn what_is_kept_for_a_filter_goes_when_a_wider_one_has_come_as_far() {
 }
 
 #[tokio::test]
-async fn a_node_whose_address_is_put_right_is_reached() {
+async fn a_corrected_peer_address_takes_effect() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     let nobody = PortLease::take();
@@ -375,7 +375,7 @@ async fn a_broken_file_is_reported_with_its_line_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn what_needs_a_restart_is_named() {
+async fn settings_that_need_a_restart_are_reported() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.allow_event("config_restart_required");
     start(&mut a, &mut b).await;

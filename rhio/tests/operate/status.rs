@@ -25,7 +25,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn nobody_answers() {
+async fn an_unreachable_daemon() {
     let mut cluster = Cluster::new("a").await;
     let away = status(&cluster, &[]).await;
     let said = text(&away.stderr);
@@ -55,7 +55,7 @@ async fn nobody_answers() {
 }
 
 #[tokio::test]
-async fn a_node_that_works_and_one_that_does_not() {
+async fn healthy_and_unhealthy_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut b);
     start(&mut a, &mut b).await;
@@ -77,7 +77,7 @@ async fn a_node_that_works_and_one_that_does_not() {
     assert!(!shown.contains('\x1b') && text(&running.stderr).is_empty(), "{shown}");
     assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
 
-    // What a program gets is the daemon's own JSON, whichever way it is asked.
+    // The JSON output is the daemon's own, over either transport.
     let url = b.rhio.http_url();
     for arguments in [&["--json"][..], &["--json", "--nats"], &["--json", "--url", &url]] {
         let output = status(&b, arguments).await;
@@ -107,7 +107,7 @@ async fn a_node_that_works_and_one_that_does_not() {
 }
 
 #[tokio::test]
-async fn a_status_that_is_too_large_for_nats_comes_without_its_obstacles() {
+async fn a_status_too_large_for_nats_omits_failed_objects() {
     let mut cluster = Cluster::with_folder("a").await;
     cluster.nats.configure(|options| options.max_payload(16 * 1024));
     cluster.nats.restart().await;
@@ -133,7 +133,7 @@ async fn a_status_that_is_too_large_for_nats_comes_without_its_obstacles() {
 }
 
 #[tokio::test]
-async fn of_several_nodes_on_one_nats_the_right_one_is_shown() {
+async fn the_right_node_is_shown_on_a_shared_nats() {
     let (mut a, mut b) = pair().await;
     // Both on a's server, and without HTTP.
     let address = a.nats.address();
@@ -153,7 +153,7 @@ async fn of_several_nodes_on_one_nats_the_right_one_is_shown() {
         assert_eq!(shown.public_key, cluster.rhio.public_key());
         assert_ne!(shown.health.status, Verdict::Error);
     }
-    // When it is away another one answers, and that is said.
+    // While it is down, the other node responds, and the command reports that.
     b.rhio.terminate().await;
     let other = status(&b, &[]).await;
     assert_eq!(other.status.code(), Some(1));
@@ -164,7 +164,7 @@ async fn of_several_nodes_on_one_nats_the_right_one_is_shown() {
 }
 
 #[tokio::test]
-async fn watching_goes_on_until_it_is_ended() {
+async fn watch_runs_until_it_is_stopped() {
     let mut cluster = Cluster::new("a").await;
     cluster.rhio.allow_event("config_empty");
     cluster.start().await;
@@ -177,7 +177,7 @@ async fn watching_goes_on_until_it_is_ended() {
         let blocks = shown.filter(|line| line.contains("no problems")).take(3).count();
         (blocks, lines)
     });
-    // The pipe stays open: that nobody reads any more would end it, too.
+    // Keep the pipe open: closing it would end the command too.
     let (blocks, _pipe) = tokio::time::timeout(SOON, blocks).await.expect("in time").expect("it reads");
     assert_eq!(blocks, 3);
     let id = child.id().to_string();

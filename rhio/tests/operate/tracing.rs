@@ -1,4 +1,4 @@
-//! Traces: a message's way through both nodes is one, and nothing depends on whether anybody takes them.
+//! Tracing: one trace spans both nodes, and replication does not depend on the collector.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn named<'a>(spans: &'a [Seen], name: &str) -> &'a Seen {
 }
 
 #[tokio::test]
-async fn a_messages_way_through_both_nodes_is_one_trace() {
+async fn one_trace_spans_both_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     let collector = Collector::start().await;
     for cluster in [&mut a, &mut b] {
@@ -124,7 +124,7 @@ async fn every_batch_is_a_trace_of_its_own() {
 }
 
 #[tokio::test]
-async fn the_last_spans_are_sent_before_the_end() {
+async fn pending_spans_are_flushed_at_shutdown() {
     let (mut a, mut b) = replicating_pair().await;
     let collector = Collector::start().await;
     for cluster in [&mut a, &mut b] {
@@ -134,14 +134,14 @@ async fn the_last_spans_are_sent_before_the_end() {
     publish(&a, "s.first", &[], "1").await;
     collector.wait_for(EACH, SOON).await;
     publish(&a, "s.last", &[], "2").await;
-    // The end comes before the spans are sent by themselves: they wait longer than that for others to come along.
+    // Shutdown comes before the exporter's batch delay expires.
     wait_for_commits(&b, 2).await;
     finish(a, b).await;
     assert_eq!(collector.spans().len(), 2 * EACH, "{:#?}", collector.spans());
 }
 
 #[tokio::test]
-async fn with_a_share_both_nodes_trace_the_same_batches() {
+async fn both_nodes_sample_the_same_batches() {
     let (mut a, mut b) = replicating_pair().await;
     let collector = Collector::start().await;
     for cluster in [&mut a, &mut b] {
@@ -160,9 +160,9 @@ async fn with_a_share_both_nodes_trace_the_same_batches() {
 }
 
 #[tokio::test]
-async fn a_collector_that_is_away_or_never_answers_disturbs_nothing() {
+async fn an_unreachable_or_silent_collector_is_harmless() {
     let (mut a, mut b) = replicating_pair().await;
-    // Nobody listens, and somebody listens who never answers.
+    // One port is closed, and the other accepts connections but never responds.
     let away = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     trace_to(&mut a, &format!("http://{away}"), "");
@@ -175,7 +175,7 @@ async fn a_collector_that_is_away_or_never_answers_disturbs_nothing() {
     a.rhio.wait_for_event("otlp_export_failed", SOON).await;
     a.publisher(&["s.more"]).await.publish(2000).await;
     wait_for_records(&b, "S", 2001).await;
-    // Several attempts later there is still one line: what is looked for is that nothing happens in this time.
+    // Wait for several more attempts, which must not log a second line.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let lines = a.rhio.logs().iter().filter(|line| line.raw.contains("spans")).count();
     assert_eq!(lines, 1, "{:#?}", a.rhio.logs());
@@ -183,7 +183,7 @@ async fn a_collector_that_is_away_or_never_answers_disturbs_nothing() {
 }
 
 #[tokio::test]
-async fn without_the_section_nothing_is_exported_whatever_the_environment_says() {
+async fn the_environment_alone_enables_no_export() {
     let (mut a, mut b) = replicating_pair().await;
     let collector = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     for cluster in [&mut a, &mut b] {

@@ -1,9 +1,9 @@
-//! Names that are chosen by somebody else.
+//! Hostile names in the dashboard.
 
 use testkit::Look;
 
+use super::healthy::idle;
 use super::page::Dashboard;
-use super::shows::idle;
 use common::buckets::{Kind, content, linked};
 use common::finish;
 use common::start;
@@ -56,7 +56,7 @@ async fn every_text_is_shown_as_text() {
     let ready = "following, active at the source, standby ready, next sequence 1,042, position is 3 s old";
     dashboard.wait_for("#subscriptions", ready).await;
     dashboard.wait_for("#subscriptions", &format!("local, active at both sites, standby not ready; {EVIL}")).await;
-    // What turns the rest around, or can't be seen, is spelled out.
+    // Bidi overrides and invisible characters are escaped.
     dashboard.wait_for("#subscriptions .name", r"\u202e\u0007").await;
     dashboard.page().evaluate("document.querySelectorAll('.toggle').forEach((toggle) => toggle.click())").await;
     dashboard.wait_for("#subscriptions .facts", EVIL).await;
@@ -92,7 +92,7 @@ async fn the_key_of_a_real_object_is_shown_as_text() {
     finish(a, b).await;
 }
 
-/// Remembers in the page whether a transfer of this key was shown, however short.
+/// Records in the page whether a transfer of this key was shown, however briefly.
 async fn watch_for(dashboard: &Dashboard, key: &str) {
     let script = "new MutationObserver(() => {
           for (const name of document.querySelectorAll('#transfers .name')) window.found ||= name.textContent === KEY;
@@ -102,7 +102,7 @@ async fn watch_for(dashboard: &Dashboard, key: &str) {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn the_server_allows_the_page_nothing_else() {
+async fn the_content_security_policy_is_strict() {
     let mut cluster = idle().await;
     cluster.start().await;
     let answer = cluster.rhio.get("/").await;
@@ -113,13 +113,13 @@ async fn the_server_allows_the_page_nothing_else() {
     assert!(!policy.contains("unsafe"), "{policy}");
     let dashboard = Dashboard::open(&cluster, Look::DESK).await;
     dashboard.assert_clean();
-    // A script that somebody smuggles in does not run, and the browser says so.
+    // An injected script does not run, and the browser reports the violation.
     let smuggled = "const script = document.createElement('script'); script.textContent = 'window.owned = true'; \
                     document.body.append(script)";
     dashboard.page().evaluate(smuggled).await;
     assert_eq!(dashboard.page().evaluate("window.owned === undefined").await, true);
-    testkit::eventually!(common::SOON, "the browser's complaint", {
-        dashboard.page().complaints().iter().any(|complaint| complaint.contains("Content Security Policy"))
+    testkit::eventually!(common::SOON, "the browser's error", {
+        dashboard.page().errors().iter().any(|error| error.contains("Content Security Policy"))
     });
     cluster.rhio.finish().await;
 }

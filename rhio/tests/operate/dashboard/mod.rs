@@ -1,15 +1,15 @@
-//! The dashboard in a real Chromium, beside real rhios, NATS servers and S3 servers.
+//! The dashboard in a real Chromium, against real rhio, NATS and S3 processes.
 //!
-//! With `RHIO_TEST_PICTURES=<folder>` the tests leave pictures of what they saw there.
+//! With `RHIO_TEST_PICTURES=<folder>` the tests save screenshots there.
 
 mod collections;
 mod commands;
+mod failures;
+mod healthy;
 mod hostile;
 mod numbers;
 mod objects;
 mod page;
 mod quoting;
 mod secure;
-mod shows;
-mod trouble;
 mod verdict;

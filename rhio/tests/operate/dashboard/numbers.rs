@@ -4,8 +4,8 @@ use rhio::cli::render::numbers;
 use serde_json::json;
 use testkit::Look;
 
+use super::healthy::idle;
 use super::page::Dashboard;
-use super::shows::idle;
 
 /// Values at and around each unit and rounding boundary, exact ties included.
 fn values() -> Vec<f64> {

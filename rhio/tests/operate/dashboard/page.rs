@@ -6,26 +6,26 @@ use testkit::{Chromium, Cluster, Look, Page, eventually};
 
 use common::SOON;
 
-/// Where pictures go, if they are wanted.
+/// Names the folder for screenshots.
 const PICTURES: &str = "RHIO_TEST_PICTURES";
-/// What a browser says of a request that found nobody.
+/// Prefix of the browser's error for a failed request.
 const UNREACHABLE: &str = "net::ERR_";
 
 /// The dashboard of one cluster.
 pub struct Dashboard {
     page: Page,
     origin: String,
-    // Last, so that it goes last.
+    // Last, so that it is dropped last.
     _chromium: Chromium,
 }
 
 impl Dashboard {
-    /// Opens it and waits until it shows something.
+    /// Opens the dashboard and waits until it shows a status.
     pub async fn open(cluster: &Cluster, look: Look) -> Self {
         Self::open_with(cluster, look, "").await
     }
 
-    /// The same with a script of the test's that runs first.
+    /// Like `open`, with a script that runs before the page's own.
     pub async fn open_with(cluster: &Cluster, look: Look, script: &str) -> Self {
         let dashboard = Self::load(&cluster.rhio.http_url(), look, script).await;
         eventually!(SOON, "the page to be live", dashboard.text("#live").await == "live");
@@ -40,7 +40,6 @@ impl Dashboard {
         Self { page, origin, _chromium: chromium }
     }
 
-    /// The page itself.
     pub fn page(&self) -> &Page {
         &self.page
     }
@@ -51,7 +50,7 @@ impl Dashboard {
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     }
 
-    /// Waits until an element's text holds these words, and gives it.
+    /// Waits until an element's text contains this substring, and returns the text.
     pub async fn wait_for(&self, selector: &str, words: &str) -> String {
         eventually!(SOON, format!("{words:?} in {selector}"), {
             let text = self.text(selector).await;
@@ -59,7 +58,7 @@ impl Dashboard {
         })
     }
 
-    /// Waits until an expression of the page's is true.
+    /// Waits until a JavaScript expression is true.
     pub async fn wait_until(&self, what: &str, expression: &str) {
         eventually!(SOON, what, {
             let value = self.page.evaluate(expression).await;
@@ -92,7 +91,7 @@ impl Dashboard {
         digits.parse().unwrap_or_else(|_| panic!("{text:?} in {selector} begins with no number"))
     }
 
-    /// Leaves a picture, if pictures are wanted.
+    /// Saves a screenshot, if enabled.
     pub async fn picture(&self, name: &str) {
         if let Some(folder) = std::env::var_os(PICTURES) {
             std::fs::create_dir_all(&folder).expect("the folder for pictures can be made");
@@ -106,20 +105,20 @@ impl Dashboard {
         assert_eq!(self.page.evaluate(over).await, 0, "the page is wider than its window");
     }
 
-    /// Nothing went wrong in it, and it asked nobody but its own node.
+    /// Asserts that the page logged no errors and sent requests only to its own node.
     pub fn assert_clean(&self) {
-        assert_eq!(self.page.complaints(), Vec::<String>::new());
+        assert_eq!(self.page.errors(), Vec::<String>::new());
         self.assert_own_origin();
     }
 
-    /// The same, of a page whose node was away: that its requests found nobody is all there is to say.
+    /// Like `assert_clean`, but allows failed requests to a node that was down.
     pub fn assert_clean_but_for_silence(&self) {
         self.assert_clean_but_for(UNREACHABLE);
     }
 
-    /// The same, for any expected complaint.
+    /// Like `assert_clean`, but allows errors that contain `expected`.
     pub fn assert_clean_but_for(&self, expected: &str) {
-        let others = self.page.complaints().into_iter().filter(|complaint| !complaint.contains(expected));
+        let others = self.page.errors().into_iter().filter(|error| !error.contains(expected));
         assert_eq!(others.collect::<Vec<_>>(), Vec::<String>::new());
         self.assert_own_origin();
     }

@@ -4,8 +4,8 @@ use rhio_core::shell::operand;
 use serde_json::json;
 use testkit::Look;
 
+use super::healthy::idle;
 use super::page::Dashboard;
-use super::shows::idle;
 use crate::quoting::VALUES;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What needs an operator, or has lost data, degrades health until its cause is gone, and leaves the node ready.
+//! Conditions that need an operator or mean data loss degrade health until resolved, and leave the node ready.
 
 use common::buckets::{Kind, bucket_pair, delete, put, wait_for_object};
 use common::{SOON, finish, publish, replicating_pair, start, stream, wait_for_commits, wait_for_records};

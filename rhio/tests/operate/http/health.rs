@@ -26,7 +26,7 @@ async fn a_linked_pair_is_running_and_every_stream_is_named() {
 }
 
 #[tokio::test]
-async fn without_nats_at_the_start_the_node_lives_and_says_what_it_waits_for() {
+async fn a_node_without_nats_is_live_and_reports_why_it_waits() {
     let mut a = Cluster::with("a", NatsOptions::default(), |rhio| rhio.ready_log("nats-unreachable")).await;
     expect_outages(&mut a);
     a.create_stream("S", &["s.>"]).await;
@@ -47,7 +47,7 @@ async fn without_nats_at_the_start_the_node_lives_and_says_what_it_waits_for() {
 }
 
 #[tokio::test]
-async fn nats_going_away_is_an_error_and_its_return_heals() {
+async fn a_nats_outage_is_an_error_until_it_ends() {
     let (mut a, mut b) = replicating_pair().await;
     expect_outages(&mut a);
     expect_outages(&mut b);
@@ -67,7 +67,7 @@ async fn nats_going_away_is_an_error_and_its_return_heals() {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_missing_is_named_until_it_is_there() {
+async fn a_missing_stream_is_reported_until_it_exists() {
     let (mut a, mut b) = replicating_pair().await;
     expect_outages(&mut b);
     start(&mut a, &mut b).await;
@@ -86,7 +86,7 @@ async fn a_stream_that_is_missing_is_named_until_it_is_there() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_is_missing_and_an_s3_server_that_is_away_are_told() {
+async fn a_missing_bucket_and_an_s3_outage_are_reported() {
     let mut a = Cluster::with_s3("a").await;
     expect_outages(&mut a);
     a.rhio.allow_text("bucket");
@@ -107,7 +107,7 @@ async fn a_bucket_that_is_missing_and_an_s3_server_that_is_away_are_told() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_away_degrades_the_node_and_leaves_it_ready() {
+async fn an_offline_peer_degrades_the_node_and_leaves_it_ready() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut b);
     start(&mut a, &mut b).await;
@@ -127,7 +127,7 @@ async fn a_peer_that_is_away_degrades_the_node_and_leaves_it_ready() {
 }
 
 #[tokio::test]
-async fn a_reload_changes_what_is_looked_at() {
+async fn a_reload_changes_the_checked_entries() {
     let mut a = Cluster::new("a").await;
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
@@ -144,7 +144,7 @@ async fn a_reload_changes_what_is_looked_at() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_taken_is_an_error_and_not_another_port() {
+async fn a_port_in_use_is_an_error() {
     let mut a = lone().await;
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port();

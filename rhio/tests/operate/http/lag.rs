@@ -1,4 +1,4 @@
-//! Lag is real: by what is verified and stored here, and unknown is never 0.
+//! Lag is measured by what is verified and stored locally. An unknown lag is never reported as 0.
 
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually, link};
@@ -11,7 +11,7 @@ fn lag<'a>(subscriptions: &'a Value, part: &str) -> &'a Value {
 }
 
 #[tokio::test]
-async fn a_subscription_that_holds_everything_has_no_lag_and_says_where_it_is() {
+async fn a_synced_subscription_has_no_lag_and_reports_its_position() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     a.publisher(&["s.x"]).await.size(100).publish(500).await;
@@ -35,7 +35,7 @@ async fn a_subscription_that_holds_everything_has_no_lag_and_says_where_it_is() 
 }
 
 #[tokio::test]
-async fn what_a_full_local_stream_keeps_out_is_counted_and_grows_old() {
+async fn lag_grows_while_the_destination_is_full() {
     let (mut a, mut b) = (Cluster::new("a").await, Cluster::new("b").await);
     link(&mut a, &mut b);
     a.create_stream("S", &["s.>"]).await;
@@ -66,7 +66,7 @@ async fn what_a_full_local_stream_keeps_out_is_counted_and_grows_old() {
 }
 
 #[tokio::test]
-async fn while_the_author_is_away_the_lag_is_unknown_and_never_0() {
+async fn lag_is_unknown_while_the_author_is_offline() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut b);
     start(&mut a, &mut b).await;
@@ -106,7 +106,7 @@ async fn a_backlog_is_counted_in_messages_bytes_and_seconds_while_it_shrinks() {
     assert!(lag(&seen, "bytes").as_u64() != Some(0), "of what is not signed yet nobody knows the bytes: {seen}");
     let last = wait_for(&b.rhio, "/api/v1/subscriptions", "no lag", |s| *lag(s, "messages") == 0).await;
     assert_eq!(last[0]["applied"]["messages"], 60_000);
-    // A sample is taken every two seconds: all of this may have been over before the first one.
+    // Samples are taken every two seconds, so the transfer may have ended before the first one.
     wait_for(&b.rhio, "/api/v1/history", "a sample of it", |history| {
         let series = &history["series"][0];
         series["id"] == last[0]["id"] && series["messages"].as_array().is_some_and(|samples| !samples.is_empty())
@@ -116,7 +116,7 @@ async fn a_backlog_is_counted_in_messages_bytes_and_seconds_while_it_shrinks() {
 }
 
 #[tokio::test]
-async fn objects_on_their_way_are_transfers_and_lag_and_then_known() {
+async fn objects_in_flight_count_as_transfers_and_lag() {
     let (mut a, mut b) = (Cluster::with_s3("a").await, Cluster::with_s3("b").await);
     link(&mut a, &mut b);
     a.create_bucket("from").await;

@@ -28,7 +28,7 @@ fn sum(scrape: &Scrape, name: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn what_is_sealed_sent_verified_and_applied_is_counted_on_both_sides() {
+async fn signed_sent_verified_and_applied_messages_are_counted() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     a.publisher(&["s.x"]).await.size(1000).publish(300).await;

@@ -1,10 +1,10 @@
-//! What a node says of itself over HTTP, with servers stopped and started.
+//! The HTTP status API, with servers stopped and started.
 
-mod answers;
 mod conditions;
 mod health;
 mod lag;
 mod metrics;
+mod responses;
 mod schema;
 
 use serde_json::Value;
@@ -12,14 +12,14 @@ use testkit::{Cluster, Rhio, eventually};
 
 use common::SOON;
 
-/// A node that neither publishes nor subscribes, and says so.
+/// A node without publications or subscriptions, which logs a warning about that.
 async fn lone() -> Cluster {
     let mut cluster = Cluster::new("a").await;
     cluster.rhio.allow_event("config_empty");
     cluster
 }
 
-/// Waits until an answer is as it should be, and gives it.
+/// Waits until a response meets the condition, and returns it.
 async fn wait_for(rhio: &Rhio, path: &str, what: &str, right: impl Fn(&Value) -> bool) -> Value {
     eventually!(SOON, what, {
         match rhio.try_get(path).await {
@@ -30,7 +30,7 @@ async fn wait_for(rhio: &Rhio, path: &str, what: &str, right: impl Fn(&Value) ->
     })
 }
 
-/// Waits until `/readyz` has this status, and gives its answer.
+/// Waits until `/readyz` has this status, and returns the response.
 async fn wait_for_readiness(rhio: &Rhio, status: u16) -> Value {
     eventually!(SOON, format!("/readyz to say {status}"), {
         match rhio.try_get("/readyz").await {

@@ -1,4 +1,4 @@
-//! The API's description is served, and true of every answer.
+//! The OpenAPI document is served, and every response conforms to it.
 
 use common::{expect_departures, finish, publish, start};
 use jsonschema::Validator;
@@ -8,7 +8,7 @@ use testkit::{Cluster, link};
 
 use super::wait_for;
 
-/// What validates the answer of a path with a status, by the description.
+/// The schema validator for a path's response with this status.
 fn validator(document: &Value, path: &str, status: u16) -> Option<Validator> {
     let answer = &document["paths"][path]["get"]["responses"][status.to_string()];
     let mut schema = answer["content"]["application/json"]["schema"].clone();
@@ -33,7 +33,7 @@ async fn check_all(cluster: &Cluster, document: &Value, paths: &[String]) {
 }
 
 #[tokio::test]
-async fn every_answer_is_as_described_in_good_times_and_bad() {
+async fn every_response_matches_the_schema() {
     let (mut a, mut b) = (Cluster::with_s3("a").await, Cluster::with_s3("b").await);
     expect_departures(&mut b);
     link(&mut a, &mut b);
@@ -69,7 +69,7 @@ async fn every_answer_is_as_described_in_good_times_and_bad() {
 }
 
 #[test]
-fn a_wrong_answer_would_be_noticed() {
+fn an_invalid_response_fails_validation() {
     let document = openapi::document();
     let validator = validator(&document, "/api/v1/peers/count", 200).expect("it is described");
     assert!(validator.is_valid(&json!({ "count": 1, "connected": 0 })));

@@ -1,4 +1,4 @@
-//! What it shows of nodes that work.
+//! The dashboard of healthy nodes.
 
 use testkit::{Chromium, Cluster, Look, eventually};
 
@@ -26,7 +26,7 @@ async fn busy_pair() -> (Cluster, Cluster) {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn both_sides_of_a_link_are_shown_on_a_desk_and_on_a_phone_by_day_and_by_night() {
+async fn both_ends_render_on_desktop_and_phone_in_both_themes() {
     let (a, b) = busy_pair().await;
     a.publisher(&["s.x"]).await.publish(25).await;
     a.s3().bucket("out").put("a/b.txt", "hello").await;
@@ -88,12 +88,12 @@ async fn both_sides_of_a_link_are_shown_on_a_desk_and_on_a_phone_by_day_and_by_n
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn it_moves_while_messages_flow_and_keeps_its_nodes() {
+async fn live_updates_keep_the_dom_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
     dashboard.wait_for(SUBSCRIPTION, "0 messages").await;
-    // Whoever selects text, or reads a tooltip, must not lose it each second.
+    // A refresh must not reset a text selection or a tooltip.
     dashboard.page().evaluate(&format!("document.querySelector('{SUBSCRIPTION}').kept = true")).await;
 
     let running = a.publisher(&["s.x", "s.y"]).await.run(100);
@@ -120,7 +120,7 @@ async fn it_moves_while_messages_flow_and_keeps_its_nodes() {
     dashboard.wait_for(&format!("{SUBSCRIPTION} [data-slot=lag]"), "up to date").await;
     dashboard.wait_until("the same row", &format!("document.querySelector('{SUBSCRIPTION}').kept === true")).await;
 
-    // Who comes later sees what was before.
+    // A page that is opened later shows the history.
     let later = Dashboard::open(&b, Look::PHONE).await;
     later.wait_until("a plot of the past", &format!("{line}.length > 20")).await;
     let peak = format!("document.querySelector('{SUBSCRIPTION} .plot.rate svg').getAttribute('aria-label')");
@@ -160,32 +160,32 @@ async fn details_open_with_the_keyboard() {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn a_subscription_says_which_node_feeds_it() {
+async fn a_subscription_shows_its_provider() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
-    let holder = "ab".repeat(32);
+    let replica = "ab".repeat(32);
     let script = "const json = Response.prototype.json;
         Response.prototype.json = async function () {
           const answer = await json.call(this);
-          for (const entry of answer.subscriptions ?? []) entry.provider = 'HOLDER';
+          for (const entry of answer.subscriptions ?? []) entry.provider = 'REPLICA';
           return answer;
         };";
-    let dashboard = Dashboard::open_with(&b, Look::DESK, &script.replace("HOLDER", &holder)).await;
+    let dashboard = Dashboard::open_with(&b, Look::DESK, &script.replace("REPLICA", &replica)).await;
     let author = a.rhio.public_key();
-    dashboard.wait_for("#subscriptions", &format!("into stream S, of {} from {}", &author[..10], &holder[..10])).await;
+    dashboard.wait_for("#subscriptions", &format!("into stream S, of {} from {}", &author[..10], &replica[..10])).await;
     dashboard.page().evaluate(&format!("document.querySelector('{SUBSCRIPTION} .toggle').click()")).await;
-    dashboard.wait_for(&format!("{SUBSCRIPTION} .facts"), &format!("Served by {holder}")).await;
+    dashboard.wait_for(&format!("{SUBSCRIPTION} .facts"), &format!("Served by {replica}")).await;
     dashboard.assert_clean();
     finish(a, b).await;
 }
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn large_objects_are_seen_on_their_way() {
+async fn large_transfers_show_progress() {
     let (a, b) = busy_pair().await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
     dashboard.wait_for("#verdict", "Everything works").await;
-    // Bars are looked at in the page: they may be gone before a test has asked twice.
+    // Record the bars in the page: they may disappear between two polls of the test.
     let watch = "window.shares = []; window.words = [];
         new MutationObserver(() => {
           const bar = document.querySelector('#transfers li:not(.over) progress');
@@ -210,7 +210,7 @@ async fn large_objects_are_seen_on_their_way() {
     finish(a, b).await;
 }
 
-/// A cluster whose rhio is told nothing to do, of which its log warns.
+/// A cluster without publications or subscriptions, which logs a warning about that.
 pub async fn idle() -> Cluster {
     let mut cluster = Cluster::new("idle").await;
     cluster.rhio.allow_event("config_empty");
@@ -219,7 +219,7 @@ pub async fn idle() -> Cluster {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn a_node_without_anything_to_do_says_so() {
+async fn an_idle_node_is_shown_as_idle() {
     let mut cluster = idle().await;
     cluster.start().await;
     let dashboard = Dashboard::open(&cluster, Look::PHONE).await;
@@ -235,7 +235,7 @@ async fn a_node_without_anything_to_do_says_so() {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn two_readers_at_once_and_the_publications_of_a_node_without_readers() {
+async fn two_open_pages_and_publications_without_subscribers() {
     let mut a = Cluster::new("a").await;
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
@@ -247,7 +247,7 @@ async fn two_readers_at_once_and_the_publications_of_a_node_without_readers() {
     eventually!(SOON, "the second to show the same", {
         second.text(PUBLICATION).await.filter(|text| text.contains("no subscribers"))
     });
-    assert_eq!(second.complaints(), Vec::<String>::new());
+    assert_eq!(second.errors(), Vec::<String>::new());
     first.assert_clean();
     a.rhio.finish().await;
 }

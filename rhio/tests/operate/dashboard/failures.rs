@@ -1,4 +1,4 @@
-//! What it shows when something is wrong.
+//! The dashboard during failures.
 
 use testkit::Look;
 
@@ -13,7 +13,7 @@ const NO_NOTES: &str =
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn it_says_that_nats_is_away_and_recovers() {
+async fn a_nats_outage_is_shown_and_clears() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut a);
     expect_outages(&mut b);
@@ -30,7 +30,7 @@ async fn it_says_that_nats_is_away_and_recovers() {
     assert!(dashboard.text("#problems").await.contains(&b.nats.address()));
     dashboard.wait_until("no other report of it", NO_NOTES).await;
     assert!(dashboard.page().evaluate("document.title").await.as_str().is_some_and(|title| title.starts_with("error")));
-    // It is the node that says so: the page itself is live.
+    // The node reports the outage; the page itself is live.
     assert_eq!(dashboard.text("#live").await, "live");
     for (name, look) in [("nats-away", Look::DESK), ("nats-away-phone", Look::PHONE.dark())] {
         dashboard.page().look(look).await;
@@ -47,7 +47,7 @@ async fn it_says_that_nats_is_away_and_recovers() {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn an_unknown_lag_is_no_zero_and_a_missing_author_is_named() {
+async fn an_unknown_lag_is_not_zero_and_a_missing_author_is_named() {
     let (a, mut b) = replicating_pair().await;
     expect_departures(&mut b);
     b.start().await;
@@ -99,7 +99,7 @@ async fn an_unreachable_peer_is_one_fault_with_its_name_and_address() {
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn it_says_when_the_node_itself_is_gone_and_comes_back_with_it() {
+async fn a_node_outage_is_shown_and_clears() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut a);
     expect_departures(&mut b);
@@ -111,7 +111,7 @@ async fn it_says_when_the_node_itself_is_gone_and_comes_back_with_it() {
     b.rhio.kill();
     dashboard.wait_for("#verdict", "No response from this node since").await;
     dashboard.wait_for("#live", "not connected").await;
-    // What was known stays, but does not look like news.
+    // The last values stay, marked as stale.
     dashboard.wait_for(SUBSCRIPTION, "10 messages").await;
     dashboard.wait_until("it looks old", "Number(getComputedStyle(document.querySelector('.data')).opacity) < 1").await;
     dashboard.picture("gone").await;

@@ -1,4 +1,4 @@
-//! Requests of every kind, and what must not be told.
+//! Malformed and concurrent requests, and secrets in responses.
 
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -36,11 +36,11 @@ async fn bad_requests_get_a_proper_status_and_a_json_error() {
     a.rhio.finish().await;
 }
 
-/// Sends bytes as they are, and reads what comes back until the connection ends or nothing comes.
+/// Sends raw bytes, and reads until the connection closes or the read times out.
 fn raw(port: u16, request: &[u8]) -> String {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).expect("it accepts");
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout");
-    // It may have hung up already.
+    // The server may have closed the connection already.
     let _ = stream.write_all(request);
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
@@ -48,7 +48,7 @@ fn raw(port: u16, request: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn other_methods_are_refused_and_garbage_hurts_nobody() {
+async fn other_methods_and_garbage_are_rejected() {
     let mut a = lone().await;
     a.start().await;
     let port = a.rhio.config.http_bind_port;
@@ -69,7 +69,7 @@ async fn other_methods_are_refused_and_garbage_hurts_nobody() {
 }
 
 #[tokio::test]
-async fn no_answer_holds_a_secret() {
+async fn no_response_contains_a_secret() {
     let secrets = ["nats-p4ssword", "s3-s3cret-key", "s3-acc3ss-key"];
     let mut a = Cluster::with("a", NatsOptions::default().password("ann", secrets[0]), |rhio| rhio).await;
     a.create_stream("S", &["s.>"]).await;
@@ -155,7 +155,7 @@ async fn operations_are_counted_and_listed_page_by_page() {
 }
 
 #[tokio::test]
-async fn the_nats_service_is_listed_and_tells_the_status() {
+async fn the_nats_service_is_listed_and_returns_the_status() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     let client = a.client().await;
@@ -202,7 +202,7 @@ async fn the_nats_service_is_listed_and_tells_the_status() {
 }
 
 #[tokio::test]
-async fn many_clients_at_once_are_all_answered() {
+async fn concurrent_clients_are_all_served() {
     let mut a = lone().await;
     a.start().await;
     let asked = futures_util::future::join_all((0..400).map(|_| a.rhio.try_get("/api/v1/status"))).await;
