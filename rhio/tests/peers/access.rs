@@ -1,4 +1,4 @@
-//! Who may read what.
+//! Access control between nodes.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ const REFUSED_CONNECTION: &str = "peer_unknown";
 const REFUSED_SUBSCRIPTION: &str = "subject_subscription_denied";
 const REFUSES_US: &str = "peer_rejected_this_node";
 
-/// `b` knows `a` and subscribes; `a` publishes and knows nobody.
-async fn strangers() -> (Cluster, Cluster) {
+/// `b` lists `a` and subscribes; `a` publishes and lists no peers.
+async fn unlisted_pair() -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     for cluster in [&a, &b] {
         cluster.create_stream("S", &["s.>"]).await;
@@ -36,8 +36,8 @@ fn allow_refusals(a: &mut Cluster, b: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_listed_is_refused_and_both_sides_say_what_to_change() {
-    let (mut a, mut b) = strangers().await;
+async fn an_unlisted_node_is_refused_and_both_sides_log_the_remedy() {
+    let (mut a, mut b) = unlisted_pair().await;
     allow_refusals(&mut a, &mut b);
     publish(&a, "s.x", &[], "secret").await;
     start(&mut a, &mut b).await;
@@ -50,7 +50,7 @@ async fn a_node_that_is_not_listed_is_refused_and_both_sides_say_what_to_change(
     }
     assert_eq!(at_reader.field("peer").and_then(|peer| peer.as_str()), Some(a.rhio.public_key().as_str()));
 
-    // And the state of the entry, by which time it has tried again.
+    // Wait for the entry's state too, by which time it has retried.
     b.rhio.wait_for_event(LogEvent::waiting(), SOON).await;
     assert!(!b.rhio.logs().iter().any(|line| line.code() == "peer_connected"), "it was never let in");
     assert_eq!(b.stream_len("S").await, 0);
@@ -59,7 +59,7 @@ async fn a_node_that_is_not_listed_is_refused_and_both_sides_say_what_to_change(
 
 #[tokio::test]
 async fn a_node_that_is_listed_later_starts_by_itself() {
-    let (mut a, mut b) = strangers().await;
+    let (mut a, mut b) = unlisted_pair().await;
     allow_refusals(&mut a, &mut b);
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
@@ -73,7 +73,7 @@ async fn a_node_that_is_listed_later_starts_by_itself() {
 
 #[tokio::test]
 async fn with_open_access_anyone_on_the_network_reads() {
-    let (mut a, mut b) = strangers().await;
+    let (mut a, mut b) = unlisted_pair().await;
     a.rhio.rewrite_config(|config| config.access = Some("open".into()));
     publish(&a, "s.x", &[], "public").await;
     start(&mut a, &mut b).await;
@@ -83,7 +83,7 @@ async fn with_open_access_anyone_on_the_network_reads() {
 
 #[tokio::test]
 async fn an_entrys_own_list_admits_a_node_that_is_not_known_otherwise() {
-    let (mut a, mut b) = strangers().await;
+    let (mut a, mut b) = unlisted_pair().await;
     let key = b.rhio.public_key();
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(vec![key]));
     publish(&a, "s.x", &[], "for b").await;
@@ -161,7 +161,7 @@ async fn a_wide_entry_and_a_narrow_one_in_it_give_each_message_once() {
 }
 
 #[tokio::test]
-async fn nodes_of_another_network_never_talk() {
+async fn nodes_of_another_network_never_connect() {
     let (mut a, mut b) = common::replicating_pair().await;
     a.rhio.rewrite_config(|config| config.access = Some("open".into()));
     b.rhio.rewrite_config(|config| config.network_id = "another network".into());
@@ -177,7 +177,7 @@ async fn nodes_of_another_network_never_talk() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_taken_off_the_list_reads_nothing_more() {
+async fn a_removed_node_reads_nothing_more() {
     let (mut a, mut b) = common::replicating_pair().await;
     allow_refusals(&mut a, &mut b);
     start(&mut a, &mut b).await;
@@ -192,7 +192,7 @@ async fn a_node_that_is_taken_off_the_list_reads_nothing_more() {
     a.rhio.wait_for_event_after(mark, REFUSED_CONNECTION, SOON).await;
     assert_eq!(texts(&common::records(&b, "S").await), ["before"]);
 
-    // And once more on the list, it gets what it missed.
+    // Once listed again, it catches up.
     let node = by_key(&b);
     a.rhio.rewrite_config(|config| config.nodes.push(node));
     a.rhio.reload();
@@ -201,7 +201,7 @@ async fn a_node_that_is_taken_off_the_list_reads_nothing_more() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_taken_off_an_entrys_list_keeps_the_other_entries() {
+async fn a_node_removed_from_one_entry_keeps_the_others() {
     let (mut a, mut b) = common::replicating_pair().await;
     allow_refusals(&mut a, &mut b);
     for cluster in [&a, &b] {
@@ -229,11 +229,11 @@ async fn a_node_that_is_taken_off_an_entrys_list_keeps_the_other_entries() {
 }
 
 #[tokio::test]
-async fn whoever_is_refused_does_not_flood_the_log() {
-    let (mut a, mut b) = strangers().await;
+async fn a_refused_node_does_not_flood_the_log() {
+    let (mut a, mut b) = unlisted_pair().await;
     allow_refusals(&mut a, &mut b);
     start(&mut a, &mut b).await;
-    // Its dials: at once, and at growing distances from then on.
+    // It redials at once, and then with backoff.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let refusals = || a.rhio.logs().iter().filter(|line| line.code() == REFUSED_CONNECTION).count();
     eventually!(SOON, "a refusal", refusals() >= 1);

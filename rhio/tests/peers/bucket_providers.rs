@@ -1,4 +1,4 @@
-//! Content comes from several nodes at once.
+//! Content is fetched from several providers at once.
 
 use common::SOON;
 use common::buckets::{Heard, Kind, cluster, content, put, wait_for_object};
@@ -8,16 +8,16 @@ use testkit::{Cluster, eventually};
 /// Objects by key.
 type Objects = [(String, Vec<u8>)];
 
-/// An author of bucket `out`, then holders of everything in it; and a reader that can reach all of them and does not run yet.
+/// An author of bucket `out`, its full replicas, and a subscriber that can reach all of them and does not run yet.
 struct Scene {
     providers: Vec<Cluster>,
     reader: Cluster,
 }
 
 impl Scene {
-    /// Each provider sends so much at most.
-    async fn new(holders: usize, rate: &str, objects: &Objects) -> Self {
-        let names: Vec<_> = (0..holders + 2).map(|number| format!("n{number}")).collect();
+    /// `rate` limits each provider.
+    async fn new(replicas: usize, rate: &str, objects: &Objects) -> Self {
+        let names: Vec<_> = (0..replicas + 2).map(|number| format!("n{number}")).collect();
         let mut linked: Vec<Cluster> = Vec::new();
         for mut node in join_all(names.iter().map(|name| cluster(name, Kind::Folder))).await {
             node.create_bucket(if linked.is_empty() { "out" } else { "inbox" }).await;
@@ -42,22 +42,22 @@ impl Scene {
         scene
     }
 
-    /// Has the holders get everything, and leave to hand it on.
+    /// Waits until the replicas have every object and a forwarding grant.
     async fn fill(&mut self, objects: &Objects) {
         for (key, data) in objects {
             put(&self.providers[0], "out", key, data.clone()).await;
         }
         join_all(self.providers.iter_mut().map(|node| node.start())).await;
-        for holder in &self.providers[1..] {
-            all_landed(holder, objects).await;
+        for replica in &self.providers[1..] {
+            all_stored(replica, objects).await;
             eventually!(SOON, "everything to be there", {
-                let subscription = holder.rhio.get("/api/v1/subscriptions").await.json()[0].clone();
+                let subscription = replica.rhio.get("/api/v1/subscriptions").await.json()[0].clone();
                 subscription["lag"]["objects"] == 0 && subscription["forwardable_until"].is_string()
             });
         }
     }
 
-    /// Bytes that came to the reader from each provider.
+    /// Bytes that the subscriber received from each provider.
     async fn received(&self) -> Vec<u64> {
         let peers = self.reader.rhio.get("/api/v1/peers").await.json();
         let peers = peers.as_array().expect("a list");
@@ -73,12 +73,12 @@ impl Scene {
     }
 }
 
-/// Ends its rhio first, and its servers then.
+/// Stops the rhio before its servers.
 async fn end(node: Cluster) {
     node.rhio.finish().await;
 }
 
-async fn all_landed(at: &Cluster, objects: &Objects) {
+async fn all_stored(at: &Cluster, objects: &Objects) {
     for (key, data) in objects {
         wait_for_object(at, "inbox", key, data).await;
     }
@@ -89,9 +89,9 @@ fn small_objects() -> Vec<(String, Vec<u8>)> {
     (0..200).map(|number| (format!("k{number}"), content(number, 20_000))).collect()
 }
 
-/// Waits until everything is there, each object told of once.
-async fn all_landed_once(at: &Cluster, heard: &Heard, objects: &Objects) {
-    all_landed(at, objects).await;
+/// Waits until every object is stored, with one arrival event each.
+async fn all_stored_once(at: &Cluster, heard: &Heard, objects: &Objects) {
+    all_stored(at, objects).await;
     let mut expected: Vec<_> = objects.iter().map(|(key, _)| key.clone()).collect();
     expected.sort();
     eventually!(SOON, "every arrival", heard.keys().len() >= expected.len());
@@ -101,30 +101,30 @@ async fn all_landed_once(at: &Cluster, heard: &Heard, objects: &Objects) {
 }
 
 #[tokio::test]
-async fn a_large_object_comes_from_two_nodes_at_once_and_goes_on_when_one_leaves() {
+async fn a_large_object_comes_from_two_providers_and_survives_losing_one() {
     let large = [("large".to_owned(), content(1, 96 << 20))];
     let mut scene = Scene::new(1, "80Mbit/s", &large).await;
     scene.reader.start().await;
     eventually!(SOON, "much from both", scene.received().await.iter().all(|bytes| *bytes > 12 << 20));
     scene.providers[1].rhio.kill();
-    all_landed(&scene.reader, &large).await;
+    all_stored(&scene.reader, &large).await;
     scene.finish().await;
 }
 
 #[tokio::test]
-async fn small_objects_come_from_everybody_who_has_them() {
+async fn small_objects_come_from_all_providers() {
     let objects = small_objects();
     let mut scene = Scene::new(2, "16Mbit/s", &objects).await;
     let heard = Heard::at(&scene.reader).await;
     scene.reader.start().await;
-    all_landed_once(&scene.reader, &heard, &objects).await;
+    all_stored_once(&scene.reader, &heard, &objects).await;
     let received = scene.received().await;
-    assert!(received.iter().all(|bytes| *bytes > 500_000), "{received:?} from the author and two holders");
+    assert!(received.iter().all(|bytes| *bytes > 500_000), "{received:?} from the author and two replicas");
     scene.finish().await;
 }
 
 #[tokio::test]
-async fn small_objects_go_on_when_one_of_those_that_send_them_leaves() {
+async fn small_objects_survive_losing_a_provider() {
     let objects = small_objects();
     let mut scene = Scene::new(2, "4Mbit/s", &objects).await;
     let heard = Heard::at(&scene.reader).await;
@@ -132,12 +132,12 @@ async fn small_objects_go_on_when_one_of_those_that_send_them_leaves() {
     eventually!(SOON, "something from everybody", scene.received().await.iter().all(|bytes| *bytes > 200_000));
     scene.providers[1].rhio.kill();
     assert!(heard.keys().len() < objects.len(), "it leaves in the middle");
-    all_landed_once(&scene.reader, &heard, &objects).await;
+    all_stored_once(&scene.reader, &heard, &objects).await;
     scene.finish().await;
 }
 
 #[tokio::test]
-async fn what_a_holder_has_lost_comes_from_the_author() {
+async fn an_object_lost_by_a_replica_comes_from_the_author() {
     let objects = small_objects();
     let mut scene = Scene::new(1, "16Mbit/s", &objects).await;
     for (key, _) in objects.iter().step_by(2) {
@@ -145,7 +145,7 @@ async fn what_a_holder_has_lost_comes_from_the_author() {
     }
     let heard = Heard::at(&scene.reader).await;
     scene.reader.start().await;
-    all_landed_once(&scene.reader, &heard, &objects).await;
+    all_stored_once(&scene.reader, &heard, &objects).await;
     let received = scene.received().await;
     assert!(received.iter().sum::<u64>() < 6_000_000, "{received:?}: nothing comes twice");
     scene.finish().await;

@@ -5,8 +5,8 @@ use common::buckets::{Kind, keys, put, sync, wait_for_object, wait_until_gone};
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records, waits_with};
 use testkit::{Cluster, eventually};
 
-use crate::bucket_holders;
-use crate::forwarding::{chain, finish, wait_for_charter};
+use crate::bucket_replicas;
+use crate::forwarding::{chain, finish, wait_for_grant};
 
 async fn wait_for_health(cluster: &Cluster, status: &str) {
     eventually!(2 * SOON, format!("health {status}"), {
@@ -83,7 +83,7 @@ async fn a_message_that_the_hub_lost_is_skipped_only_once_the_author_has_deleted
         publish(&a, "s.x", &[], text).await;
     }
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 3).await;
     common::stream(&b, "S").await.delete_message(2).await.unwrap();
     c.rhio.allow_event("held-by-nobody");
@@ -98,7 +98,7 @@ async fn a_message_that_the_hub_lost_is_skipped_only_once_the_author_has_deleted
 
 #[tokio::test]
 async fn a_bucket_subscriber_behind_a_hub_is_running() {
-    let [mut a, mut b, mut c] = bucket_holders::chain(Kind::Folder, None).await;
+    let [mut a, mut b, mut c] = bucket_replicas::chain(Kind::Folder, None).await;
     put(&a, "out", "key", "content").await;
     common::start(&mut a, &mut b).await;
     c.start().await;
@@ -109,7 +109,7 @@ async fn a_bucket_subscriber_behind_a_hub_is_running() {
 
 #[tokio::test]
 async fn a_subscriber_behind_a_hub_deletes_omitted_objects_only_once_the_author_confirms() {
-    let [mut a, mut b, mut c] = bucket_holders::chain(Kind::Folder, Some("follow")).await;
+    let [mut a, mut b, mut c] = bucket_replicas::chain(Kind::Folder, Some("follow")).await;
     a.rhio.allow_event("source-folder-replaced");
     // The author's new grant no longer lists the lost catalog.
     c.rhio.allow_event("not-published-for-us");

@@ -1,4 +1,4 @@
-//! Clusters that have the address of one find the others, also after these moved.
+//! Discovery: clusters that know one address find the others, also after those move.
 
 use common::{SOON, by_key, publish, texts, wait_for_records};
 use testkit::{Cluster, Node, eventually};
@@ -47,7 +47,7 @@ async fn an_author_is_found_through_a_third_cluster_and_found_again_after_it_mov
 }
 
 #[tokio::test]
-async fn an_author_that_moves_finds_its_reader_by_what_it_kept() {
+async fn an_author_that_moves_finds_its_subscriber_by_its_stored_address() {
     let (mut a, mut c) = common::pair().await;
     a.publish("s.>", "S");
     c.subscribe("s.>", "S", &a);

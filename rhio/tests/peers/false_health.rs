@@ -116,7 +116,7 @@ async fn a_replica_cannot_show_that_nothing_is_missing() {
     c.rhio.cli_ok(&["pause", "S"]).await;
     publish(&a, "s.x", &[], "two").await;
     wait_for_records(&b, "S", 2).await;
-    forwarding::wait_for_charter(&b).await;
+    forwarding::wait_for_grant(&b).await;
     let author = a.rhio.public_key();
     let has_advertisement = |status: &Value| {
         let mut peers = status["peers"].as_array().unwrap().iter();

@@ -1,4 +1,4 @@
-//! An author that serves enough readers sends further ones to those.
+//! An author at its limit of direct subscribers redirects further ones to replicas.
 
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use testkit::{Cluster, LogEvent, Node, eventually};
 
 /// Bytes of an object that the author refuses to a redirected reader.
 const LARGE: usize = 16 << 20;
-/// What [`star`] has to begin with.
+/// The initial number of messages in [`star`].
 const MESSAGES: u32 = 3_000;
 /// Bytes of a small object.
 const SMALL: usize = 100_000;
@@ -32,14 +32,14 @@ async fn crowd(of_a: &str) -> [Cluster; 3] {
     [a, b, c]
 }
 
-/// The reader lists the author, which has the reader's key and no address of it. Nobody else is known to either.
+/// The subscriber lists the author, which has the subscriber's key but no address. Neither knows other nodes.
 fn introduce(author: &mut Cluster, reader: &mut Cluster) {
     let (of_author, of_reader) = (author.rhio.as_node(), Node { endpoints: Vec::new(), ..reader.rhio.as_node() });
     reader.rhio.rewrite_config(|config| config.nodes.push(of_author));
     author.rhio.rewrite_config(|config| config.nodes.push(of_reader));
 }
 
-/// `a` publishes messages of a kilobyte each, and serves one reader itself. The others subscribe, and list nobody but `a`.
+/// `a` publishes messages of a kilobyte each, and serves one reader itself. The others subscribe, and list only `a`.
 async fn star() -> [Cluster; 4] {
     let (mut a, b, c, d) = tokio::join!(Cluster::new("a"), Cluster::new("b"), Cluster::new("c"), Cluster::new("d"));
     a.create_stream("S", &["s.>"]).await;
@@ -58,14 +58,14 @@ async fn star() -> [Cluster; 4] {
     [a, b, c, d]
 }
 
-/// Has the first reader get everything, and the author hear of it.
+/// Waits until the first subscriber has everything and the author has its advertisement.
 async fn start_first(a: &mut Cluster, b: &mut Cluster) {
     common::start(a, b).await;
     wait_for_commits(b, MESSAGES).await;
     eventually!(SOON, "the author to hear what its reader holds", held(b, a).await == Some(MESSAGES.into()));
 }
 
-/// How many bytes have left a node.
+/// Bytes that a node has sent.
 async fn sent(by: &Cluster) -> u64 {
     let peers = by.rhio.get("/api/v1/peers").await.json();
     peers.as_array().expect("a list").iter().filter_map(|peer| peer["sent_bytes"].as_u64()).sum()
@@ -78,12 +78,12 @@ async fn is_connected(one: &Cluster, other: &Cluster) -> bool {
     peers.any(|peer| peer["public_key"] == other.rhio.public_key().as_str() && peer["connected"] == true)
 }
 
-/// Who feeds the subscription.
+/// The subscription's status, which names its provider.
 async fn subscription(cluster: &Cluster) -> Value {
     cluster.rhio.get("/api/v1/subscriptions").await.json()[0].clone()
 }
 
-/// How many messages a node says to hold, as another one has heard.
+/// The number of messages that one node advertises, as seen by another.
 async fn held(by: &Cluster, heard_by: &Cluster) -> Option<u64> {
     let peers = heard_by.rhio.get("/api/v1/peers").await.json();
     let peer = peers.as_array()?.iter().find(|peer| peer["public_key"] == by.rhio.public_key().as_str())?;
@@ -92,7 +92,7 @@ async fn held(by: &Cluster, heard_by: &Cluster) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn a_reader_too_many_gets_everything_from_another_reader_and_is_back_when_that_fails() {
+async fn a_redirected_subscriber_uses_a_replica_and_falls_back() {
     let [mut a, mut b, mut c] = crowd("").await;
     a.publisher(&["s.x"]).await.publish(500).await;
     common::start(&mut a, &mut b).await;
@@ -102,7 +102,7 @@ async fn a_reader_too_many_gets_everything_from_another_reader_and_is_back_when_
     assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 500);
     assert_eq!(subscription(&c).await["provider"], b.rhio.public_key().as_str());
 
-    // What is new takes the same way, and it is known how much there is.
+    // New messages take the same path, and the lag is known.
     publish(&a, "s.x", &[], "new").await;
     wait_for_records(&c, "S", 501).await;
     eventually!(SOON, "the lag to be known", subscription(&c).await["lag"]["messages"] == 0);
@@ -115,8 +115,8 @@ async fn a_reader_too_many_gets_everything_from_another_reader_and_is_back_when_
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
-/// Has `b` get 50 messages under `s.x`, and the author hear of it.
-async fn feed_holder(a: &mut Cluster, b: &mut Cluster) {
+/// Replicates 50 messages under `s.x` to `b`, and waits until the author has its advertisement.
+async fn feed_replica(a: &mut Cluster, b: &mut Cluster) {
     a.publisher(&["s.x"]).await.publish(50).await;
     common::start(a, b).await;
     wait_for_commits(b, 50).await;
@@ -126,9 +126,9 @@ async fn feed_holder(a: &mut Cluster, b: &mut Cluster) {
     });
 }
 
-/// Has `c` get them from `b`, and have little patience with it.
-async fn feed_through_holder(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
-    feed_holder(a, b).await;
+/// Replicates them from `b` to `c`, which has a short timeout for replicas.
+async fn feed_through_replica(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
+    feed_replica(a, b).await;
     c.rhio.set_env("RHIO_TEST_BEHIND_SECONDS", "3");
     c.start().await;
     wait_for_records(c, "S", 50).await;
@@ -136,14 +136,14 @@ async fn feed_through_holder(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) 
 }
 
 #[tokio::test]
-async fn a_reader_too_many_gets_a_new_publication_that_its_holder_does_not_want() {
+async fn a_redirected_subscriber_gets_a_publication_that_its_replica_lacks() {
     let [mut a, mut b, mut c] = crowd("").await;
     let publishing =
         |more: &str| format!("publish:\n  nats_subjects: [{{subject: s.x, stream: S, max_direct: 1}}{more}]");
     a.rhio.remove_env("RHIO_PUBLISH__NATS_SUBJECTS");
     a.rhio.rewrite_config(|config| config.extra = publishing(""));
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.x".into());
-    feed_through_holder(&mut a, &mut b, &mut c).await;
+    feed_through_replica(&mut a, &mut b, &mut c).await;
     a.rhio.rewrite_config(|config| config.extra = publishing(", {subject: s.y, stream: S}"));
     a.rhio.reload();
     publish(&a, "s.y", &[], "new").await;
@@ -152,13 +152,13 @@ async fn a_reader_too_many_gets_a_new_publication_that_its_holder_does_not_want(
 }
 
 #[tokio::test]
-async fn a_reader_too_many_leaves_a_holder_that_gets_on_slowly() {
+async fn a_redirected_subscriber_leaves_a_slow_replica() {
     let [mut a, mut b, mut c] = crowd("network: { compression: never }").await;
     let nodes =
         json!([{"public_key": b.rhio.public_key(), "max_rate": "1Mbit/s"}, {"public_key": c.rhio.public_key()}]);
     a.rhio.set_env("RHIO_NODES", &nodes.to_string());
-    feed_through_holder(&mut a, &mut b, &mut c).await;
-    // The holder takes four minutes for this.
+    feed_through_replica(&mut a, &mut b, &mut c).await;
+    // The replica needs four minutes for this.
     a.publisher(&["s.x"]).await.size(30_000).publish(1_000).await;
     assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 1_050);
     assert!(b.stream_len("S").await < 1_050);
@@ -166,9 +166,9 @@ async fn a_reader_too_many_leaves_a_holder_that_gets_on_slowly() {
 }
 
 #[tokio::test]
-async fn a_reader_too_many_skips_nothing_that_its_author_has() {
+async fn a_redirected_subscriber_skips_nothing_that_the_author_has() {
     let [mut a, mut b, mut c] = crowd("").await;
-    feed_holder(&mut a, &mut b).await;
+    feed_replica(&mut a, &mut b).await;
     common::stream(&b, "S").await.delete_message(5).await.expect("it is deleted");
     let entry = json!([{"subject": "s.>", "stream": "S", "public_key": a.rhio.public_key(), "missing": "skip"}]);
     c.rhio.set_env("RHIO_SUBSCRIBE__NATS_SUBJECTS", &entry.to_string());
@@ -179,7 +179,7 @@ async fn a_reader_too_many_skips_nothing_that_its_author_has() {
 }
 
 #[tokio::test]
-async fn a_reader_is_not_sent_to_one_that_has_less_than_it_wants() {
+async fn no_redirect_to_a_replica_with_a_narrower_filter() {
     let [mut a, mut b, mut c] = crowd("").await;
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.x".into());
     a.publisher(&["s.x", "s.y"]).await.publish(500).await;
@@ -193,7 +193,7 @@ async fn a_reader_is_not_sent_to_one_that_has_less_than_it_wants() {
 }
 
 #[tokio::test]
-async fn readers_whose_holder_stands_still_do_not_wait_for_each_other() {
+async fn subscribers_of_a_stalled_replica_do_not_deadlock() {
     let [mut a, mut b, mut c] = crowd("").await;
     let mut d = Cluster::new("d").await;
     d.create_stream("S", &["s.>"]).await;
@@ -208,7 +208,7 @@ async fn readers_whose_holder_stands_still_do_not_wait_for_each_other() {
     for reader in [&c, &d] {
         wait_for_records(reader, "S", 500).await;
     }
-    // Its rhio lives on, and says what it has.
+    // Its rhio keeps running and advertising.
     b.nats.kill();
     publish(&a, "s.x", &[], "new").await;
     for reader in [&c, &d] {
@@ -220,7 +220,7 @@ async fn readers_whose_holder_stands_still_do_not_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn readers_that_all_come_at_once_feed_each_other_soon() {
+async fn simultaneous_subscribers_soon_serve_each_other() {
     let [mut a, mut b, mut c] = crowd("").await;
     a.publisher(&["s.x"]).await.publish(500).await;
     tokio::join!(a.start(), b.start(), c.start());
@@ -266,7 +266,7 @@ async fn readers_that_list_only_their_author_get_everything_from_each_other() {
     let (sent, copy) = (sent(&a).await, u64::from(MESSAGES) * 1_000);
     assert!(sent < copy * 3 / 2, "{sent} bytes left the author, and all messages have {copy}");
 
-    // The one that feeds the others dies while there is more to come.
+    // The replica that serves the others dies mid-stream.
     let running = a.publisher(&["s.y"]).await.run(200);
     for reader in [&c, &d] {
         eventually!(SOON, "what is new to arrive", reader.stream_len("S").await > u64::from(MESSAGES) + 100);
@@ -284,7 +284,7 @@ async fn readers_that_list_only_their_author_get_everything_from_each_other() {
 }
 
 #[tokio::test]
-async fn who_is_struck_off_gets_nothing_more_from_those_that_it_was_sent_to() {
+async fn a_revoked_subscriber_gets_nothing_more_from_replicas() {
     let [mut a, mut b, mut c, d] = star().await;
     for cluster in [&mut a, &mut b, &mut c] {
         cluster.rhio.allow_events([
@@ -304,7 +304,7 @@ async fn who_is_struck_off_gets_nothing_more_from_those_that_it_was_sent_to() {
     let key = c.rhio.public_key();
     a.rhio.rewrite_config(|config| config.nodes.retain(|node| node.public_key != key));
     a.rhio.reload();
-    eventually!(SOON, "its holder to turn it away", !is_connected(&b, &c).await);
+    eventually!(SOON, "its replica to turn it away", !is_connected(&b, &c).await);
     publish(&a, "s.x", &[], "new").await;
     wait_for_records(&b, "S", MESSAGES as usize + 1).await;
     eventually!(SOON, "it to say why", subscription(&c).await["code"] == "peer-refuses-us");
@@ -334,7 +334,7 @@ async fn a_large_object_leaves_its_author_once_for_two_readers_that_list_nobody_
 }
 
 #[tokio::test]
-async fn new_small_objects_leave_their_author_once_for_two_readers_and_come_from_it_when_the_first_fails() {
+async fn small_objects_are_sent_once_and_fall_back_to_the_author() {
     let [mut a, mut b, mut c] = bucket_crowd(|a, b, c| {
         introduce(a, b);
         introduce(a, c);
@@ -344,7 +344,7 @@ async fn new_small_objects_leave_their_author_once_for_two_readers_and_come_from
     small_objects(&a, &b, 0..1).await;
     c.start().await;
     eventually!(SOON, "the second reader to be referred to the first", is_connected(&c, &b).await);
-    // Meanwhile it hears what that one has.
+    // Meanwhile it receives the replica's advertisement.
     small_objects(&a, &c, 1..2).await;
 
     let before = sent(&a).await;

@@ -1,4 +1,4 @@
-//! An author that signs two versions of one log is found out, and whoever looks gets both operations.
+//! Fork detection: an author that signs two versions of a log is reported, with both operations as proof.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use testkit::{Cluster, LogEvent, Subscribe, eventually};
 
-/// Waits until the node has proof against this author, and checks it as anybody could.
+/// Waits until the node has a fork proof against this author, and verifies it independently.
 async fn proof(cluster: &Cluster, author: &str) -> Fork {
     let forks = eventually!(SOON, "a proof", {
         let forks = cluster.rhio.get("/api/v1/forks").await.json();
@@ -31,8 +31,8 @@ async fn proof(cluster: &Cluster, author: &str) -> Fork {
     Fork::of(first, second).expect("they contradict each other")
 }
 
-/// The node says that the log is forked, whatever its author says of it since.
-async fn is_told(cluster: &Cluster) {
+/// Checks that the node reports the fork, whatever the author sends afterwards.
+async fn is_reported(cluster: &Cluster) {
     eventually!(SOON, "it to be told", {
         let health = cluster.rhio.get("/health").await.json();
         let problems = health["problems"].as_array().cloned().unwrap_or_default();
@@ -42,7 +42,7 @@ async fn is_told(cluster: &Cluster) {
     assert!(metrics.contains("\nrhio_forks 1\n"));
 }
 
-/// `rhio status` names both operations, and where they can be had.
+/// Checks that `rhio status` names both operations and where to get them.
 async fn is_shown(cluster: &Cluster, fork: &Fork) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
     command.arg("--config").arg(cluster.rhio.config_path()).arg("status");
@@ -56,20 +56,20 @@ async fn is_shown(cluster: &Cluster, fork: &Fork) {
     }
 }
 
-/// The author says that it writes the log no more.
-fn charter(log: &Log) -> Bytes {
+/// A grant in which the author closes the log.
+fn grant(log: &Log) -> Bytes {
     let (created, closed) = (log.descriptor.source().expect("messages").created, Some(log.tail.head));
     let terms = LogTerms { epoch: log.descriptor.epoch, created, closed, trimmed: Default::default() };
     let (offer, admission) = (Offer::of(&log.descriptor), Admission::Anyone);
-    let charter = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
-    Frame::Charter(SignedGrant::sign(&log.key, charter).raw().clone()).encode()
+    let grant = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
+    Frame::Charter(SignedGrant::sign(&log.key, grant).raw().clone()).encode()
 }
 
-/// Plays an author on the next connection: it has this log, and sends these operations from the number on that it is asked
-/// for.
+/// Acts as the author on the next connection: announces this log, and sends these operations from the requested number
+/// on.
 async fn play(author: &mut Peer, log: &Log, operations: Vec<(Operation, Bytes)>) -> rhio_net::connection::Connection {
     let connection = author.accept().await;
-    let (serving, told) = (connection.clone(), vec![charter(log), Frame::Logs(vec![log.state()]).encode()]);
+    let (serving, told) = (connection.clone(), vec![grant(log), Frame::Logs(vec![log.state()]).encode()]);
     tokio::spawn(async move {
         let mut open: Vec<(FrameWriter, FrameReader)> = Vec::new();
         while let Some((mut writer, reader, frame)) = next_request(&serving).await {
@@ -90,7 +90,7 @@ async fn play(author: &mut Peer, log: &Log, operations: Vec<(Operation, Bytes)>)
     connection
 }
 
-/// A node that subscribes to what it is told of by `author`.
+/// A subscriber and its scripted author.
 async fn reader() -> (Cluster, Peer) {
     let mut reader = Cluster::new("reader").await;
     reader.create_stream("S", &["s.>"]).await;
@@ -125,17 +125,17 @@ async fn two_versions_of_a_log_of_messages() {
     let _connection = play(&mut author, &other, others).await;
     let found = proof(&reader, &author.public_key()).await;
     assert_eq!((found.contradiction(), found.first().seq().0), (Contradiction::SameNumber, 0));
-    is_told(&reader).await;
+    is_reported(&reader).await;
     is_shown(&reader, &found).await;
     assert_eq!(common::texts(&common::records(&reader, "S").await), ["for some"], "the other version is refused");
 
-    // It is remembered.
+    // The fork survives a restart.
     reader.rhio.kill();
     reader.start().await;
     assert_eq!(proof(&reader, &author.public_key()).await, found);
-    is_told(&reader).await;
+    is_reported(&reader).await;
 
-    // Until the operator has taken the author off. The proof stays.
+    // It is reported until the operator removes the author. The proof stays.
     reader.rhio.rewrite_config(|config| (config.nodes, config.subscribe) = Default::default());
     reader.rhio.reload();
     eventually!(SOON, "it to be over", reader.rhio.get("/metrics").await.body.contains("\nrhio_forks 0\n"));
@@ -177,7 +177,7 @@ async fn two_versions_of_a_catalog() {
     tokio::spawn(Arc::clone(&author).serve(connection));
     let found = proof(&scene.b, &scene.bad.public_key()).await;
     assert_eq!(found.contradiction(), Contradiction::SameNumber);
-    is_told(&scene.b).await;
+    is_reported(&scene.b).await;
     assert_eq!(keys(&scene.b, LOCAL).await, ["one"]);
     scene.finish().await;
 }

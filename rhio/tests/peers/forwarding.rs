@@ -1,4 +1,4 @@
-//! Who holds an author's messages hands them on: three clusters, of which one knows only the holder's address.
+//! Replicas forward an author's messages: three clusters, one of which knows only the replica's address.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use common::{SOON, by_key, publish, texts, wait_for_commits, wait_for_records, w
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually};
 
-/// `a` publishes; `b` and `c` subscribe. `a` and `c` know each other's keys and have no way to each other but `b`.
+/// `a` publishes; `b` and `c` subscribe. `a` and `c` know each other's keys but connect only through `b`.
 pub async fn chain() -> [Cluster; 3] {
     let (mut a, mut b, mut c) = tokio::join!(Cluster::new("a"), Cluster::new("b"), Cluster::new("c"));
     for cluster in [&a, &b, &c] {
@@ -25,7 +25,7 @@ pub async fn chain() -> [Cluster; 3] {
     [a, b, c]
 }
 
-/// The same with a way between all of them.
+/// Like `chain`, with a path between every pair.
 pub async fn triangle() -> [Cluster; 3] {
     let [mut a, b, mut c] = chain().await;
     let (of_a, of_c) = (a.rhio.as_node(), c.rhio.as_node());
@@ -40,29 +40,29 @@ pub async fn finish([a, b, c]: [Cluster; 3]) {
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
-/// Who feeds the subscription.
+/// The subscription's current provider.
 async fn provider(cluster: &Cluster) -> Option<String> {
     let status = cluster.rhio.get("/api/v1/subscriptions").await.json();
     status[0]["provider"].as_str().map(ToOwned::to_owned)
 }
 
-/// Waits until this reader may forward what it has.
-pub async fn wait_for_charter(reader: &Cluster) {
-    eventually!(SOON, "a charter", {
+/// Waits until this subscriber has a forwarding grant.
+pub async fn wait_for_grant(reader: &Cluster) {
+    eventually!(SOON, "a grant", {
         let status = reader.rhio.get("/api/v1/subscriptions").await.json();
         status[0]["forwardable_until"].is_string()
     });
 }
 
 #[tokio::test]
-async fn a_node_that_knows_only_a_holder_gets_what_that_has_while_the_author_is_down() {
+async fn a_replica_serves_messages_while_the_author_is_down() {
     let [mut a, mut b, mut c] = chain().await;
     a.publisher(&["s.x", "s.y.z"]).await.sizes(0..=3_000).header("K", "v").publish(1_500).await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 1_500).await;
     a.rhio.kill();
-    // What it holds, and for whom, it knows after a restart too.
+    // The replica's log and grant survive a restart.
     b.rhio.kill();
     b.start().await;
     c.start().await;
@@ -70,7 +70,7 @@ async fn a_node_that_knows_only_a_holder_gets_what_that_has_while_the_author_is_
     assert_eq!(report.arrived, 1_500);
     assert_eq!(provider(&c).await, Some(b.rhio.public_key()));
 
-    // The author is back, and still there is no way to it: what is new comes through the holder as well.
+    // The author is back but still unreachable, so new messages also come through the replica.
     a.start().await;
     a.publisher(&["s.x"]).await.publish(200).await;
     assert_eq!(a.check("S", ">", &c, "S").await.until_clean(SOON).await.arrived, 1_700);
@@ -78,18 +78,18 @@ async fn a_node_that_knows_only_a_holder_gets_what_that_has_while_the_author_is_
 }
 
 #[tokio::test]
-async fn a_reader_changes_to_a_holder_and_back_in_mid_stream() {
+async fn a_subscriber_switches_to_a_replica_and_back_mid_stream() {
     let [mut a, mut b, mut c] = triangle().await;
     a.publisher(&["s.x", "s.y"]).await.sizes(0..=2_000).publish(20_000).await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 20_000).await;
     c.start().await;
     let check = a.check("S", ">", &c, "S").await;
     eventually!(SOON, "the first ones", c.stream_len("S").await > 100);
     a.rhio.kill();
     assert_eq!(check.until_clean(SOON).await.arrived, 20_000);
-    eventually!(SOON, "the holder to be asked", provider(&c).await == Some(b.rhio.public_key()));
+    eventually!(SOON, "the replica to be asked", provider(&c).await == Some(b.rhio.public_key()));
     a.start().await;
     let running = a.publisher(&["s.x"]).await.run(300);
     eventually!(SOON, "the author to be asked again", provider(&c).await == Some(a.rhio.public_key()));
@@ -99,11 +99,11 @@ async fn a_reader_changes_to_a_holder_and_back_in_mid_stream() {
 }
 
 #[tokio::test]
-async fn killed_in_mid_stream_holder_and_reader_go_on_where_they_were() {
+async fn replica_and_subscriber_resume_after_a_kill() {
     let [mut a, mut b, mut c] = chain().await;
     a.publisher(&["s.x"]).await.sizes(0..=4_000).publish(15_000).await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 15_000).await;
     a.rhio.kill();
     c.start().await;
@@ -119,33 +119,33 @@ async fn killed_in_mid_stream_holder_and_reader_go_on_where_they_were() {
 }
 
 #[tokio::test]
-async fn what_a_holder_no_longer_has_is_waited_for_and_comes_from_the_author() {
+async fn messages_that_a_replica_dropped_come_from_the_author() {
     let [mut a, mut b, mut c] = triangle().await;
     for text in ["one", "two", "three"] {
         publish(&a, "s.x", &[], text).await;
     }
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 3).await;
     a.rhio.kill();
     common::stream(&b, "S").await.delete_message(2).await.unwrap();
     c.rhio.allow_event("held-by-nobody");
     c.start().await;
     waits_with(&c, "held-by-nobody", "start the author").await;
-    assert!(common::records(&c, "S").await.len() <= 1, "nothing is passed over on a holder's word");
+    assert!(common::records(&c, "S").await.len() <= 1, "a replica cannot cause a skip");
     a.start().await;
     assert_eq!(texts(&wait_for_records(&c, "S", 3).await), ["one", "two", "three"]);
     finish([a, b, c]).await;
 }
 
 #[tokio::test]
-async fn where_the_author_is_gone_for_good_what_nobody_has_can_be_skipped() {
+async fn unavailable_messages_can_be_skipped_once_the_author_is_gone() {
     let [mut a, mut b, mut c] = triangle().await;
     for text in ["one", "two", "three"] {
         publish(&a, "s.x", &[], text).await;
     }
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 3).await;
     a.rhio.kill();
     common::stream(&b, "S").await.delete_message(2).await.unwrap();
@@ -159,12 +159,12 @@ async fn where_the_author_is_gone_for_good_what_nobody_has_can_be_skipped() {
 }
 
 #[tokio::test]
-async fn a_narrower_filter_gets_its_messages_from_a_holder_of_all() {
+async fn a_full_replica_serves_a_narrower_filter() {
     let [mut a, mut b, mut c] = chain().await;
     c.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.wanted.*".into());
     a.publisher(&["s.wanted.x", "s.other"]).await.publish(400).await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 400).await;
     a.rhio.kill();
     c.start().await;
@@ -174,15 +174,15 @@ async fn a_narrower_filter_gets_its_messages_from_a_holder_of_all() {
 }
 
 #[tokio::test]
-async fn a_holder_of_less_than_all_serves_who_wants_no_more() {
+async fn a_partial_replica_serves_filters_that_it_covers() {
     let [mut a, mut b, mut c] = chain().await;
     b.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.wanted.>".into());
     c.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.wanted.*".into());
     a.publisher(&["s.wanted.x", "s.other", "s.wanted.y.z"]).await.publish(600).await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 600).await;
-    // Both ways: what the author read again, and what it had just sealed.
+    // Cover both paths: messages that the author read back, and ones that it has just signed.
     a.publisher(&["s.other", "s.wanted.x"]).await.publish(200).await;
     wait_for_commits(&b, 800).await;
     a.rhio.kill();
@@ -193,7 +193,7 @@ async fn a_holder_of_less_than_all_serves_who_wants_no_more() {
 }
 
 #[tokio::test]
-async fn what_no_holder_has_whole_comes_from_several() {
+async fn several_partial_replicas_serve_one_subscription() {
     let [mut a, mut b, mut c] = chain().await;
     let mut d = Cluster::new("d").await;
     d.create_stream("S", &["s.>"]).await;
@@ -205,9 +205,9 @@ async fn what_no_holder_has_whole_comes_from_several() {
     a.publisher(&["s.one", "s.two.x", "s.one", "s.two.y"]).await.sizes(0..=3_000).publish(3_000).await;
     common::start(&mut a, &mut b).await;
     d.start().await;
-    for holder in [&b, &d] {
-        wait_for_charter(holder).await;
-        wait_for_commits(holder, 3_000).await;
+    for replica in [&b, &d] {
+        wait_for_grant(replica).await;
+        wait_for_commits(replica, 3_000).await;
     }
     a.rhio.kill();
     c.start().await;
@@ -218,11 +218,11 @@ async fn what_no_holder_has_whole_comes_from_several() {
 }
 
 #[tokio::test]
-async fn what_is_published_no_more_is_forwarded_no_more() {
+async fn a_removed_publication_is_no_longer_forwarded() {
     let [mut a, mut b, mut c] = chain().await;
     publish(&a, "s.x", &[], "once for all").await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 1).await;
     // Over a restart, as when a chart's values change.
     a.rhio.kill();
@@ -231,14 +231,14 @@ async fn what_is_published_no_more_is_forwarded_no_more() {
         config.extra = "forwarding: { valid_for: 0 }".into();
     });
     a.start().await;
-    eventually!(SOON, "the holder to hear that it may forward nothing", {
+    eventually!(SOON, "the replica to lose its grant", {
         let status = b.rhio.get("/api/v1/subscriptions").await.json();
         status[0]["forwardable_until"].is_null()
     });
     a.rhio.kill();
     a.rhio.rewrite_config(|config| config.extra.clear());
     a.start().await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     publish(&a, "s.public.x", &[], "for all").await;
     wait_for_records(&b, "S", 2).await;
     a.rhio.kill();
@@ -253,20 +253,20 @@ async fn what_is_published_no_more_is_forwarded_no_more() {
 }
 
 #[tokio::test]
-async fn who_is_no_reader_gets_nothing_from_a_holder() {
+async fn an_unauthorised_node_gets_nothing_from_a_replica() {
     let [mut a, mut b, mut c] = chain().await;
     let key = b.rhio.public_key();
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(vec![key]));
     publish(&a, "s.x", &[], "not for c").await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     wait_for_commits(&b, 1).await;
     a.rhio.kill();
     c.start().await;
     waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     assert_eq!(c.stream_len("S").await, 0);
 
-    // The author thinks better of it, and its holder hears of it.
+    // The author changes the allow list, and the replica receives the new grant.
     let keys = vec![b.rhio.public_key(), c.rhio.public_key()];
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(keys));
     a.start().await;
@@ -275,7 +275,7 @@ async fn who_is_no_reader_gets_nothing_from_a_holder() {
 }
 
 #[tokio::test]
-async fn a_holder_that_its_author_turns_away_serves_nobody_until_it_is_let_in_again() {
+async fn a_refused_replica_serves_nothing_until_it_is_readmitted() {
     let [mut a, mut b, mut c] = chain().await;
     for cluster in [&mut a, &mut b, &mut c] {
         cluster.rhio.allow_events([
@@ -301,7 +301,7 @@ async fn a_holder_that_its_author_turns_away_serves_nobody_until_it_is_let_in_ag
 }
 
 #[tokio::test]
-async fn a_holder_that_is_struck_off_with_others_hears_of_it_and_serves_them_no_more() {
+async fn a_revoked_replica_stops_serving_other_revoked_nodes() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.allow_event("subject_subscription_denied");
     for reader in [&mut b, &mut c] {
@@ -315,24 +315,24 @@ async fn a_holder_that_is_struck_off_with_others_hears_of_it_and_serves_them_no_
         let status = b.rhio.get("/api/v1/subscriptions").await.json();
         status[0]["readers"].as_array().is_some_and(|readers| !readers.is_empty())
     };
-    eventually!(SOON, "the holder to serve the other one", serves().await);
+    eventually!(SOON, "the replica to serve the other one", serves().await);
     let somebody = testkit::Rhio::builder("somebody else").build().public_key();
     a.rhio.rewrite_config(|config| config.publish[0].allow = Some(vec![somebody]));
     a.rhio.reload();
-    eventually!(SOON, "the holder to end that", !serves().await);
+    eventually!(SOON, "the replica to end that", !serves().await);
     waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     finish([a, b, c]).await;
 }
 
 #[tokio::test]
-async fn who_is_taken_off_while_the_authors_nats_is_away_gets_nothing_from_a_holder_either() {
+async fn revocation_reaches_replicas_while_the_authors_nats_is_down() {
     let [mut a, mut b, mut c] = chain().await;
     [&mut a, &mut b, &mut c].into_iter().for_each(common::expect_outages);
     c.rhio.allow_text("access denied");
     publish(&a, "s.x", &[], "before").await;
     tokio::join!(a.start(), b.start(), c.start());
     wait_for_records(&c, "S", 1).await;
-    eventually!(SOON, "the holder to feed it", provider(&c).await == Some(b.rhio.public_key()));
+    eventually!(SOON, "the replica to feed it", provider(&c).await == Some(b.rhio.public_key()));
     a.nats.kill();
     let is_written = || async { a.rhio.get("/api/v1/publications").await.json()[0]["position"].is_object() };
     eventually!(SOON, "the publication to wait", !is_written().await);
@@ -341,26 +341,26 @@ async fn who_is_taken_off_while_the_authors_nats_is_away_gets_nothing_from_a_hol
     a.rhio.reload();
     waits_with(&c, "peer-no-address", "add 'endpoints'").await;
 
-    // It may hold what NATS has lost, and can't be asked: the log must not be continued.
+    // A subscriber may hold what NATS has lost but cannot be queried, so the log must not be continued.
     a.nats.restart().await;
     a.rhio.wait_for_event("log_restarted_unconfirmed", SOON).await;
     finish([a, b, c]).await;
 }
 
 #[tokio::test]
-async fn a_holder_forwards_until_the_authors_time_is_over() {
+async fn a_replica_forwards_until_its_grant_expires() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.rewrite_config(|config| config.extra = "forwarding: { valid_for: 4s }".into());
     publish(&a, "s.x", &[], "in time").await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     c.start().await;
     wait_for_records(&c, "S", 1).await;
     c.rhio.kill();
     publish(&a, "s.x", &[], "too late").await;
     wait_for_commits(&b, 2).await;
     a.rhio.kill();
-    // That is what this is about.
+    // Let the grant expire.
     tokio::time::sleep(Duration::from_secs(5)).await;
     c.start().await;
     waits_with(&c, "peer-no-address", "add 'endpoints'").await;
@@ -369,18 +369,18 @@ async fn a_holder_forwards_until_the_authors_time_is_over() {
 }
 
 #[tokio::test]
-async fn a_holder_forwards_beyond_a_charters_time_while_the_author_renews_it() {
+async fn a_replica_keeps_forwarding_while_its_grant_is_renewed() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.rewrite_config(|config| config.extra = "forwarding: { valid_for: 6s }".into());
     publish(&a, "s.x", &[], "before").await;
     common::start(&mut a, &mut b).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     c.start().await;
     wait_for_records(&c, "S", 1).await;
     let held = b.rhio.get("/api/v1/subscriptions").await.json();
     let until = held[0]["forwardable_until"].as_str().expect("a time");
-    // Times have one width, so their texts are in their order.
-    eventually!(SOON, "that charter's time to be over", {
+    // The timestamps have a fixed width, so they compare as text.
+    eventually!(SOON, "that grant to expire", {
         let status = b.rhio.get("/api/v1/status").await.json();
         status["time"].as_str().expect("a time") > until
     });
@@ -391,7 +391,7 @@ async fn a_holder_forwards_beyond_a_charters_time_while_the_author_renews_it() {
 }
 
 #[tokio::test]
-async fn nobody_forwards_what_its_author_forbids_or_when_it_is_turned_off() {
+async fn forwarding_can_be_forbidden_or_turned_off() {
     for (forbidden, turned_off) in [("forwarding: { valid_for: 0 }", ""), ("", "forwarding: { enabled: false }")] {
         let [mut a, mut b, mut c] = chain().await;
         a.rhio.rewrite_config(|config| config.extra = forbidden.into());

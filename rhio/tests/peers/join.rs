@@ -18,7 +18,7 @@ use testkit::{Cluster, LogEvent, eventually};
 const NOT_JOINED: &str = "peer-not-joined";
 const REFUSALS: [&str; 4] = ["peer_unknown", "peer_join_refused", "peer_rejected_this_node", "peer-refuses-us"];
 
-/// A site that knows nobody, with the streams S and T.
+/// A site without peers, with the streams S and T.
 async fn site(name: &str) -> Cluster {
     let mut site = Cluster::new(name).await;
     site.create_stream("S", &["s.>"]).await;

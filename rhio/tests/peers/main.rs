@@ -10,17 +10,17 @@
 
 mod access;
 mod bind_address;
-mod bucket_holders;
-mod bucket_liars;
+mod bucket_faulty_replicas;
 mod bucket_providers;
+mod bucket_replicas;
 mod chains;
 mod compact;
 mod discovery;
 mod false_health;
 mod fan_out;
+mod faulty_replicas;
 mod forks;
 mod forwarding;
-mod holders;
 mod join;
 mod negotiation;
 mod partitions;

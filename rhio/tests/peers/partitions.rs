@@ -1,4 +1,4 @@
-//! Networks between nodes that fail.
+//! Network failures between nodes.
 
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ fn connections(cluster: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn a_short_partition_is_outlived_without_a_new_connection() {
+async fn a_connection_survives_a_short_partition() {
     let (mut a, mut b, link) = linked_pair().await;
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(300);
     let check = a.check("S", "s.>", &b, "S").await;
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 30));
     link.cut();
-    // Shorter than a connection may be silent.
+    // Shorter than the idle timeout.
     tokio::time::sleep(Duration::from_secs(3)).await;
     link.heal();
     running.stop().await;
@@ -39,9 +39,9 @@ async fn a_short_partition_is_outlived_without_a_new_connection() {
 }
 
 #[tokio::test]
-async fn a_way_that_swallows_everything_is_left_for_another_or_for_another_connection() {
+async fn a_blackholed_path_is_replaced() {
     let (mut a, mut b, link) = linked_pair().await;
-    // Whichever notices first: QUIC, or the watch over progress.
+    // Whichever notices first: QUIC or the stall detector.
     b.rhio.allow_events([
         LogEvent::code("replication_stalled"),
         LogEvent::subscription().text("replication stalled for"),
@@ -52,8 +52,8 @@ async fn a_way_that_swallows_everything_is_left_for_another_or_for_another_conne
     let check = a.check("S", "s.>", &b, "S").await;
     eventually!(SOON, "the transfer to run", check.now().await.is_ok_and(|report| report.arrived > 30));
     link.cut();
-    // They know each other's own addresses by now, and may get around the link, with this connection or a new one. What was
-    // under way when it was cut is far less than what must arrive now.
+    // By now they know each other's direct addresses and may bypass the link, on this connection or a new one. Far less
+    // was in flight at the cut than must arrive now.
     let before = check.now().await.expect("both streams answer").arrived;
     eventually!(SOON, "more to arrive", check.now().await.is_ok_and(|report| report.arrived > before + 1000));
     link.heal();
@@ -77,7 +77,7 @@ async fn a_link_that_delays_and_loses_keeps_order_and_completeness() {
 }
 
 #[tokio::test]
-async fn a_name_is_an_endpoint_too() {
+async fn a_host_name_works_as_an_endpoint() {
     let (mut a, mut b) = replicating_pair().await;
     let endpoints = vec!["name.invalid:9102".to_owned(), format!("localhost:{}", a.rhio.port())];
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = endpoints);
@@ -88,7 +88,7 @@ async fn a_name_is_an_endpoint_too() {
 }
 
 #[tokio::test]
-async fn a_name_that_leads_nowhere_is_said() {
+async fn an_unresolvable_host_name_is_reported() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints = vec!["name.invalid:9102".to_owned()]);
@@ -100,7 +100,7 @@ async fn a_name_that_leads_nowhere_is_said() {
 }
 
 #[tokio::test]
-async fn either_side_may_be_the_one_that_dials() {
+async fn either_side_may_dial() {
     let (mut a, mut b) = replicating_pair().await;
     // `b` knows no address of `a`; `a` dials because it subscribes to something of `b`'s.
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints.clear());

@@ -1,16 +1,16 @@
-//! What a holder has in several parts, in another order, or only a part of, and what it hands on of that.
+//! Forwarding by a replica that holds a log partially, out of order, or through several subscriptions.
 
 use common::{SOON, wait_for_commits, wait_for_records};
 use futures_util::StreamExt;
 use testkit::{Cluster, LogEvent, eventually};
 
-use super::forwarding::{chain, finish, wait_for_charter};
+use super::forwarding::{chain, finish, wait_for_grant};
 
-/// What is asked of a server to read a stream.
+/// The API subject for creating a consumer.
 const CONSUMERS: &str = "$JS.API.CONSUMER.CREATE";
 
 #[tokio::test]
-async fn what_a_holder_has_through_several_subscriptions_it_hands_on_together() {
+async fn a_replica_merges_several_subscriptions_when_forwarding() {
     for (streams, wanted, count) in
         [(["S", "S"], "s.>", 600), (["ONE", "TWO"], "s.>", 600), (["ONE", "TWO"], "s.one", 300)]
     {
@@ -28,7 +28,7 @@ async fn what_a_holder_has_through_several_subscriptions_it_hands_on_together() 
         c.rhio.rewrite_config(|config| config.subscribe[0].subject = wanted.into());
         a.publisher(&["s.one", "s.two"]).await.publish(600).await;
         common::start(&mut a, &mut b).await;
-        wait_for_charter(&b).await;
+        wait_for_grant(&b).await;
         wait_for_commits(&b, 1_200).await;
         a.rhio.kill();
         c.start().await;
@@ -38,27 +38,27 @@ async fn what_a_holder_has_through_several_subscriptions_it_hands_on_together() 
     }
 }
 
-/// Until when a reader may forward what it has.
+/// The expiry of a subscriber's forwarding grant.
 async fn forwardable_until(reader: &Cluster) -> Option<String> {
     let status = reader.rhio.get("/api/v1/subscriptions").await.json();
     status[0]["forwardable_until"].as_str().map(ToOwned::to_owned)
 }
 
 #[tokio::test]
-async fn what_came_to_a_holder_in_another_order_it_hands_on_in_the_authors() {
+async fn a_replica_forwards_in_the_authors_order() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow".into());
     b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
-    // More than an operation holds, so that others stand between its records.
+    // More than one operation holds, so that other messages lie between its records.
     a.publisher(&["s.narrow", "s.other"]).await.publish(3_000).await;
     common::start(&mut a, &mut b).await;
     wait_for_commits(&b, 1_500).await;
-    wait_for_charter(&b).await;
+    wait_for_grant(&b).await;
     let narrow = forwardable_until(&b).await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.>".into());
     a.rhio.reload();
     wait_for_commits(&b, 4_500).await;
-    eventually!(SOON, "the wider charter", forwardable_until(&b).await.is_some_and(|wide| Some(wide) > narrow));
+    eventually!(SOON, "the wider grant", forwardable_until(&b).await.is_some_and(|wide| Some(wide) > narrow));
     a.rhio.kill();
     c.start().await;
     let report = a.check("S", ">", &c, "S").await.until_clean(SOON).await;
@@ -67,7 +67,7 @@ async fn what_came_to_a_holder_in_another_order_it_hands_on_in_the_authors() {
 }
 
 #[tokio::test]
-async fn a_holder_of_a_part_does_not_read_its_stream_anew_for_each_operation() {
+async fn a_partial_replica_does_not_rescan_its_stream_for_each_operation() {
     let [mut a, mut b, mut c] = chain().await;
     for reader in [&mut b, &mut c] {
         reader.rhio.rewrite_config(|config| config.subscribe[0].subject = "s.wanted".into());
@@ -79,11 +79,11 @@ async fn a_holder_of_a_part_does_not_read_its_stream_anew_for_each_operation() {
     let client = b.client().await;
     let mut asked = client.subscribe(format!("{CONSUMERS}.>")).await.expect("it can be listened to");
     for number in 1..=5 {
-        // Some of them are in one operation, and half of them at the holder.
+        // Several share an operation, and the replica has half of them.
         publisher.publish(40).await;
         wait_for_records(&c, "S", 200 + 20 * number).await;
     }
-    // Behind everything that was asked for until now.
+    // A marker that follows all requests so far.
     client.publish(format!("{CONSUMERS}.S.end"), "{}".into()).await.expect("it is sent");
     let (mut begun, mut anew) = (0, 0);
     loop {

@@ -1,5 +1,5 @@
-//! An author's node that sends what it must not: refused, named in the log, nothing of it written, and everything else
-//! goes on.
+//! An author that violates the protocol is rejected and named in the log. None of its data is written, and other
+//! entries keep running.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use rhio_core::wire::{Absent, CloseCode, Frame, LogState, Pull, VERSION, Want, e
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use testkit::{Cluster, LogEvent};
 
-/// What a bad author says: which logs it has, and what it answers to a pull.
+/// A bad author's script: its log list, and its response to a pull.
 type Logs = Box<dyn Fn(&Log) -> Bytes>;
 type Answer = Box<dyn Fn(&mut Log) -> Vec<Bytes>>;
 
@@ -38,7 +38,7 @@ async fn scene() -> Scene {
         config.nodes.push(node);
         config.subscribe.push(testkit::Subscribe::new("s.>", "S", public_key));
     });
-    // Whatever is said about the bad author; the good one's entry must be quiet.
+    // Allow any event about the bad author; the good one's entry must be quiet.
     b.rhio.allow_event(LogEvent::subscription().field("stream", "S"));
     b.rhio.allow_event("peer_connect_failed");
     common::start(&mut a, &mut b).await;
@@ -71,7 +71,7 @@ async fn serve(connection: rhio_net::connection::Connection, log: &mut Log, logs
     }
 }
 
-/// Lets the bad author behave so, and sees it refused for this reason and with this code; then it behaves well.
+/// Asserts that this behaviour is rejected with this reason and code, and that the author is accepted once it behaves.
 async fn refuses(reason: &str, code: CloseCode, logs: Logs, answer: Answer) {
     let Scene { a, b, mut bad } = scene().await;
     let connection = bad.accept().await;
@@ -85,7 +85,7 @@ async fn refuses(reason: &str, code: CloseCode, logs: Logs, answer: Answer) {
     publish(&a, "good.x", &[], "fine").await;
     wait_for_records(&b, "GOOD", 1).await;
 
-    // The process is unharmed: the same node is heard when it behaves.
+    // The subscriber is unharmed, and accepts the same node once it behaves.
     let honest: Answer = Box::new(|log| {
         let record = log.record("s.x", "honest");
         let operation = log.sign(&record);
@@ -104,7 +104,7 @@ async fn refuses(reason: &str, code: CloseCode, logs: Logs, answer: Answer) {
     common::finish(a, b).await;
 }
 
-/// The same for what is sent in answer to a pull.
+/// Like `refuses`, for a response to a pull.
 async fn refuses_answer(reason: &str, code: CloseCode, answer: impl Fn(&mut Log) -> Vec<Bytes> + 'static) {
     refuses(reason, code, Box::new(tell), Box::new(answer)).await;
 }
@@ -116,7 +116,7 @@ async fn garbage_instead_of_logs() {
 }
 
 #[tokio::test]
-async fn a_log_of_somebody_else() {
+async fn a_log_of_another_author() {
     let other: Logs = Box::new(|_| tell(&Log::of(&SigningKey::from_bytes(&[9; 32]))));
     refuses("a log that was not requested", CloseCode::Protocol, other, Box::new(|_| Vec::new())).await;
 }
@@ -132,25 +132,25 @@ async fn a_frame_of_another_version() {
 }
 
 #[tokio::test]
-async fn a_frame_longer_than_any() {
+async fn an_oversized_frame() {
     let frame = Bytes::from_static(&[VERSION, 4, 0xff, 0xff, 0xff, 0xff]);
     refuses_answer("frame length is 4294967295", CloseCode::Protocol, move |_| vec![frame.clone()]).await;
 }
 
 #[tokio::test]
-async fn a_few_bytes_that_are_to_be_unpacked_to_many() {
+async fn a_decompression_bomb() {
     // Ten bytes that claim to be 16 MiB.
     let frame = Bytes::from([&[VERSION, 0x84, 0, 0, 0, 14, 1, 0, 0, 0][..], &[0; 10]].concat());
     refuses_answer("compressed payload is 16777216", CloseCode::Protocol, move |_| vec![frame.clone()]).await;
 }
 
 #[tokio::test]
-async fn a_frame_that_does_not_belong_there() {
+async fn an_unexpected_frame() {
     refuses_answer("unexpected frame", CloseCode::Protocol, |_| vec![Frame::End.encode()]).await;
 }
 
 #[tokio::test]
-async fn a_batch_whose_inside_is_cut_off() {
+async fn a_truncated_batch() {
     refuses_answer("is truncated at field", CloseCode::Protocol, |log| {
         let record = log.record("s.x", "text");
         let mut frame = batch(&log.sign(&record), &record).to_vec();
@@ -167,7 +167,7 @@ async fn an_operation_with_a_wrong_signature() {
     refuses_answer("invalid data from the peer: invalid operation", CloseCode::Unverified, |log| {
         let record = log.record("s.x", "text");
         let frame = batch(&log.sign(&record), &record);
-        // The signature follows the key, 32 bytes of it, in the header.
+        // The signature follows the 32-byte key in the header.
         let key = *log.key.verifying_key().as_bytes();
         let at = frame.windows(32).position(|window| window == key).expect("the author's key") + 32 + 10;
         let mut frame = frame.to_vec();
@@ -178,7 +178,7 @@ async fn an_operation_with_a_wrong_signature() {
 }
 
 #[tokio::test]
-async fn an_operation_signed_by_somebody_else() {
+async fn an_operation_signed_with_another_key() {
     refuses_answer("is signed by", CloseCode::Unverified, |log| {
         let record = log.record("s.x", "text");
         let operation = log.sign_as(&SigningKey::from_bytes(&[9; 32]), &record);
@@ -210,7 +210,7 @@ async fn a_chain_that_begins_in_the_middle() {
 }
 
 #[tokio::test]
-async fn a_record_that_is_not_what_was_signed() {
+async fn a_record_that_differs_from_the_signed_one() {
     refuses_answer("does not match its signed digest", CloseCode::Unverified, |log| {
         let signed = log.record("s.x", "signed");
         let other = log.record("s.x", "other!");
@@ -248,7 +248,7 @@ async fn a_batch_without_its_records() {
     .await;
 }
 
-/// Sends one good operation, and then what comes of it; sees that the good one stays and nothing else comes.
+/// Sends one valid operation and then an invalid one. Asserts that only the first is stored.
 async fn refuses_after_a_good_one(reason: &str, code: CloseCode, next: impl Fn(&mut Log) -> Bytes + 'static) {
     let Scene { a, b, mut bad } = scene().await;
     let connection = bad.accept().await;
@@ -301,7 +301,7 @@ async fn a_log_whose_positions_go_back() {
 }
 
 #[tokio::test]
-async fn a_log_that_is_said_to_begin_before_its_place() {
+async fn a_log_pruned_to_before_the_subscribers_position() {
     refuses_after_a_good_one("pruned up to operation 0", CloseCode::Protocol, |_| {
         Frame::Pruned { first: OpSeq(0) }.encode()
     })
@@ -309,7 +309,7 @@ async fn a_log_that_is_said_to_begin_before_its_place() {
 }
 
 #[tokio::test]
-async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
+async fn a_stalled_author_is_dropped_and_redialled() {
     let Scene { a, b, mut bad } = scene().await;
     let mut promised = Log::of(&bad.key);
     let record = promised.record("s.x", "never sent");
@@ -317,14 +317,14 @@ async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
     let (head, total, through) = (promised.tail.head, promised.tail.total, promised.tail.through);
     let logs: Logs =
         Box::new(move |log| claim(log, |state| (state.head, state.total, state.through) = (head, total, through)));
-    // The beginning of a frame whose end never comes.
+    // An incomplete frame.
     let silent: Answer = Box::new(|_| vec![Bytes::from_static(&[VERSION, 4, 0, 1, 0, 0, 1, 2, 3])]);
     let connection = bad.accept().await;
     serve(connection.clone(), &mut Log::of(&bad.key), &logs, &silent).await;
     assert_eq!(common::peer::closed_with(&connection).await, CloseCode::Stalled);
     let line = b.rhio.wait_for_event("replication_stalled", SOON).await;
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
-    // And dialled again.
+    // The subscriber redials.
     bad.accept().await;
     publish(&a, "good.x", &[], "fine").await;
     wait_for_records(&b, "GOOD", 1).await;
@@ -332,7 +332,7 @@ async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
 }
 
 #[tokio::test]
-async fn an_author_that_does_not_say_what_it_has_is_told_of_and_asked_again() {
+async fn an_author_that_sends_no_log_list_is_reported_and_retried() {
     let Scene { a, b, mut bad } = scene().await;
     let connection = bad.accept().await;
     let question = next_request(&connection).await.expect("a question");
@@ -345,10 +345,10 @@ async fn an_author_that_does_not_say_what_it_has_is_told_of_and_asked_again() {
     common::finish(a, b).await;
 }
 
-/// An author that takes back what it lost asks one reader after the other. One that went on as soon as it has answered
-/// could get from the next one what the author does not know of yet.
+/// A recovering author queries its subscribers in turn. One that resumed right after its response could fetch
+/// operations from the next one that the author has not recovered yet.
 #[tokio::test]
-async fn a_reader_holds_still_until_its_author_has_asked_everybody() {
+async fn a_subscriber_waits_until_its_author_has_queried_all_others() {
     let Scene { a, b, mut bad } = scene().await;
     let connection = bad.accept().await;
     let mut log = Log::of(&bad.key);

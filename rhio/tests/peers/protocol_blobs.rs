@@ -1,6 +1,5 @@
-//! An author that misbehaves about its bucket. A catalog that is not as it must be is refused and named in
-//! the log, nothing of it becomes visible or stays behind, and everything else goes on, also with that author once it
-//! behaves.
+//! An author that sends an invalid catalog is rejected and named in the log. Nothing becomes visible or is left behind,
+//! other entries keep running, and the author is accepted once it behaves.
 
 use std::sync::Arc;
 
@@ -17,7 +16,7 @@ use rhio_core::log::descriptor::About;
 use rhio_core::log::total::Total;
 use rhio_core::wire::{CloseCode, Frame, LogState};
 
-/// What an author answers that is refused: why, and with which code.
+/// An invalid response, with the expected reason and close code.
 struct Bad {
     reason: &'static str,
     code: CloseCode,
@@ -28,7 +27,7 @@ fn bad(reason: &'static str, code: CloseCode, answer: Answer) -> Bad {
     Bad { reason, code, answer }
 }
 
-/// Refused for what the author says of its logs, or what it sends for a pull.
+/// A protocol violation in the log list or in the response to a pull.
 fn protocol(reason: &'static str, watch: Vec<Bytes>, pull: Vec<Bytes>) -> Bad {
     bad(reason, CloseCode::Protocol, Answer::new(watch, pull))
 }
@@ -37,7 +36,7 @@ fn unverified(reason: &'static str, watch: Vec<Bytes>, pull: Vec<Bytes>) -> Bad 
     bad(reason, CloseCode::Unverified, Answer::new(watch, pull))
 }
 
-/// Lets the bad author behave so, in one connection after the other, and sees it refused each time; then it behaves.
+/// Plays each bad response on its own connection and asserts that it is rejected. Then the author behaves.
 async fn refuses(scene: Scene, honest: CatalogLog, blob: Blob, all: Vec<Bad>) {
     let Scene { a, b, mut bad } = scene;
     let data = blob.data.clone();
@@ -56,7 +55,7 @@ async fn refuses(scene: Scene, honest: CatalogLog, blob: Blob, all: Vec<Bad>) {
     }
     put(&a, "out", "good", "fine").await;
     wait_for_object(&b, "inbox", "good", b"fine").await;
-    // The process is unharmed: the same node is heard when it behaves.
+    // The subscriber is unharmed, and accepts the same node once it behaves.
     author.set_answer(honest.answers());
     tokio::select! {
         () = serve_all(&mut bad, &author) => {}
@@ -78,14 +77,14 @@ fn told(log: &CatalogLog, change: impl FnOnce(&mut LogState)) -> Bytes {
     Frame::Logs(vec![state]).encode()
 }
 
-/// The same where nothing of the log is accepted before. Few at a time: the subscriber waits longer each time.
+/// Like `refuses`, before any operation is accepted. Use few cases: the subscriber's backoff grows with each.
 async fn refuses_first(scene: Scene, mut log: CatalogLog, blob: Blob, all: Vec<Bad>) {
     log.add(vec![blob.put("k"), CatalogEntry::Complete]);
     refuses(scene, log, blob, all).await;
 }
 
 #[tokio::test]
-async fn catalogs_that_are_not_the_ones_that_were_asked_for() {
+async fn unrequested_catalogs() {
     let (scene, blob, log) = honest().await;
     let stranger = SigningKey::from_bytes(&[9; 32]).verifying_key().into();
     let messages = Log::of(&scene.bad.key);
@@ -111,11 +110,11 @@ async fn catalogs_in_the_wrong_order() {
 }
 
 #[tokio::test]
-async fn operations_that_the_author_did_not_sign_so() {
+async fn operations_with_invalid_signatures() {
     let (scene, blob, log) = honest().await;
     let entries = || vec![blob.put("k")];
     let mut forged = frame(&log.next(entries())).to_vec();
-    // The signature follows the key, 32 bytes of it, in the header.
+    // The signature follows the 32-byte key in the header.
     let key = *log.key.verifying_key().as_bytes();
     let at = forged.windows(32).position(|window| window == key).expect("the author's key") + 32 + 10;
     forged[at] ^= 1;
@@ -151,7 +150,7 @@ async fn operations_that_skip_or_count_wrong() {
 }
 
 #[tokio::test]
-async fn what_belongs_to_messages_in_place_of_a_catalog() {
+async fn message_data_in_place_of_a_catalog() {
     let (scene, blob, log) = honest().await;
     let mut messages = Log::of(&scene.bad.key);
     let record = messages.record("s.x", "text");
@@ -168,7 +167,7 @@ async fn what_belongs_to_messages_in_place_of_a_catalog() {
 }
 
 #[tokio::test]
-async fn operations_that_do_not_continue_what_was_accepted() {
+async fn operations_that_break_the_chain() {
     let scene = Scene::new().await;
     let blob = Blob::new(b"honest".to_vec()).await;
     let mut log = scene.log();
@@ -197,7 +196,7 @@ async fn operations_that_do_not_continue_what_was_accepted() {
 }
 
 #[tokio::test]
-async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
+async fn a_stalled_author_is_dropped_and_redialled() {
     let Scene { a, b, mut bad } = Scene::new().await;
     let blob = Blob::new(b"promised".to_vec()).await;
     let mut log = CatalogLog::of(&bad.key, REMOTE);
@@ -211,7 +210,7 @@ async fn an_author_that_promises_and_sends_nothing_is_left_and_tried_again() {
     served.await.expect("it ends");
     let line = b.rhio.wait_for_event("replication_stalled", SOON).await;
     assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(bad.public_key().as_str()));
-    // And dialled again.
+    // The subscriber redials.
     bad.accept().await;
     Scene { a, b, bad }.finish().await;
 }

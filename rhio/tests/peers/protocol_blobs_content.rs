@@ -1,5 +1,5 @@
-//! An author that sends other content than it signed: nothing of it becomes visible or stays behind, it is named in the
-//! log, everything else goes on, and the right content is taken once it comes.
+//! An author that sends content other than it signed is named in the log. Nothing becomes visible or is left behind,
+//! other objects keep replicating, and the correct content is accepted later.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use rhio_core::wire::CloseCode;
 use rhio_net::stream;
 use testkit::{LogLine, eventually};
 
-/// Turns a bit of the byte at this offset of the content.
+/// Flips a bit of the byte at this offset of the content.
 fn flip(data: &[u8], offset: usize) -> Manner {
     let near: Vec<u8> = data[offset..offset + 32].to_vec();
     Box::new(move |range, response| {
@@ -27,7 +27,7 @@ fn flip(data: &[u8], offset: usize) -> Manner {
     })
 }
 
-/// Spoils the response that begins the content.
+/// Corrupts the response that starts the content.
 fn first(then: Then, spoil: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) -> Manner {
     Box::new(move |range, response| {
         if range.start > 0 {
@@ -38,7 +38,7 @@ fn first(then: Then, spoil: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) -> Ma
     })
 }
 
-/// A way to spoil content: whether that breaks the protocol, and what is said of it.
+/// A kind of corruption: whether it violates the protocol, and the expected error text.
 fn manner(way: &str, data: &[u8]) -> (bool, &'static str, Manner) {
     let half = |response: &mut Vec<u8>| response.truncate(response.len() / 2);
     match way {
@@ -57,9 +57,9 @@ fn manner(way: &str, data: &[u8]) -> (bool, &'static str, Manner) {
     }
 }
 
-/// One object for each of these ways, all at once: none of it becomes visible, each is named, and each lands when the
-/// author behaves. Only a few, as the log does not name all of many.
-async fn spoilt_content(len: usize, ways: &[&str]) {
+/// Corrupts one object in each of these ways, concurrently. None becomes visible, each is logged, and each is stored
+/// once the author behaves. Use few: the log names only some of many.
+async fn corrupt_content(len: usize, ways: &[&str]) {
     let Scene { a, b, mut bad } = Scene::new().await;
     let mut log = CatalogLog::of(&bad.key, REMOTE);
     let (mut blobs, mut cases, mut entries) = (Vec::new(), Vec::new(), Vec::new());
@@ -110,47 +110,47 @@ async fn spoilt_content(len: usize, ways: &[&str]) {
 
 /// One request, and a tree of several levels.
 const SMALL: usize = 100_000;
-/// Four whole parts, as many as are under way at once, and a short one. That begins when one of them is in the bucket,
-/// however fast the link is.
+/// Four full parts, the most that are in flight at once, and a short one. The last starts only after one of them is
+/// stored, however fast the link is.
 const LARGE: usize = (32 << 20) + 50_000;
 
 #[tokio::test]
 async fn wrong_bytes_in_small_content() {
-    spoilt_content(SMALL, &["begin", "middle", "end", "tree"]).await;
+    corrupt_content(SMALL, &["begin", "middle", "end", "tree"]).await;
 }
 
 #[tokio::test]
 async fn wrong_bytes_in_content_of_several_parts() {
-    spoilt_content(LARGE, &["begin", "middle", "end", "tree"]).await;
+    corrupt_content(LARGE, &["begin", "middle", "end", "tree"]).await;
 }
 
 #[tokio::test]
-async fn too_little_of_small_content() {
-    spoilt_content(SMALL, &["cut", "nothing", "reset"]).await;
+async fn truncated_small_content() {
+    corrupt_content(SMALL, &["cut", "nothing", "reset"]).await;
 }
 
 #[tokio::test]
-async fn too_little_of_content_of_several_parts() {
-    spoilt_content(LARGE, &["cut", "nothing", "reset"]).await;
+async fn truncated_multipart_content() {
+    corrupt_content(LARGE, &["cut", "nothing", "reset"]).await;
 }
 
 #[tokio::test]
-async fn other_sizes_and_silence_instead_of_small_content() {
-    spoilt_content(SMALL, &["size", "excess", "silent", "dumb"]).await;
+async fn wrong_sizes_and_stalls_in_small_content() {
+    corrupt_content(SMALL, &["size", "excess", "silent", "dumb"]).await;
 }
 
 #[tokio::test]
-async fn other_sizes_and_silence_instead_of_content_of_several_parts() {
-    spoilt_content(LARGE, &["size", "excess", "silent", "dumb"]).await;
+async fn wrong_sizes_and_stalls_in_multipart_content() {
+    corrupt_content(LARGE, &["size", "excess", "silent", "dumb"]).await;
 }
 
 #[tokio::test]
-async fn content_of_one_group_that_is_wrong() {
-    spoilt_content(2000, &["begin", "end", "size", "cut"]).await;
+async fn corrupt_content_of_one_chunk_group() {
+    corrupt_content(2000, &["begin", "end", "size", "cut"]).await;
 }
 
 #[tokio::test]
-async fn an_upload_that_never_ends_goes_when_the_author_says_something_else() {
+async fn a_stalled_upload_is_aborted_when_the_catalog_changes() {
     let mut scene = Scene::new().await;
     let large = Blob::new(content(1, (16 << 20) + 5)).await;
     let spoil = flip(&large.data, (16 << 20) - 50);
@@ -177,7 +177,7 @@ async fn an_upload_that_never_ends_goes_when_the_author_says_something_else() {
 }
 
 #[tokio::test]
-async fn keys_that_point_elsewhere_stay_in_their_bucket() {
+async fn path_traversal_keys_stay_in_their_bucket() {
     let mut scene = Scene::new().await;
     let blob = Blob::new(b"anywhere".to_vec()).await;
     let hostile = [
@@ -210,7 +210,7 @@ async fn keys_that_point_elsewhere_stay_in_their_bucket() {
 }
 
 #[tokio::test]
-async fn many_objects_that_are_spoilt_do_not_flood_the_log() {
+async fn many_corrupt_objects_do_not_flood_the_log() {
     let mut scene = Scene::new().await;
     let mut log = scene.log();
     let (mut blobs, mut entries) = (Vec::<(Blob, Manner)>::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! A reader that misbehaves about buckets gets nothing that it may not have, and costs nobody else anything.
+//! A misbehaving bucket subscriber gets no unauthorised data and does not affect other subscribers.
 
 use common::SOON;
 use common::blob_peer::{all, ask, request};
@@ -15,7 +15,7 @@ use testkit::{Cluster, LogEvent, Node, PublishBucket, eventually};
 const ASKED: &str = "peer_blob_request_invalid";
 const BROKE: &str = "peer_protocol_violation";
 
-/// Requests of one node that are answered at once.
+/// Concurrent requests that are served per peer.
 const MAX_SERVED_PER_PEER: usize = 32;
 
 /// An author `a` with a good reader `b` and a bad one, which may read bucket `out` and not bucket `private`.
@@ -65,7 +65,7 @@ async fn requests_that_are_not_allowed_close_the_connection() {
     wait_for_object(&b, "inbox", "k", b"v").await;
     let known = hash(b"v");
     let mut collection = request(known, &[0, 1]);
-    // Not one blob, but everything that it may list.
+    // Request a hash sequence instead of a single blob.
     collection[33] = 1;
     let cases: [(&str, Vec<u8>); 7] = [
         ("malformed", Vec::new()),
@@ -94,7 +94,7 @@ async fn content_of_a_bucket_that_a_node_may_not_read_is_not_sent_to_it() {
     let (open, secret) = (content(1, 50_000), content(2, 50_000));
     put(&a, "out", "open", open.clone()).await;
     put(&a, "private", "secret", secret.clone()).await;
-    // Published in both, it may be read by whoever may read one of them.
+    // Content that is published in both buckets is readable with access to either.
     put(&a, "private", "open", open.clone()).await;
     wait_for_object(&b, "inbox", "open", &open).await;
     wait_for_object(&b, "copy", "secret", &secret).await;
@@ -102,13 +102,13 @@ async fn content_of_a_bucket_that_a_node_may_not_read_is_not_sent_to_it() {
     for unreadable in [hash(&secret), hash(b"nobody has this")] {
         let (_send, mut recv) = ask(&connection, &request(unreadable, &[0, 49])).await;
         let refused = all(&mut recv).await.expect_err("it is not sent");
-        // Whether it is there is not told either.
+        // The refusal does not reveal whether the content exists.
         assert_eq!(code_of(refused), CloseCode::Refused);
     }
     let (_send, mut recv) = ask(&connection, &request(hash(&open), &[0, 49])).await;
     let sent = all(&mut recv).await.expect("it is sent");
     assert!(sent.len() > open.len() && sent.ends_with(&open[49_152..]));
-    // What is behind the end only gets the proof of the size, wherever that is.
+    // A range past the end gets only the size proof.
     for spans in [&[1 << 40, 1][..], &[1 << 40], &[u64::MAX], &[u64::MAX - 1, 1], &[49, u64::MAX - 49]] {
         let (_send, mut recv) = ask(&connection, &request(hash(&open), spans)).await;
         let proof = all(&mut recv).await.expect("the proof");
@@ -138,9 +138,9 @@ async fn many_requests_at_once_are_all_answered() {
 }
 
 #[tokio::test]
-async fn a_reader_that_takes_nothing_is_served_a_few_requests_at_once_and_others_all_the_same() {
+async fn a_stalled_subscriber_is_limited_and_others_are_served() {
     let (a, b, bad) = with_bad_reader().await;
-    // Longer than what may be under way on a stream.
+    // Larger than a stream's flow-control window.
     let large = content(1, 20 << 20);
     put(&a, "out", "large", large.clone()).await;
     wait_for_object(&b, "inbox", "large", &large).await;
@@ -160,7 +160,7 @@ async fn a_reader_that_takes_nothing_is_served_a_few_requests_at_once_and_others
     assert_eq!(reading(&a, "large"), MAX_SERVED_PER_PEER);
     let grown = a.rhio.rss_peak_bytes().saturating_sub(before);
     assert!(grown < 160 << 20, "the author's memory grew by {} MiB", grown >> 20);
-    // Once it goes on, the next ones are begun: none was lost.
+    // Once it reads again, the queued requests start: none was lost.
     let mut last = open.pop().expect("a stream");
     drop(open);
     let sent = all(&mut last.1).await.expect("an answer");
@@ -168,7 +168,7 @@ async fn a_reader_that_takes_nothing_is_served_a_few_requests_at_once_and_others
     assert_unharmed(a, b).await;
 }
 
-/// For how many answers an author has this object of `out` open.
+/// The number of responses for which the author has this object of `out` open.
 fn reading(a: &Cluster, key: &str) -> usize {
     let object = a.folder().join("out").join(key).canonicalize().expect("a file");
     let files = std::fs::read_dir(format!("/proc/{}/fd", a.rhio.process_id())).expect("its open files");
@@ -176,7 +176,7 @@ fn reading(a: &Cluster, key: &str) -> usize {
 }
 
 #[tokio::test]
-async fn four_readers_that_take_nothing_leave_others_something() {
+async fn four_stalled_subscribers_do_not_starve_others() {
     let (a, b, bad) = with_bad_readers::<4>().await;
     let large = content(1, 20 << 20);
     put(&a, "out", "large", large.clone()).await;
@@ -198,9 +198,9 @@ async fn four_readers_that_take_nothing_leave_others_something() {
 }
 
 #[tokio::test]
-async fn a_reader_that_is_struck_off_gets_no_more_of_an_object_that_is_under_way() {
+async fn revocation_stops_a_transfer_in_flight() {
     let (mut a, b, bad) = with_bad_reader().await;
-    // Longer than what may be under way on a stream.
+    // Larger than a stream's flow-control window.
     let large = content(1, 40 << 20);
     put(&a, "out", "large", large.clone()).await;
     wait_for_object(&b, "inbox", "large", &large).await;
@@ -239,7 +239,7 @@ async fn known(connection: &Connection) -> LogDescriptor {
 }
 
 #[tokio::test]
-async fn catalogs_are_for_those_who_may_read_them() {
+async fn catalogs_need_read_access() {
     let (mut a, b, bad) = with_bad_reader().await;
     a.rhio.allow_event("bucket_subscription_denied");
     a.rhio.allow_event(BROKE);
@@ -255,7 +255,7 @@ async fn catalogs_are_for_those_who_may_read_them() {
             other => panic!("instead of a refusal: {other:?}"),
         }
     }
-    // A session that hears something else than it should ends, with its connection.
+    // An unexpected frame closes the session and its connection.
     let (mut writer, mut reader) = watch(&connection, "out").await;
     assert!(matches!(reader.next().await, Ok(Some(Frame::Charter(_) | Frame::Logs(_)))));
     writer.send(&Frame::Blob).await.expect("it is sent");
@@ -264,7 +264,7 @@ async fn catalogs_are_for_those_who_may_read_them() {
 }
 
 #[tokio::test]
-async fn whoever_says_that_it_holds_more_of_a_catalog_or_another_one_has_to_show_it() {
+async fn a_claim_to_a_longer_or_different_catalog_needs_proof() {
     let (mut a, b, bad) = with_bad_reader().await;
     a.rhio.allow_events([
         LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"),
@@ -274,7 +274,7 @@ async fn whoever_says_that_it_holds_more_of_a_catalog_or_another_one_has_to_show
     wait_for_object(&b, "inbox", "one", b"1").await;
     let connection = bad.dial(&a).await;
     let before = known(&connection).await;
-    // Behind the end; at the end with another hash; in the middle with none.
+    // Past the end; at the end with another hash; in the middle without one.
     let some = Some(OpHash::from_bytes([7; 32]));
     for (next, held) in [(1000, some), (1, some), (u64::MAX, None)] {
         let pull = Pull { log: before.id(), next: OpSeq(next), held, want: Want::Bucket };

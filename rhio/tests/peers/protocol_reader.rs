@@ -1,5 +1,5 @@
-//! A reader that sends what it must not, or takes nothing: its connection is closed where it must be, it is named in the
-//! log, and everybody else is served.
+//! A subscriber that violates the protocol or stops reading is disconnected where necessary and named in the log. Other
+//! subscribers are still served.
 
 use bytes::Bytes;
 use common::peer::{Peer, closed_with, next_request, pull, watch};
@@ -20,7 +20,7 @@ async fn scene() -> (Cluster, Cluster, Peer) {
     (a, b, bad)
 }
 
-/// The same with any number of others.
+/// Like `scene`, with `N` scripted peers.
 async fn scene_with<const N: usize>() -> (Cluster, Cluster, [Peer; N]) {
     let (mut a, mut b) = common::replicating_pair().await;
     let others = join_all((0..N).map(|_| Peer::beside(&a))).await;
@@ -43,7 +43,7 @@ async fn assert_unharmed(a: Cluster, b: Cluster) {
 }
 
 #[tokio::test]
-async fn whoever_breaks_the_protocol_is_named_and_its_connection_closed() {
+async fn a_protocol_violation_is_logged_and_closes_the_connection() {
     let (mut a, b, bad) = scene().await;
     a.rhio.allow_event(BROKE);
     for (bytes, reason) in [
@@ -81,7 +81,7 @@ async fn a_stream_that_ends_in_the_middle_of_a_frame_breaks_the_protocol() {
 }
 
 #[tokio::test]
-async fn a_session_that_hears_something_else_than_it_should_is_closed() {
+async fn an_unexpected_frame_closes_the_session() {
     let (mut a, b, bad) = scene().await;
     a.rhio.allow_event(BROKE);
     let connection = bad.dial(&a).await;
@@ -96,7 +96,7 @@ async fn a_session_that_hears_something_else_than_it_should_is_closed() {
 }
 
 #[tokio::test]
-async fn whoever_says_it_has_what_was_never_sent_is_not_believed() {
+async fn an_ack_for_unsent_operations_is_rejected() {
     let (mut a, mut b) = common::pair().await;
     a.create_stream_with("Q", &["q.>"], serde_json::json!({"retention": "workqueue"})).await;
     a.publish("q.>", "Q");
@@ -116,7 +116,7 @@ async fn whoever_says_it_has_what_was_never_sent_is_not_believed() {
         writer.send(&pull(&logs[0])).await.expect("it is sent");
         let head = Head { seq: OpSeq(seq), hash: OpHash::from_bytes([7; 32]) };
         writer.send(&Frame::Applied(head)).await.expect("it is sent");
-        // The session ends, after what was on its way.
+        // The session ends after the frames in flight.
         while let Ok(Some(_)) = reader.next().await {}
         assert_eq!(a.stream_len("Q").await, 1);
     }
@@ -128,7 +128,7 @@ async fn whoever_says_it_has_what_was_never_sent_is_not_believed() {
 }
 
 #[tokio::test]
-async fn a_log_that_nobody_has_is_not_served() {
+async fn an_unknown_log_is_not_served() {
     let (a, b, bad) = scene().await;
     let connection = bad.dial(&a).await;
     let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
@@ -143,7 +143,7 @@ async fn a_log_that_nobody_has_is_not_served() {
 }
 
 #[tokio::test]
-async fn whoever_claims_to_hold_more_than_the_author_is_asked_for_it_and_costs_nobody_anything() {
+async fn a_claim_to_a_longer_log_is_checked_and_harmless() {
     let (mut a, b, bad) = scene().await;
     a.rhio.allow_event(LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"));
     let connection = bad.dial(&a).await;
@@ -152,7 +152,7 @@ async fn whoever_claims_to_hold_more_than_the_author_is_asked_for_it_and_costs_n
     let Frame::Pull(mut claim) = pull(&logs[0]) else { panic!("a pull") };
     (claim.next, claim.held) = (OpSeq(1000), Some(OpHash::from_bytes([7; 32])));
     writer.send(&Frame::Pull(claim)).await.expect("it is sent");
-    // The author asks for what it may have forgotten, and gets rubbish.
+    // The author requests the operations that it may have lost, and gets garbage.
     let asked = tokio::time::timeout(SOON, async {
         loop {
             let (writer, _reader, frame) = next_request(&connection).await.expect("a request");
@@ -169,7 +169,7 @@ async fn whoever_claims_to_hold_more_than_the_author_is_asked_for_it_and_costs_n
 }
 
 #[tokio::test]
-async fn whoever_says_again_and_again_that_it_holds_more_or_another_log_and_never_shows_it_stops_nobody() {
+async fn repeated_unproven_claims_block_no_subscriber() {
     let (mut a, b, bad) = scene().await;
     let refusals = [
         LogEvent::code("subscriber_log_mismatch").field("reason", "conflicting"),
@@ -200,14 +200,14 @@ async fn whoever_says_again_and_again_that_it_holds_more_or_another_log_and_neve
 }
 
 #[tokio::test]
-async fn many_streams_with_half_a_frame_cost_little_and_nobody_waits() {
+async fn many_half_sent_frames_are_cheap_and_block_nothing() {
     let (a, b, bad) = scene().await;
     let before = a.rhio.rss_bytes();
     let connection = bad.dial(&a).await;
     let mut open = Vec::new();
     for _ in 0..400 {
         let (mut writer, reader) = stream::open(&connection).await.expect("a stream");
-        // It promises half a mebibyte.
+        // The header announces half a mebibyte.
         writer.send_bytes(Bytes::from_static(&[VERSION, 4, 0, 8, 0, 0, 1])).await.expect("it is sent");
         open.push((writer, reader));
     }
@@ -219,7 +219,7 @@ async fn many_streams_with_half_a_frame_cost_little_and_nobody_waits() {
 }
 
 #[tokio::test]
-async fn many_connections_of_one_node_take_each_others_place() {
+async fn new_connections_of_a_node_replace_old_ones() {
     let (a, b, bad) = scene().await;
     let mut all = Vec::new();
     for _ in 0..12 {
@@ -263,7 +263,7 @@ fn sockets(a: &Cluster) -> usize {
 }
 
 #[tokio::test]
-async fn a_log_is_read_again_for_a_few_pulls_of_a_reader_that_never_reads() {
+async fn log_replays_for_a_stalled_subscriber_are_bounded() {
     let (a, b, bad) = scene().await;
     // More than is kept in memory.
     a.publisher(&["s.x"]).await.size(32 * 1024).publish(500).await;
@@ -277,7 +277,7 @@ async fn a_log_is_read_again_for_a_few_pulls_of_a_reader_that_never_reads() {
         writer.send(&pull(&logs[0])).await.expect("it is sent");
         open.push((writer, reader));
     }
-    // For each that is served one to read the log, and one to read its messages. A few were there before.
+    // Each served pull uses one socket for the log and one for its messages. A few were open before.
     let most = before + 2 * 64;
     eventually!(SOON, "as many to be served as may be", sockets(&a) >= most - 16);
     publish(&a, "s.x", &[], "live").await;
@@ -289,7 +289,7 @@ async fn a_log_is_read_again_for_a_few_pulls_of_a_reader_that_never_reads() {
 }
 
 #[tokio::test]
-async fn two_nodes_with_all_their_streams_open_leave_room_for_another_one() {
+async fn two_nodes_at_their_stream_limit_leave_capacity_for_a_third() {
     let (mut a, b, [first, second, newcomer]) = scene_with().await;
     a.rhio.allow_event("peer_stream_limit");
     let nothing = Frame::Watch(Interest::Messages(Filter::parse("nobody.publishes").expect("a filter")));

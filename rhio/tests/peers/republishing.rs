@@ -61,7 +61,7 @@ async fn row() -> [Cluster; 3] {
     [a, b, c]
 }
 
-/// Waits for this health, and for so many notices in this list of the status. Returns their messages.
+/// Waits for this health, and for the given number of notices in this list of the status. Returns their messages.
 async fn notices(site: &Cluster, list: &str, health: &str, count: usize) -> Vec<String> {
     eventually!(SOON, format!("{count} notices and {health} at {}", site.rhio.name()), {
         let status = site.rhio.get("/api/v1/status").await.json();

@@ -1,4 +1,4 @@
-//! Five clusters in a row, each with a way to its neighbours alone.
+//! A chain of five clusters, each connected only to its neighbours.
 
 use common::{SOON, expect_departures};
 use testkit::{Cluster, eventually};
@@ -30,19 +30,19 @@ async fn row() -> Vec<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_reaches_the_last_one_whoever_is_killed_and_with_the_author_gone_for_good() {
+async fn the_last_node_gets_everything_through_kills_and_without_the_author() {
     let mut row = row().await;
     row[0].publisher(&["s.history"]).await.sizes(0..=2_000).publish(3_000).await;
-    // Each of them dies while it hands something on.
-    for holder in [1, 2] {
-        row[holder].rhio.set_env("RHIO_FAILPOINTS", "operation-forwarded:2");
+    // Each replica is killed while it forwards.
+    for replica in [1, 2] {
+        row[replica].rhio.set_env("RHIO_FAILPOINTS", "operation-forwarded:2");
     }
     for cluster in &mut row[..4] {
         cluster.rhio.spawn().expect("it starts");
     }
     let running = row[0].publisher(&["s.live"]).await.run(200);
-    for holder in [1, 2] {
-        let cluster = &mut row[holder];
+    for replica in [1, 2] {
+        let cluster = &mut row[replica];
         cluster.rhio.wait_exit(2 * SOON).await.expect("it dies");
         cluster.rhio.remove_env("RHIO_FAILPOINTS");
         cluster.start().await;
@@ -50,17 +50,17 @@ async fn everything_reaches_the_last_one_whoever_is_killed_and_with_the_author_g
     let expected = running.stop().await.acknowledged.len() + 3_000;
     let report = row[0].check("S", ">", &row[3], "S").await.until_clean(2 * SOON).await;
     assert_eq!(report.arrived, expected);
-    eventually!(SOON, "the last holder to know what it may hand on", {
+    eventually!(SOON, "the last replica to have a grant", {
         let status = row[3].rhio.get("/api/v1/subscriptions").await.json();
         status[0]["forwardable_until"].is_string()
     });
     common::wait_for_commits(&row[3], 1).await;
 
-    // The last one was never there while the author was.
+    // The last node never runs at the same time as the author.
     row[0].rhio.kill();
     row[4].start().await;
     assert_eq!(row[0].check("S", ">", &row[4], "S").await.until_clean(2 * SOON).await.arrived, expected);
-    // NATS goes last.
+    // NATS is dropped last.
     let finish = |cluster: Cluster| async move {
         let cluster = cluster;
         cluster.rhio.finish().await;

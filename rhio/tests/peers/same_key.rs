@@ -1,5 +1,5 @@
-//! Two processes with one private key on one NATS: never a fork; one works, the other says why it does not, and takes
-//! over when the first is gone. On two NATS systems, only their peers can report it.
+//! Two processes with one private key on one NATS never fork the log: one works, and the other reports why it waits and
+//! takes over when the first is gone. On two NATS systems, only their peers can report it.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use common::ha::{self, Fault};
 use common::{SOON, finish, publish, replicating_pair, texts, wait_for_records};
 use testkit::{Cluster, LogEvent, NatsOptions, Node, Rhio, eventually};
 
-/// What either side says, and what to do about it.
+/// The error code on either side.
 const STANDS_BACK: &str = "same-key-twice";
 /// What their peers report.
 const DUPLICATED: &str = "peer-key-duplicated";
@@ -29,7 +29,7 @@ fn twin(cluster: &Cluster) -> Rhio {
 }
 
 #[tokio::test]
-async fn of_two_authors_one_seals_and_the_other_takes_over_when_it_is_gone() {
+async fn a_second_author_waits_and_takes_over() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.allow_event(LogEvent::publication().field("subject", "s.>"));
     b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
@@ -55,13 +55,13 @@ async fn of_two_authors_one_seals_and_the_other_takes_over_when_it_is_gone() {
 }
 
 #[tokio::test]
-async fn of_two_subscribers_one_writes_and_the_other_takes_over_when_it_is_gone() {
+async fn a_second_subscriber_waits_and_takes_over() {
     let (a, b) = replicating_pair().await;
     one_of_two_subscribers_writes(a, b).await;
 }
 
 #[tokio::test]
-async fn whoever_listens_to_all_subjects_is_not_taken_for_a_second_subscriber_and_hides_none() {
+async fn a_wildcard_listener_neither_fakes_nor_hides_a_second_subscriber() {
     let (a, b) = replicating_pair().await;
     let client = b.client().await;
     let _listener = client.subscribe(">").await.expect("it listens");

@@ -1,4 +1,4 @@
-//! Who holds an author's objects hands them on: three clusters, of which one knows only the holder's address.
+//! Replicas forward an author's objects: three clusters, one of which knows only the replica's address.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use testkit::{Cluster, LogEvent, eventually};
 
 use common::by_key;
 
-/// `a` publishes bucket `out`; `b` and `c` bring it into `inbox`. `a` and `c` know each other's keys and have no way to each
-/// other but `b`.
+/// `a` publishes bucket `out`; `b` and `c` replicate it into `inbox`. `a` and `c` know each other's keys, but their
+/// only path is through `b`.
 pub async fn chain(kind: Kind, deletes: Option<&str>) -> [Cluster; 3] {
     let (mut a, mut b, mut c) = tokio::join!(cluster("a", kind), cluster("b", kind), cluster("c", kind));
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"), c.create_bucket("inbox"));
@@ -37,14 +37,14 @@ async fn subscription(cluster: &Cluster) -> serde_json::Value {
     cluster.rhio.get("/api/v1/subscriptions").await.json()[0].clone()
 }
 
-/// Waits until this reader may forward what it has.
-async fn wait_for_charter(reader: &Cluster) {
-    eventually!(SOON, "a charter", subscription(reader).await["forwardable_until"].is_string());
+/// Waits until this subscriber has a forwarding grant.
+async fn wait_for_grant(reader: &Cluster) {
+    eventually!(SOON, "a grant", subscription(reader).await["forwardable_until"].is_string());
 }
 
-/// Waits until a reader has everything, as far as it knows.
+/// Waits until a subscriber reports that it has caught up.
 async fn wait_for_all(reader: &Cluster) {
-    wait_for_charter(reader).await;
+    wait_for_grant(reader).await;
     eventually!(SOON, "everything to be there", subscription(reader).await["lag"]["objects"] == 0);
 }
 
@@ -64,14 +64,14 @@ async fn author_gone_for_good(kind: Kind, deletes: &str) {
     }
     wait_for_all(&b).await;
     a.rhio.kill();
-    // What it holds, and for whom, it knows after a restart too.
+    // The replica's inventory and grant survive a restart.
     b.rhio.kill();
     b.start().await;
     c.start().await;
     for (number, (key, len)) in objects.into_iter().enumerate() {
         wait_for_object(&c, "inbox", key, &content(number as u64, len)).await;
     }
-    // What the author has deleted, nobody gets from anybody, also where it was kept.
+    // A deleted object is not forwarded, even by a replica that kept it.
     wait_for_keys(&c, "inbox", &["empty", "parts", "small", "sync-deletes-1", "sync-deletes-2", "tree"]).await;
     assert_eq!(get(&b, "inbox", "deleted").await.is_some(), deletes == "keep");
     assert_eq!(subscription(&c).await["provider"], b.rhio.public_key());
@@ -79,17 +79,17 @@ async fn author_gone_for_good(kind: Kind, deletes: &str) {
 }
 
 #[tokio::test]
-async fn a_node_that_knows_only_a_holder_gets_its_objects_when_the_author_is_gone_for_good() {
+async fn a_replica_serves_objects_after_the_author_is_gone() {
     author_gone_for_good(Kind::Folder, "follow").await;
 }
 
 #[tokio::test]
-async fn a_holder_on_s3_that_keeps_what_was_deleted_does_not_hand_that_on() {
+async fn a_replica_on_s3_does_not_forward_deleted_objects_that_it_keeps() {
     author_gone_for_good(Kind::S3, "keep").await;
 }
 
 #[tokio::test]
-async fn what_is_new_comes_through_the_holder_and_deletes_do_too() {
+async fn new_objects_and_deletes_pass_through_a_replica() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     put(&a, "out", "one", "1").await;
     tokio::join!(a.start(), b.start(), c.start());
@@ -104,7 +104,7 @@ async fn what_is_new_comes_through_the_holder_and_deletes_do_too() {
 }
 
 #[tokio::test]
-async fn what_an_app_has_changed_at_a_holder_is_not_taken_for_the_authors() {
+async fn an_object_modified_at_a_replica_is_not_forwarded() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     c.rhio.allow_text("failed to replicate '");
     let (changed, fine) = (content(1, 50_000), content(2, 50_000));
@@ -123,7 +123,7 @@ async fn what_an_app_has_changed_at_a_holder_is_not_taken_for_the_authors() {
         if obstacle["code"] == "held-by-nobody" { Ok(()) } else { Err(obstacle) }
     });
     assert_eq!(keys(&c, "inbox").await, ["fine"]);
-    // The author has it, and is heard through the holder alone: it comes when that has it again.
+    // The author has the object but is reachable only through the replica, so it arrives once the replica has it again.
     a.start().await;
     std::fs::remove_file(b.folder().join("inbox/changed")).expect("it can be deleted");
     put(&a, "out", "changed", content(4, 50_000)).await;
@@ -132,10 +132,10 @@ async fn what_an_app_has_changed_at_a_holder_is_not_taken_for_the_authors() {
 }
 
 #[tokio::test]
-async fn who_was_struck_off_gets_nothing_from_a_holder() {
+async fn a_revoked_node_gets_nothing_from_a_replica() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     c.rhio.allow_text("access denied");
-    // The holder's refusal, if it is asked again before it closes the connection.
+    // The replica's refusal, if another request arrives before it closes the connection.
     c.rhio.allow_event("peer-unavailable");
     put(&a, "out", "before", "1").await;
     tokio::join!(a.start(), b.start(), c.start());
@@ -152,7 +152,7 @@ async fn who_was_struck_off_gets_nothing_from_a_holder() {
 }
 
 #[tokio::test]
-async fn nobody_forwards_objects_that_its_author_forbids_to() {
+async fn objects_are_not_forwarded_if_the_author_forbids_it() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     a.rhio.rewrite_config(|config| config.extra = "forwarding: { valid_for: 0 }".into());
     put(&a, "out", "k", "v").await;
@@ -165,7 +165,7 @@ async fn nobody_forwards_objects_that_its_author_forbids_to() {
 }
 
 #[tokio::test]
-async fn a_holder_that_is_killed_in_mid_object_goes_on_where_it_was() {
+async fn a_replica_killed_mid_object_resumes() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     let large = content(1, 64 << 20);
     put(&a, "out", "large", large.clone()).await;
@@ -174,7 +174,7 @@ async fn a_holder_that_is_killed_in_mid_object_goes_on_where_it_was() {
     wait_for_all(&b).await;
     a.rhio.kill();
     b.rhio.kill();
-    // Slow enough to be killed in the middle, when the first four parts have come.
+    // Slow enough to be killed midway, after the first four parts.
     b.rhio.rewrite_config(|config| config.extra = "network: { max_rate: \"80Mbit/s\" }".to_owned());
     b.start().await;
     c.start().await;
@@ -190,7 +190,7 @@ async fn a_holder_that_is_killed_in_mid_object_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn a_holder_that_dies_after_it_handed_on_a_catalog_hands_on_the_rest_later() {
+async fn a_replica_that_dies_after_forwarding_a_catalog_forwards_the_rest_later() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     for number in 0..20 {
         put(&a, "out", &format!("object-{number}"), content(number, 1_000)).await;
@@ -212,7 +212,7 @@ async fn a_holder_that_dies_after_it_handed_on_a_catalog_hands_on_the_rest_later
 }
 
 #[tokio::test]
-async fn a_holder_that_was_struck_off_with_others_serves_them_no_more() {
+async fn a_revoked_replica_stops_serving_other_revoked_nodes() {
     let [mut a, mut b, mut c] = chain(Kind::Folder, None).await;
     a.rhio.allow_event("bucket_subscription_denied");
     for reader in [&mut b, &mut c] {
@@ -226,11 +226,11 @@ async fn a_holder_that_was_struck_off_with_others_serves_them_no_more() {
     tokio::join!(a.start(), b.start(), c.start());
     wait_for_object(&c, "inbox", "before", b"1").await;
     let serves = || async { subscription(&b).await["readers"].as_array().is_some_and(|readers| !readers.is_empty()) };
-    eventually!(SOON, "the holder to serve the other one", serves().await);
+    eventually!(SOON, "the replica to serve the other one", serves().await);
     let somebody = testkit::Rhio::builder("somebody else").build().public_key();
     a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = Some(vec![somebody]));
     a.rhio.reload();
-    eventually!(SOON, "the holder to end that", !serves().await);
+    eventually!(SOON, "the replica to end that", !serves().await);
     waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     finish([a, b, c]).await;
 }

@@ -1,4 +1,5 @@
-//! A holder that lies: what it swaps is refused and it is named; what it says in the author's place changes nothing.
+//! A faulty replica: altered data is rejected and the replica is named, and claims that only the author may make are
+//! ignored.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,13 +18,13 @@ use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter};
 use testkit::{Cluster, LogEvent, Subscribe, eventually};
 
-/// Far enough away.
+/// A timestamp in the far future.
 const LATER: u64 = 9_000_000_000_000;
 
-/// A reader of an author that is never there, and a holder that a test plays.
+/// A subscriber of an offline author, and a scripted replica.
 struct Scene {
     reader: Cluster,
-    holder: Peer,
+    replica: Peer,
     log: Log,
     first: (Operation, SourceRecord),
     second: (Operation, SourceRecord),
@@ -33,9 +34,9 @@ impl Scene {
     async fn new() -> Self {
         let mut reader = Cluster::new("reader").await;
         reader.create_stream("S", &["s.>"]).await;
-        let holder = Peer::beside(&reader).await;
+        let replica = Peer::beside(&reader).await;
         let author = SigningKey::generate();
-        let (node, public_key) = (holder.as_node(), author.verifying_key().to_hex());
+        let (node, public_key) = (replica.as_node(), author.verifying_key().to_hex());
         reader.rhio.rewrite_config(|config| {
             config.nodes.push(node);
             config.subscribe.push(Subscribe::new("s.>", "S", public_key));
@@ -48,22 +49,22 @@ impl Scene {
         };
         let (first, second) = (next("one"), next("two"));
         reader.start().await;
-        Self { reader, holder, log, first, second }
+        Self { reader, replica, log, first, second }
     }
 
-    /// What the author has said about its publication.
-    fn charter(&self, change: impl FnOnce(&mut Grant)) -> Bytes {
-        self.charter_by(&self.log.key, change)
+    /// The author's forwarding grant for its publication.
+    fn grant(&self, change: impl FnOnce(&mut Grant)) -> Bytes {
+        self.grant_by(&self.log.key, change)
     }
 
-    fn charter_by(&self, key: &SigningKey, change: impl FnOnce(&mut Grant)) -> Bytes {
+    fn grant_by(&self, key: &SigningKey, change: impl FnOnce(&mut Grant)) -> Bytes {
         let descriptor = &self.log.descriptor;
         let created = descriptor.source().expect("messages").created;
         let terms = LogTerms { epoch: descriptor.epoch, created, closed: None, trimmed: Default::default() };
         let (offer, admission) = (Offer::of(descriptor), Admission::Anyone);
-        let mut charter = Grant { offer, version: 1, until: LATER, admission, logs: vec![terms] };
-        change(&mut charter);
-        Frame::Charter(SignedGrant::sign(key, charter).raw().clone()).encode()
+        let mut grant = Grant { offer, version: 1, until: LATER, admission, logs: vec![terms] };
+        change(&mut grant);
+        Frame::Charter(SignedGrant::sign(key, grant).raw().clone()).encode()
     }
 
     fn logs(&self) -> Bytes {
@@ -74,15 +75,15 @@ impl Scene {
         vec![batch(&self.first.0, &self.first.1), batch(&self.second.0, &self.second.1)]
     }
 
-    /// Plays the holder on the next connection: what it tells, and what it answers to a pull.
-    async fn serve(&mut self, told: Vec<Bytes>, answers: Vec<Bytes>) -> Connection {
-        let connection = self.holder.accept().await;
+    /// Acts as the replica on the next connection, with these announcements and these responses to a pull.
+    async fn serve(&mut self, announced: Vec<Bytes>, answers: Vec<Bytes>) -> Connection {
+        let connection = self.replica.accept().await;
         let serving = connection.clone();
         tokio::spawn(async move {
             let mut open: Vec<(FrameWriter, FrameReader)> = Vec::new();
             while let Some((mut writer, reader, frame)) = next_request(&serving).await {
                 let frames = match frame {
-                    Frame::Seek { .. } => &told,
+                    Frame::Seek { .. } => &announced,
                     Frame::Pull(_) => &answers,
                     _ => &Vec::new(),
                 };
@@ -95,40 +96,40 @@ impl Scene {
         connection
     }
 
-    /// The reader with a second holder, and with little patience for either.
-    async fn with_two_holders(self) -> (Cluster, [Peer; 2]) {
-        let Self { mut reader, holder, .. } = self;
+    /// Adds a second replica, and gives the subscriber a short timeout for both.
+    async fn with_two_replicas(self) -> (Cluster, [Peer; 2]) {
+        let Self { mut reader, replica, .. } = self;
         let other = Peer::beside(&reader).await;
         let node = other.as_node();
         reader.rhio.rewrite_config(|config| config.nodes.push(node));
         reader.rhio.set_env("RHIO_TEST_HOLDER_SECONDS", "1");
         reader.rhio.restart().await;
-        (reader, [holder, other])
+        (reader, [replica, other])
     }
 
-    /// The holder is refused for this reason, and nothing of it is written.
-    async fn refuses(mut self, told: Vec<Bytes>, answers: Vec<Bytes>, code: CloseCode, reason: &str) {
-        let connection = self.serve(told, answers).await;
+    /// Asserts that the replica is rejected for this reason, and that none of its data is written.
+    async fn refuses(mut self, announced: Vec<Bytes>, answers: Vec<Bytes>, code: CloseCode, reason: &str) {
+        let connection = self.serve(announced, answers).await;
         assert_eq!(common::peer::closed_with(&connection).await, code);
         let line = self.reader.rhio.wait_for_event("peer_data_rejected", SOON).await;
         assert!(line.error().contains(reason), "{reason} in {}", line.raw);
-        assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(self.holder.public_key().as_str()));
+        assert_eq!(line.field("peer").and_then(|peer| peer.as_str()), Some(self.replica.public_key().as_str()));
         assert!(records(&self.reader, "S").await.is_empty());
         self.reader.rhio.finish().await;
     }
 
-    /// The reader takes nothing from the holder of such a charter, although that would serve it.
+    /// Asserts that the subscriber pulls nothing from a replica with such a grant, although the replica would serve it.
     async fn takes_nothing(mut self, change: impl FnOnce(&mut Grant)) {
-        let (told, answers) = (vec![self.charter(change), self.logs()], self.both());
-        let _connection = self.serve(told, answers).await;
+        let (announced, answers) = (vec![self.grant(change), self.logs()], self.both());
+        let _connection = self.serve(announced, answers).await;
         waits_with(&self.reader, "peer-no-address", "add 'endpoints'").await;
         assert!(records(&self.reader, "S").await.is_empty());
         self.reader.rhio.finish().await;
     }
 
-    /// The reader waits for what nobody has, with so many messages.
-    async fn waits(mut self, told: Vec<Bytes>, answers: Vec<Bytes>, arrived: usize) {
-        let _connection = self.serve(told, answers).await;
+    /// Asserts that the subscriber stores the given number of messages and waits for the unavailable rest.
+    async fn waits(mut self, announced: Vec<Bytes>, answers: Vec<Bytes>, arrived: usize) {
+        let _connection = self.serve(announced, answers).await;
         waits_with(&self.reader, "held-by-nobody", "start the author").await;
         assert_eq!(records(&self.reader, "S").await.len(), arrived);
         self.reader.rhio.finish().await;
@@ -136,97 +137,97 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn a_holder_of_an_author_that_is_never_there_serves_its_reader() {
+async fn a_replica_of_an_offline_author_serves_a_subscriber() {
     let mut scene = Scene::new().await;
-    let (told, answers) = (vec![scene.charter(|_| ()), scene.logs()], scene.both());
-    let _connection = scene.serve(told, answers).await;
+    let (announced, answers) = (vec![scene.grant(|_| ()), scene.logs()], scene.both());
+    let _connection = scene.serve(announced, answers).await;
     assert_eq!(texts(&wait_for_records(&scene.reader, "S", 2).await), ["one", "two"]);
     scene.reader.rhio.finish().await;
 }
 
 #[tokio::test]
-async fn a_payload_that_was_swapped_is_refused_and_the_holder_named() {
+async fn a_swapped_payload_is_rejected_and_the_replica_named() {
     let scene = Scene::new().await;
-    let (told, answers) = (vec![scene.charter(|_| ()), scene.logs()], vec![batch(&scene.first.0, &scene.second.1)]);
-    scene.refuses(told, answers, CloseCode::Unverified, "does not match its signed digest").await;
+    let (announced, answers) = (vec![scene.grant(|_| ()), scene.logs()], vec![batch(&scene.first.0, &scene.second.1)]);
+    scene.refuses(announced, answers, CloseCode::Unverified, "does not match its signed digest").await;
 }
 
 #[tokio::test]
 async fn a_record_that_is_left_out_without_a_proof_is_refused() {
     let scene = Scene::new().await;
     let left_out = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::LeftOut)));
-    let told = vec![scene.charter(|_| ()), scene.logs()];
-    scene.refuses(told, vec![left_out], CloseCode::Unverified, "was requested but omitted").await;
+    let announced = vec![scene.grant(|_| ()), scene.logs()];
+    scene.refuses(announced, vec![left_out], CloseCode::Unverified, "was requested but omitted").await;
 }
 
 #[tokio::test]
-async fn gone_and_trimmed_are_not_a_holders_to_say() {
+async fn a_replica_cannot_declare_records_gone_or_trimmed() {
     for later in [false, true] {
         let scene = Scene::new().await;
         let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)));
         let second = batch(&scene.second.0, &scene.second.1);
         let lies = if later { vec![Frame::Pruned { first: OpSeq(1) }.encode(), second] } else { vec![gone, second] };
-        let told = vec![scene.charter(|_| ()), scene.logs()];
-        scene.waits(told, lies, 0).await;
+        let announced = vec![scene.grant(|_| ()), scene.logs()];
+        scene.waits(announced, lies, 0).await;
     }
 }
 
 #[tokio::test]
-async fn gone_counts_when_the_author_has_said_it() {
+async fn gone_counts_when_the_author_signed_it() {
     let mut scene = Scene::new().await;
     let held = scene.second.1.position.seq;
-    let charter = scene.charter(|charter| charter.logs[0].trimmed.from = held);
+    let grant = scene.grant(|grant| grant.logs[0].trimmed.from = held);
     let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)));
-    let (told, answers) = (vec![charter, scene.logs()], vec![gone, batch(&scene.second.0, &scene.second.1)]);
-    let _connection = scene.serve(told, answers).await;
+    let (announced, answers) = (vec![grant, scene.logs()], vec![gone, batch(&scene.second.0, &scene.second.1)]);
+    let _connection = scene.serve(announced, answers).await;
     assert_eq!(texts(&wait_for_records(&scene.reader, "S", 1).await), ["two"]);
     scene.reader.rhio.finish().await;
 }
 
 #[tokio::test]
-async fn a_log_is_not_closed_because_a_holder_says_so() {
+async fn a_replica_cannot_close_a_log() {
     let mut scene = Scene::new().await;
     let mut state = scene.log.state();
     (state.closed, state.head) = (true, Some(scene.first.0.head()));
-    let told = vec![scene.charter(|_| ()), Frame::Logs(vec![state]).encode()];
+    let announced = vec![scene.grant(|_| ()), Frame::Logs(vec![state]).encode()];
     let answers = scene.both();
-    let _connection = scene.serve(told, answers).await;
+    let _connection = scene.serve(announced, answers).await;
     assert_eq!(texts(&wait_for_records(&scene.reader, "S", 2).await), ["one", "two"]);
     scene.reader.rhio.finish().await;
 }
 
 #[tokio::test]
-async fn a_charter_that_the_author_has_not_signed_is_refused() {
+async fn a_grant_that_the_author_did_not_sign_is_rejected() {
     let scene = Scene::new().await;
-    let forged = scene.charter_by(&SigningKey::generate(), |_| ());
-    let (told, answers) = (vec![forged, scene.logs()], scene.both());
-    scene.refuses(told, answers, CloseCode::Protocol, "forwarding grant signature").await;
+    let forged = scene.grant_by(&SigningKey::generate(), |_| ());
+    let (announced, answers) = (vec![forged, scene.logs()], scene.both());
+    scene.refuses(announced, answers, CloseCode::Protocol, "forwarding grant signature").await;
 }
 
 #[tokio::test]
-async fn nothing_is_taken_from_a_holder_whose_time_is_over() {
-    Scene::new().await.takes_nothing(|charter| charter.until = 2).await;
+async fn a_replica_with_an_expired_grant_is_not_used() {
+    Scene::new().await.takes_nothing(|grant| grant.until = 2).await;
 }
 
 #[tokio::test]
-async fn nothing_is_taken_from_a_holder_that_serves_whom_the_author_does_not_admit() {
+async fn a_replica_is_not_used_by_a_node_that_the_grant_excludes() {
     let somebody = PublicKey::from(SigningKey::generate().verifying_key());
     let others = Admission::of(&Readers::Listed([somebody].into()), [7; 16]);
-    Scene::new().await.takes_nothing(|charter| charter.admission = others).await;
+    Scene::new().await.takes_nothing(|grant| grant.admission = others).await;
 }
 
-/// Plays a holder that has everything. The first one that is asked for it only pretends to send.
-async fn hold_or_pretend(mut holder: Peer, told: Vec<Bytes>, answers: Vec<Bytes>, first: Arc<OnceLock<String>>) {
-    let me = holder.public_key();
+/// Acts as a full replica. The first one that gets a pull only trickles its response.
+async fn serve_or_trickle(mut replica: Peer, announced: Vec<Bytes>, answers: Vec<Bytes>, first: Arc<OnceLock<String>>) {
+    let me = replica.public_key();
     let mut open: Vec<(FrameWriter, FrameReader)> = Vec::new();
     loop {
-        let connection = holder.accept().await;
+        let connection = replica.accept().await;
         while let Some((mut writer, reader, frame)) = next_request(&connection).await {
             let is_pull = matches!(frame, Frame::Pull(_));
             if is_pull && *first.get_or_init(|| me.clone()) == me {
-                pretend(&mut writer, &answers[0]).await;
+                trickle(&mut writer, &answers[0]).await;
             } else {
-                let frames = if is_pull { &answers } else { &told };
+                let frames = if is_pull { &answers } else { &announced };
                 for bytes in frames {
                     let _ = writer.send_bytes(bytes.clone()).await;
                 }
@@ -236,8 +237,8 @@ async fn hold_or_pretend(mut holder: Peer, told: Vec<Bytes>, answers: Vec<Bytes>
     }
 }
 
-/// Sends a frame so slowly that it would be whole after a minute, until nobody reads it any more.
-async fn pretend(writer: &mut FrameWriter, frame: &Bytes) {
+/// Sends a frame so slowly that it would take a minute, until the receiver stops reading.
+async fn trickle(writer: &mut FrameWriter, frame: &Bytes) {
     for at in 0..frame.len() {
         if writer.send_bytes(frame.slice(at..=at)).await.is_err() {
             return;
@@ -247,37 +248,38 @@ async fn pretend(writer: &mut FrameWriter, frame: &Bytes) {
 }
 
 #[tokio::test]
-async fn a_holder_that_only_pretends_to_send_is_left_for_another_one() {
+async fn a_trickling_replica_is_replaced() {
     let scene = Scene::new().await;
-    let (told, answers) = (vec![scene.charter(|_| ()), scene.logs()], scene.both());
-    let (reader, holders) = scene.with_two_holders().await;
+    let (announced, answers) = (vec![scene.grant(|_| ()), scene.logs()], scene.both());
+    let (reader, replicas) = scene.with_two_replicas().await;
     let first = Arc::new(OnceLock::new());
-    for holder in holders {
-        tokio::spawn(hold_or_pretend(holder, told.clone(), answers.clone(), Arc::clone(&first)));
+    for replica in replicas {
+        tokio::spawn(serve_or_trickle(replica, announced.clone(), answers.clone(), Arc::clone(&first)));
     }
     assert_eq!(texts(&wait_for_records(&reader, "S", 2).await), ["one", "two"]);
     assert!(reader.rhio.has_text("timeout waiting for messages that replica"));
     reader.rhio.finish().await;
 }
 
-/// Plays a holder that has everything and tells the `truth`. The first one that is pulled from has one operation, and tells `lies`.
-async fn hold_or_boast(
-    mut holder: Peer,
+/// Acts as a full replica that announces `truth`. The first one that gets a pull has only one operation, and announces
+/// `lies`.
+async fn serve_or_overclaim(
+    mut replica: Peer,
     [truth, lies]: [Vec<Bytes>; 2],
     answers: Vec<Bytes>,
     first: Arc<OnceLock<String>>,
 ) {
-    let me = holder.public_key();
+    let me = replica.public_key();
     let mut open: Vec<(FrameWriter, FrameReader)> = Vec::new();
     loop {
-        let connection = holder.accept().await;
+        let connection = replica.accept().await;
         while let Some((mut writer, reader, frame)) = next_request(&connection).await {
             let frames: Vec<Bytes> = match frame {
                 Frame::Pull(pull) => {
                     let held = if *first.get_or_init(|| me.clone()) == me { 1 } else { answers.len() };
                     answers.iter().take(held).skip(pull.next.0 as usize).cloned().collect()
                 }
-                _ if first.get().is_none_or(|liar| *liar == me) => lies.clone(),
+                _ if first.get().is_none_or(|faulty| *faulty == me) => lies.clone(),
                 _ => truth.clone(),
             };
             for bytes in frames {
@@ -289,17 +291,17 @@ async fn hold_or_boast(
 }
 
 #[tokio::test]
-async fn a_head_from_the_future_makes_no_lag_and_its_holder_is_left_for_another_one() {
+async fn a_false_head_causes_no_lag_and_its_replica_is_replaced() {
     let scene = Scene::new().await;
     let mut future = scene.log.state();
     future.head.as_mut().expect("a head").seq = OpSeq(1_000_000);
     future.total.items = 1_000_001;
-    let told = [scene.logs(), Frame::Logs(vec![future]).encode()].map(|logs| vec![scene.charter(|_| ()), logs]);
+    let announced = [scene.logs(), Frame::Logs(vec![future]).encode()].map(|logs| vec![scene.grant(|_| ()), logs]);
     let answers = scene.both();
-    let (reader, holders) = scene.with_two_holders().await;
+    let (reader, replicas) = scene.with_two_replicas().await;
     let first = Arc::new(OnceLock::new());
-    for holder in holders {
-        tokio::spawn(hold_or_boast(holder, told.clone(), answers.clone(), Arc::clone(&first)));
+    for replica in replicas {
+        tokio::spawn(serve_or_overclaim(replica, announced.clone(), answers.clone(), Arc::clone(&first)));
     }
     eventually!(SOON, "everything to arrive", {
         let arrived = reader.stream_len("S").await;
