@@ -1,4 +1,4 @@
-//! A source stream that has another message than its author signed: it is not sent, and said.
+//! A source message that differs from the signed one is reported and not sent.
 
 use common::peer::Log;
 use common::{SOON, finish, publish, replicating_pair, start, stream, texts, wait_for_records, waits_with};
@@ -21,8 +21,8 @@ async fn client(cluster: &Cluster) -> (Client, Nats) {
     (connect(&settings, "test", ConnectSettings::default()).await.expect("a connection"), settings)
 }
 
-/// Writes the log that the author's rhio will go on with: of every message in its stream S an operation, which says of
-/// message 2 that it was another one.
+/// Writes the log that the author will continue: one operation per message in stream S, with other content signed for
+/// message 2.
 async fn sign_another(author: &Cluster) {
     let (client, settings) = client(author).await;
     let filter = Filter::parse("s.>").expect("a filter");
@@ -48,7 +48,7 @@ async fn sign_another(author: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_message_that_is_not_what_was_signed_is_not_sent_and_goes_on_without_it_once_it_is_deleted() {
+async fn an_altered_message_blocks_replication_until_it_is_deleted() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_event("messages-lost");
@@ -70,11 +70,11 @@ async fn a_message_that_is_not_what_was_signed_is_not_sent_and_goes_on_without_i
     });
     assert!(entry["last_error_remedy"].as_str().is_some_and(|said| said.contains("nats stream rmm")), "{entry}");
     assert!(entry["troubles"]["stream-altered"].as_u64().is_some_and(|count| count > 0), "{entry}");
-    // What comes before it is there, nothing else is, and the subscriber says where to look.
+    // Only the earlier messages arrive, and the subscriber's remedy points to the author.
     waits_with(&b, "peer-unavailable", "'rhio status' on the peer").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["one"]);
 
-    // Only its owner decides that it is gone.
+    // Only the author's operator can decide to drop it.
     stream(&a, "S").await.delete_message(2).await.expect("it is deleted");
     assert_eq!(texts(&wait_for_records(&b, "S", 2).await), ["one", "three"]);
     finish(a, b).await;

@@ -12,7 +12,7 @@ use testkit::{Cluster, eventually};
 
 use crate::consumers::{consume, declare, durable, receive, shows};
 
-/// The runbook's two sites, not started, with so many messages at the primary.
+/// The runbook's two sites, not started, with the given number of messages at the primary.
 async fn sites(messages: u32) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     runbook::set_up(&mut a, &mut b).await;

@@ -1,10 +1,10 @@
-//! What other versions of rhio have left in the state stream.
+//! State streams written by other versions of rhio.
 
 use common::formats::{SAYS_SO, fixture, streams, use_unknown_format};
 use common::{SOON, expect_departures, finish, publish, replicating_pair, start, wait_for_commits, wait_for_records};
 
 #[tokio::test]
-async fn a_state_stream_of_another_format_is_named_and_nothing_is_lost_or_comes_twice() {
+async fn an_unknown_state_format_is_reported_without_loss_or_duplicates() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     for text in ["one", "two", "three"] {

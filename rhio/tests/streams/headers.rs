@@ -1,4 +1,4 @@
-//! What becomes of a message's headers: what steered JetStream at the source must not steer it at the destination.
+//! Header translation: JetStream control headers of the source must have no effect at the destination.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn payloads_are_any_bytes_or_none() {
 }
 
 #[tokio::test]
-async fn a_message_id_is_kept_and_does_not_steer_and_the_same_one_twice_is_two_messages() {
+async fn a_message_id_is_kept_but_does_not_deduplicate() {
     let (mut a, mut b) = pair().await;
     a.create_stream_with("W", &["w.>"], json!({"duplicate_window": 100_000_000})).await;
     // Much longer than the source's: an id that came through would be a duplicate here.
@@ -70,7 +70,7 @@ async fn a_message_id_is_kept_and_does_not_steer_and_the_same_one_twice_is_two_m
     start(&mut a, &mut b).await;
     let context = async_nats::jetstream::new(a.client().await);
     for text in ["first", "second"] {
-        // Until the source's window is over, it takes the id for a duplicate.
+        // The source rejects the id as a duplicate until its window has passed.
         eventually!(SOON, "the source to take the id", {
             let mut headers = async_nats::HeaderMap::new();
             headers.insert("Nats-Msg-Id", "the-same");
@@ -88,7 +88,7 @@ async fn a_message_id_is_kept_and_does_not_steer_and_the_same_one_twice_is_two_m
 }
 
 #[tokio::test]
-async fn expectations_about_the_source_are_kept_and_not_put_to_the_destination() {
+async fn expected_headers_are_kept_but_not_enforced() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     link(&mut a, &mut b);
     a.create_stream("SOURCE", &["s.>"]).await;
@@ -185,7 +185,7 @@ async fn an_atomic_batch_arrives_as_its_messages() {
 }
 
 #[tokio::test]
-async fn a_counter_arrives_with_what_it_said() {
+async fn a_counter_message_arrives_with_its_value() {
     let (mut a, mut b) = pair().await;
     a.create_stream_with("COUNT", &["c.>"], json!({"allow_msg_counter": true, "allow_direct": true})).await;
     b.create_stream("COUNT", &["c.>"]).await;
@@ -218,7 +218,7 @@ async fn a_message_that_came_through_rhio_is_not_published_again() {
     publish(&a, "s.history", &[], "own").await;
     start(&mut a, &mut b).await;
     publish(&a, "s.live", &[(foreign.0, &foreign.1)], "foreign").await;
-    // Written differently by somebody who is not rhio.
+    // The same header in another case, written by an application.
     publish(&a, "s.live", &[("x-rhio-publickey", &foreign.1)], "foreign").await;
     publish(&a, "s.live", &[], "own").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 2).await), ["own", "own"]);
@@ -226,7 +226,7 @@ async fn a_message_that_came_through_rhio_is_not_published_again() {
 }
 
 #[tokio::test]
-async fn what_only_looks_like_rhios_own_headers_does_not_get_through() {
+async fn lookalike_rhio_headers_are_dropped() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     let forged = [("X-Rhio-Source", "00/1"), ("X-Rhio-Operation", "00/1"), ("x-rhio-msg-id", "forged"), ("Own", "1")];

@@ -1,4 +1,4 @@
-//! Buckets of keys, most of them replicated in both directions.
+//! KV buckets, mostly replicated in both directions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use testkit::{Cluster, eventually, link};
 
 const BUCKET: &str = "KV_K";
 
-/// Two clusters that have such a stream each, with its subjects, and replicate what is under the filter in both directions.
-async fn both_ways((stream, subjects, filter): (&str, &[&str], &str), settings: Value) -> (Cluster, Cluster) {
+/// Two clusters that each have this stream and replicate `filter` in both directions.
+async fn both_ways(stream: &str, subjects: &[&str], filter: &str, settings: Value) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     for cluster in [&a, &b] {
         cluster.create_stream_with(stream, subjects, settings.clone()).await;
@@ -34,15 +34,15 @@ async fn last(cluster: &Cluster, key: &str) -> Option<Record> {
 }
 
 #[tokio::test]
-async fn an_end_by_age_ends_no_value_that_the_other_side_has_written_since() {
+async fn an_expiry_does_not_delete_a_newer_remote_value() {
     let settings = json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 5_000_000_000_u64,
                           "max_msgs_per_subject": 5, "allow_rollup_hdrs": true, "deny_delete": true});
-    let (mut a, mut b) = both_ways((BUCKET, &["$KV.K.>"], "$KV.K.>"), settings).await;
+    let (mut a, mut b) = both_ways(BUCKET, &["$KV.K.>"], "$KV.K.>", settings).await;
     start(&mut a, &mut b).await;
     publish(&a, "$KV.K.key", &[("Nats-TTL", "5s")], "old").await;
     wait_for_records(&b, BUCKET, 1).await;
 
-    // Each server ends the value that it has. What B's says of it comes to A when an app there has written another one.
+    // Each server expires its own copy. B's marker reaches A after an application there has written a new value.
     a.rhio.terminate().await;
     for cluster in [&a, &b] {
         eventually!(SOON, "the value to end", {
@@ -63,18 +63,18 @@ async fn an_end_by_age_ends_no_value_that_the_other_side_has_written_since() {
     finish(a, b).await;
 }
 
-/// Each server puts an end to the value that it has. The other one's says nothing new, and would stay for ever.
+/// Each server expires its own copy. The other server's marker is redundant, and would never be removed.
 #[tokio::test]
-async fn a_value_that_has_ended_on_both_sides_leaves_nothing_behind() {
+async fn a_value_that_expired_on_both_sides_leaves_nothing_behind() {
     let settings = json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 8_000_000_000_u64,
                           "max_msgs_per_subject": 5, "allow_rollup_hdrs": true, "deny_delete": true});
-    let (mut a, mut b) = both_ways((BUCKET, &["$KV.K.>"], "$KV.K.>"), settings).await;
+    let (mut a, mut b) = both_ways(BUCKET, &["$KV.K.>"], "$KV.K.>", settings).await;
     start(&mut a, &mut b).await;
     for key in 0..5 {
         publish(&a, &format!("$KV.K.{key}"), &[("Nats-TTL", "2s")], "old").await;
     }
     wait_for_records(&b, BUCKET, 5).await;
-    // Both have ended the values before they hear of each other.
+    // Both sides expire the values before they reconnect.
     b.rhio.terminate().await;
     for cluster in [&a, &b] {
         eventually!(SOON, "the values to end", {
@@ -92,13 +92,14 @@ async fn a_value_that_has_ended_on_both_sides_leaves_nothing_behind() {
     finish(a, b).await;
 }
 
-/// The end was left out because the value had ended here as well. After the crash the newest value is the author's own.
+/// The expiry marker was skipped because the value had expired here too. After the crash the newest value is the
+/// author's own.
 #[tokio::test]
-async fn an_end_that_was_left_out_before_a_crash_ends_no_newer_value() {
+async fn an_expiry_skipped_before_a_crash_deletes_no_newer_value() {
     // With a history above 1, NATS raises a message's TTL to the marker's. So markers get their long TTL only after the put.
     let settings = json!({"allow_msg_ttl": true, "subject_delete_marker_ttl": 1_000_000_000,
                           "max_msgs_per_subject": 5, "allow_rollup_hdrs": true, "deny_delete": true});
-    let (mut a, mut b) = both_ways((BUCKET, &["$KV.K.>"], "$KV.K.>"), settings).await;
+    let (mut a, mut b) = both_ways(BUCKET, &["$KV.K.>"], "$KV.K.>", settings).await;
     start(&mut a, &mut b).await;
     publish(&a, "$KV.K.first", &[], "both nodes are connected").await;
     wait_for_commits(&b, 1).await;
@@ -148,7 +149,7 @@ async fn a_value_that_newer_ones_have_replaced_is_not_written_again_after_a_cras
 #[tokio::test]
 async fn the_newest_value_of_a_key_wins_on_both_sides() {
     let settings = json!({"max_msgs_per_subject": 1, "allow_rollup_hdrs": true, "deny_delete": true});
-    let (mut a, mut b) = both_ways((BUCKET, &["$KV.K.>"], "$KV.K.>"), settings).await;
+    let (mut a, mut b) = both_ways(BUCKET, &["$KV.K.>"], "$KV.K.>", settings).await;
     start(&mut a, &mut b).await;
     publish(&a, "$KV.K.first", &[], "first").await;
     wait_for_records(&b, BUCKET, 1).await;
@@ -182,7 +183,7 @@ async fn the_newest_value_of_a_key_wins_on_both_sides() {
 async fn both_put_the_same_keys(history: usize, dies: bool) {
     const KEYS: usize = 600;
     let settings = json!({"max_msgs_per_subject": history, "allow_rollup_hdrs": true, "deny_delete": true});
-    let (mut a, mut b) = both_ways((BUCKET, &["$KV.K.>"], "$KV.K.>"), settings.clone()).await;
+    let (mut a, mut b) = both_ways(BUCKET, &["$KV.K.>"], "$KV.K.>", settings.clone()).await;
     let mut c = Cluster::new("c").await;
     c.create_stream_with(BUCKET, &["$KV.K.>"], settings).await;
     link(&mut a, &mut c);
@@ -244,11 +245,11 @@ async fn the_newest_value_wins_over_a_crash_in_a_bucket_with_history() {
     both_put_the_same_keys(5, true).await;
 }
 
-/// An object's description takes the place of the one before.
+/// An object's metadata replaces the previous one.
 #[tokio::test]
 async fn the_newest_of_two_objects_with_one_name_wins_on_both_sides() {
     let settings = json!({"allow_rollup_hdrs": true, "allow_direct": true});
-    let (mut a, mut b) = both_ways(("OBJ_O", &["$O.O.C.>", "$O.O.M.>"], "$O.O.>"), settings).await;
+    let (mut a, mut b) = both_ways("OBJ_O", &["$O.O.C.>", "$O.O.M.>"], "$O.O.>", settings).await;
     let describe = async |cluster: &Cluster, text: &'static str| {
         publish(cluster, "$O.O.M.x", &[("Nats-Rollup", "sub")], text).await
     };

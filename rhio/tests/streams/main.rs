@@ -1,5 +1,5 @@
-//! Messages of one cluster in another: once, in order, unchanged but for headers that would steer JetStream twice. And the
-//! streams that they are in, as they are in the field: missing, full, purged, work queues.
+//! Stream replication: once, in order, and unchanged except for JetStream control headers. Also covers streams that are
+//! missing, full, purged or work queues.
 
 #![allow(
     clippy::unwrap_used,
@@ -37,6 +37,6 @@ mod sizes;
 mod source;
 mod start;
 mod stores;
-mod troubles;
+mod stream_errors;
 mod verify;
 mod verify_memory;

@@ -44,7 +44,7 @@ async fn reported(b: &Cluster) -> [u64; 3] {
 }
 
 #[tokio::test]
-async fn only_what_the_original_has_not_delivered_arrives_in_both_directions() {
+async fn only_undelivered_messages_arrive_in_both_directions() {
     let (mut a, mut b) = replicating_pair().await;
     b.publish("s.>", "S");
     a.subscribe("s.>", "S", &b);
@@ -81,7 +81,7 @@ async fn only_what_the_original_has_not_delivered_arrives_in_both_directions() {
 }
 
 #[tokio::test]
-async fn what_the_destination_has_expired_does_not_come_back() {
+async fn expired_messages_do_not_come_back() {
     let (mut a, mut b) = replicating_pair().await;
     store_all(&a, None, 0..30).await;
     store_all(&b, Some(&a.rhio.public_key()), (0..28).filter(|number| *number != 25)).await;

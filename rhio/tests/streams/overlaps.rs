@@ -22,7 +22,8 @@ async fn send(a: &Cluster, round: usize) {
     }
 }
 
-/// Waits until these entries are listed and have caught up, and expects each message of so many rounds once.
+/// Waits until these entries are listed and have caught up, and expects each message of the given number of rounds
+/// once.
 async fn holds(b: &Cluster, entries: &[&str], rounds: [usize; 4]) {
     let expected =
         SUBJECTS.iter().zip(rounds).flat_map(|(subject, rounds)| (0..rounds).map(move |n| format!("{subject} {n}")));

@@ -192,7 +192,7 @@ async fn a_subscriber_that_joins_after_a_failback_gets_each_keys_last_value() {
     finish(a, b).await;
 }
 
-/// Gives a node a new key, and has its peer follow.
+/// Gives a node a new key, and updates its peer.
 async fn rotate(rotated: &mut Cluster, peer: &mut Cluster) {
     if rotated.rhio.is_running() {
         rotated.rhio.terminate().await;

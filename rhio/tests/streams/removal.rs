@@ -187,9 +187,9 @@ async fn a_crash_between_write_and_purge_leaves_nothing_behind() {
     finish(a, b).await;
 }
 
-/// The source here keeps what the destination removes, so the replay after the crash brings it again.
+/// The source here keeps what the destination removes, so the replay after the crash delivers it again.
 #[tokio::test]
-async fn what_was_removed_before_a_commit_is_not_written_again() {
+async fn messages_removed_before_a_commit_are_not_written_again() {
     let (mut a, mut b) = clusters().await;
     let captured = ["$O.O.>", "$KV.K.>"];
     a.create_stream_with("ORIGIN", &captured, json!({"allow_rollup_hdrs": true})).await;
@@ -284,7 +284,7 @@ async fn a_purged_key_loses_its_history_and_a_deleted_one_keeps_it() {
 }
 
 #[tokio::test]
-async fn keys_that_are_deleted_and_compacted_while_the_subscriber_is_away_go() {
+async fn keys_compacted_while_the_subscriber_is_offline_are_removed() {
     let (mut a, mut b, source, copy) = buckets().await;
     start(&mut a, &mut b).await;
     for key in ["kept", "deleted", "purged"] {
@@ -391,7 +391,7 @@ async fn a_rollup_replaces_the_message_of_a_subject_at_its_limit() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_erased_while_the_subscriber_is_away_does_not_arrive() {
+async fn a_message_that_is_erased_while_the_subscriber_is_offline_does_not_arrive() {
     for retention in ["limits", "interest"] {
         let (mut a, mut b) = clusters().await;
         a.create_stream_with("S", &["s.>"], json!({"retention": retention})).await;

@@ -4,7 +4,7 @@ use common::{SOON, finish, pair, publish, records, replicating_pair, start, subj
 use testkit::{Cluster, link};
 
 #[tokio::test]
-async fn history_from_before_rhio_ever_ran_and_what_is_published_meanwhile_arrive_in_one_go() {
+async fn history_and_live_messages_arrive_in_order() {
     let (mut a, mut b) = replicating_pair().await;
     let mut publisher = a.publisher(&["s.a", "s.b.c"]).await.sizes(1..=2000).header("N", "{n}");
     publisher.publish(1500).await;
@@ -20,7 +20,7 @@ async fn history_from_before_rhio_ever_ran_and_what_is_published_meanwhile_arriv
     finish(a, b).await;
 }
 
-/// Publishes on each subject, before the start and again afterwards, and sees which arrive.
+/// Publishes on each subject, before the start and again afterwards, and checks which arrive.
 async fn arrives(publication: &str, subscription: &str, sent: &[&str]) -> Vec<String> {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     link(&mut a, &mut b);
@@ -41,7 +41,7 @@ async fn arrives(publication: &str, subscription: &str, sent: &[&str]) -> Vec<St
     let check = a.check("W", ">", &b, "IN").await;
     let _ = check.until_clean_against(&expected(&publisher), SOON).await;
     publisher.publish(sent.len() as u64).await;
-    // What is last in the source and not wanted would have come by now, had it been sent: order is kept.
+    // Order is kept, so an unwanted last message would have arrived by now if it had been sent.
     let _ = check.until_clean_against(&expected(&publisher), SOON).await;
     let arrived = records(&b, "IN").await;
     let first: Vec<String> = subjects(&arrived).into_iter().map(str::to_owned).collect();
@@ -62,7 +62,7 @@ async fn a_publication_narrower_than_the_subscription_sends_its_part() {
 }
 
 #[tokio::test]
-async fn filters_that_overlap_in_part_meet_in_the_middle() {
+async fn partly_overlapping_filters_replicate_their_intersection() {
     let sent = ["w.a.x", "w.b.x", "w.a.y", "w.a", "w.a.x"];
     assert_eq!(arrives("w.a.*", "w.*.x", &sent).await, ["w.a.x", "w.a.x"]);
 }
@@ -118,7 +118,7 @@ async fn both_directions_on_the_same_subject_and_stream_have_no_echo() {
     b.publisher(&["s.same"]).await.publish(50).await;
     start(&mut a, &mut b).await;
     for round in 1..=3 {
-        // Were anything sent back, it would lie before what is published after it.
+        // An echo would arrive before the messages that are published next.
         a.publisher(&["s.same"]).await.publish(10).await;
         b.publisher(&["s.same"]).await.publish(10).await;
         let _ = a.check("S", "s.>", &b, "S").await.until_clean(SOON).await;
@@ -185,7 +185,7 @@ async fn one_stream_serves_several_subscriptions_of_one_subscriber() {
 }
 
 #[tokio::test]
-async fn a_hundred_subscriptions_of_one_author_go_side_by_side() {
+async fn a_hundred_subscriptions_run_concurrently() {
     let (mut a, mut b) = pair().await;
     a.publish("s.>", "S");
     let subjects: Vec<String> = (0..100).map(|n| format!("s.{n}")).collect();
@@ -227,7 +227,7 @@ async fn a_subscriber_that_is_frozen_costs_the_others_and_the_author_nothing() {
     c.rhio.resume();
     let report = to_c.until_clean(SOON).await;
     assert_eq!(report.arrived, 2010);
-    // When it was away for long enough, the connection was given up.
+    // After a long enough pause, the connection has timed out.
     for cluster in [&mut b, &mut c] {
         common::expect_departures(cluster);
     }

@@ -102,7 +102,7 @@ async fn send(cluster: &Cluster, subjects: &[&'static str], size: usize, sent: &
 }
 
 /// Checks that the follower's next messages are those of `sent` under its filter.
-async fn receives((filter, follower): &mut (String, Follower), sent: &[(u64, &str)]) {
+async fn receives(filter: &str, follower: &mut Follower, sent: &[(u64, &str)]) {
     for (seq, _) in sent.iter().filter(|(_, subject)| subject_matches(filter, subject)) {
         let delivered = tokio::time::timeout(SOON, follower.next()).await.expect(filter).unwrap();
         assert_eq!(delivered.position.seq.0, *seq, "{filter}");
@@ -129,16 +129,16 @@ async fn a_blocked_publication_and_unpublished_traffic_end_the_sharing_without_a
     let mut sent = Vec::new();
     send(&cluster, &["s.0.x"; 20], 1_000_000, &mut sent).await;
     send(&cluster, &["s.1.y", "s.0.x", "s.1.x", "s.2.x", "s.6.x"], 10, &mut sent).await;
-    // The first one takes nothing until the others have all.
-    for follower in followers.iter_mut().rev() {
-        receives(follower, &sent).await;
+    // The first follower reads nothing until the others have everything.
+    for (filter, follower) in followers.iter_mut().rev() {
+        receives(filter, follower, &sent).await;
     }
 
     sent.clear();
     send(&cluster, &["s.unpublished"; 36], 1_000_000, &mut sent).await;
     eventually!(SOON, "a consumer for each", consumers(&cluster).await == 8);
     send(&cluster, &SUBJECTS, 10, &mut sent).await;
-    for follower in &mut followers {
-        receives(follower, &sent).await;
+    for (filter, follower) in &mut followers {
+        receives(filter, follower, &sent).await;
     }
 }

@@ -5,7 +5,7 @@ use common::{SOON, expect_departures, finish, publish, replicating_pair, start, 
 use rhio_client::{Inspection, Message, Publisher, Report, SubjectMapping};
 use testkit::{Cluster, LogEvent, eventually};
 
-/// Publishes what an app has signed, a copy of it with another payload, and what nobody has signed.
+/// Publishes a signed message, a copy with another payload, and an unsigned message.
 async fn publish_all_kinds(a: &Cluster) {
     let folder = tempfile::tempdir().unwrap();
     let key = rhio_client::key(folder.path().join("key.txt")).unwrap();
@@ -20,7 +20,7 @@ async fn publish_all_kinds(a: &Cluster) {
     publisher.publish(Message::new("s.x", "signed, too")).await.unwrap();
 }
 
-/// Waits until so many were left out at `a`.
+/// Waits until `a` has excluded `count` messages.
 async fn left_out(a: &Cluster, count: u64) {
     eventually!(SOON, format!("{count} to be counted"), {
         a.rhio.get("/api/v1/publications").await.json()[0]["unreplicable"] == count
@@ -28,7 +28,7 @@ async fn left_out(a: &Cluster, count: u64) {
 }
 
 #[tokio::test]
-async fn what_an_app_has_signed_holds_in_the_other_cluster_and_what_was_changed_stays_away() {
+async fn valid_signatures_replicate_and_tampered_messages_do_not() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     for cluster in [&mut a, &mut b] {
@@ -52,7 +52,7 @@ async fn what_an_app_has_signed_holds_in_the_other_cluster_and_what_was_changed_
 }
 
 #[tokio::test]
-async fn where_signatures_are_required_nothing_else_leaves_the_cluster() {
+async fn required_signatures_exclude_unsigned_messages() {
     let (mut a, mut b) = replicating_pair().await;
     let entry = r#"[{"subject": "s.>", "stream": "S", "signatures": "require"}]"#;
     a.rhio.set_env("RHIO_PUBLISH__NATS_SUBJECTS", entry);

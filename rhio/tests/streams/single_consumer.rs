@@ -10,7 +10,7 @@ use testkit::{Cluster, eventually};
 const MOVING: &str = "billing";
 const STAYING: &str = "billing-eu";
 
-/// Waits until status says where `MOVING` and `STAYING` are active, and that those at the source could move here.
+/// Waits until status shows where `MOVING` and `STAYING` are active, and that those at the source could move here.
 async fn wait_for_status(site: &Cluster, active: [&str; 2]) {
     let expected: Vec<Value> = [MOVING, STAYING]
         .into_iter()

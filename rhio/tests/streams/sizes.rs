@@ -3,11 +3,11 @@
 use common::{SOON, finish, publish, records, replicating_pair, start, texts, wait_for_records};
 use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
 
-/// What rhio's own headers may take of a message.
+/// Bytes that rhio's own headers may add to a message.
 const HEADROOM: usize = 512;
 const MIB: usize = 1 << 20;
 
-/// Two clusters whose servers take messages of these sizes; what `a` has in W goes to `b`.
+/// Two clusters with these `max_payload` limits. Stream W replicates from `a` to `b`.
 async fn with_payloads(a: usize, b: usize) -> (Cluster, Cluster) {
     let server = |max| NatsOptions::new().max_payload(max);
     let (mut a, mut b) = tokio::join!(Cluster::with("a", server(a), |r| r), Cluster::with("b", server(b), |r| r));
@@ -25,7 +25,7 @@ fn body(len: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn from_nothing_to_the_default_limit() {
+async fn sizes_from_zero_to_the_default_limit() {
     let (mut a, mut b) = replicating_pair().await;
     // Around the size of a batch, and up to the server's limit of 1 MiB.
     let sizes = [0, 1, 1024, 64 * 1024, MIB / 2 - 60, MIB / 2, MIB / 2 + 1, MIB - HEADROOM];
@@ -61,7 +61,7 @@ async fn several_mebibytes_where_the_servers_allow_it() {
 }
 
 #[tokio::test]
-async fn one_that_is_too_large_for_the_subscriber_waits_until_its_server_takes_it() {
+async fn an_oversized_message_waits_until_the_limit_is_raised() {
     let (mut a, mut b) = with_payloads(4 * MIB, MIB).await;
     for cluster in [&a, &b] {
         cluster.create_stream("S", &["s.>"]).await;
@@ -79,7 +79,7 @@ async fn one_that_is_too_large_for_the_subscriber_waits_until_its_server_takes_i
     for words in ["raise max_payload", "waiting", &(MIB).to_string()] {
         assert!(line.message.contains(words), "{words} in {}", line.message);
     }
-    // The other entry goes on.
+    // The other entry keeps running.
     publish(&a, "s.x", &[], "not held up").await;
     wait_for_records(&b, "S", 1).await;
 
@@ -91,7 +91,7 @@ async fn one_that_is_too_large_for_the_subscriber_waits_until_its_server_takes_i
 }
 
 #[tokio::test]
-async fn one_that_stays_too_large_for_the_subscriber_is_left_out_named_and_counted() {
+async fn a_message_that_stays_oversized_is_skipped_and_reported() {
     let (mut a, mut b) = with_payloads(4 * MIB, MIB).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "1");
     b.rhio.allow_event(LogEvent::subscription().field("subject", "w.>"));
@@ -102,7 +102,7 @@ async fn one_that_stays_too_large_for_the_subscriber_is_left_out_named_and_count
     start(&mut a, &mut b).await;
     assert_eq!(texts(&wait_for_records(&b, "W", 2).await), ["before", "after"]);
     b.rhio.wait_for_text("skipped source message 2 ('w.large'): it is 209", SOON).await;
-    // After a crash it is known that what is behind it is here.
+    // After a crash, the later messages are still known to be stored.
     b.rhio.kill();
     b.rhio.start().await;
     publish(&a, "w.large", &[], body(2 * MIB)).await;
@@ -114,7 +114,7 @@ async fn one_that_stays_too_large_for_the_subscriber_is_left_out_named_and_count
 }
 
 #[tokio::test]
-async fn many_that_are_too_large_are_counted_and_some_are_named() {
+async fn many_oversized_messages_are_counted_and_some_are_logged() {
     let (mut a, mut b) = replicating_pair().await;
     common::update_stream(&b, "S", serde_json::json!({"max_msg_size": 100})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");

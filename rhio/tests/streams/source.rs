@@ -10,14 +10,14 @@ use rhio_core::log::operation::Operation;
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually};
 
-/// Two clusters; what `a` has in its queue Q goes to `b`, where it stays.
+/// Two clusters: queue Q of `a` replicates to `b`, which retains the messages.
 async fn queue_pair(retention: &str) -> (Cluster, Cluster) {
     let (mut a, mut b) = pair().await;
     a.create_stream_with("Q", &["q.>"], json!({"retention": retention})).await;
     b.create_stream("Q", &["q.>"]).await;
     a.publish("q.>", "Q");
     b.subscribe("q.>", "Q", &a);
-    // What a process that ended had not acknowledged is delivered again after this time.
+    // Messages that a stopped process had not acknowledged are redelivered after this time.
     a.rhio.set_env("RHIO_TEST_ACK_WAIT_SECONDS", "1");
     common::expect_departures(&mut b);
     (a, b)
@@ -30,13 +30,13 @@ async fn last_commit(node: &Cluster, author: &Cluster) -> Option<Commit> {
     state.last().map(|record| Commit::decode(record.payload.clone()).expect("a commit"))
 }
 
-/// How many records the subscriber has passed over because they were gone.
+/// How many records the subscriber has skipped because they were gone.
 async fn gone(subscriber: &Cluster, author: &Cluster) -> u64 {
     last_commit(subscriber, author).await.map_or(0, |commit| commit.gone)
 }
 
-/// Waits until the author's log covers everything up to this place, and starts it anew, so that it has none in memory.
-async fn seal_and_forget(author: &mut Cluster, through: u64) {
+/// Waits until the author's log covers `through`, and restarts the author to empty its cache.
+async fn sign_and_restart(author: &mut Cluster, through: u64) {
     eventually!(SOON, format!("everything up to {through} to be sealed"), {
         let commit = last_commit(author, author).await;
         let last = commit.and_then(|commit| Operation::read_stored(commit.operations.last()?.clone()).ok());
@@ -58,7 +58,7 @@ async fn a_work_queue_keeps_its_messages_until_a_subscriber_has_them() {
         )
         .await;
     publisher.publish(100).await;
-    // All of them are sealed, none has gone.
+    // All are signed, and none is removed.
     let state = stream(&a, "Q").await;
     eventually!(SOON, "everything to be delivered", {
         let names: Vec<String> = futures_util::TryStreamExt::try_collect(state.consumer_names()).await.expect("names");
@@ -75,7 +75,7 @@ async fn a_work_queue_keeps_its_messages_until_a_subscriber_has_them() {
     check.until_clean_against(&publisher.acknowledged, SOON).await.assert_clean();
     eventually!(SOON, "the queue to be empty", a.stream_len("Q").await == 0);
 
-    // The subscriber goes: what comes meanwhile stays.
+    // Messages published while the subscriber is down stay in the queue.
     b.rhio.terminate().await;
     publisher.publish(200).await;
     assert_eq!(a.stream_len("Q").await, 200);
@@ -91,7 +91,7 @@ async fn a_work_queue_keeps_its_messages_until_a_subscriber_has_them() {
 async fn an_interest_stream_keeps_its_messages_until_a_subscriber_has_them() {
     let (mut a, mut b) = queue_pair("interest").await;
     a.start().await;
-    // Nobody is interested before rhio is.
+    // The stream has no interest until rhio's consumer exists.
     a.rhio
         .wait_for_event(
             LogEvent::code("replication_active").has("publication").field("subject", "q.>").field("stream", "Q"),
@@ -111,9 +111,9 @@ async fn an_interest_stream_keeps_its_messages_until_a_subscriber_has_them() {
     finish(a, b).await;
 }
 
-/// As to a connection that is broken, as long as the server has not noticed that.
+/// This happens with a broken connection that the server has not yet noticed.
 #[tokio::test]
-async fn what_a_queue_delivers_to_somebody_else_arrives_all_the_same_in_its_place() {
+async fn a_job_delivered_to_another_client_still_arrives_in_order() {
     let (mut a, mut b) = queue_pair("workqueue").await;
     start(&mut a, &mut b).await;
     a.rhio
@@ -126,7 +126,7 @@ async fn what_a_queue_delivers_to_somebody_else_arrives_all_the_same_in_its_plac
     let names: Vec<String> = futures_util::TryStreamExt::try_collect(queue.consumer_names()).await.expect("names");
     let client = a.client().await;
     let _listens = client.subscribe("elsewhere").await.expect("it listens");
-    // Who asks gets messages in turn with rhio.
+    // A second puller gets messages alternately with rhio.
     let next = format!("$JS.API.CONSUMER.MSG.NEXT.Q.{}", names[0]);
     client.publish_with_reply(next, "elsewhere", "5".into()).await.expect("it is sent");
     client.flush().await.expect("the server has it");
@@ -153,7 +153,7 @@ async fn payloads_that_wait_in_a_queue_take_no_memory() {
         )
         .await;
     let before = a.rhio.rss_bytes();
-    // 150 MB that nobody subscribes to.
+    // 150 MB without a subscriber.
     a.publisher(&["q.a"]).await.size(50_000).publish(3000).await;
     eventually!(SOON, "all of it to be sealed", common::counted(&a, "rhio_sealed_messages_total").await >= 3000.0);
     let grown = a.rhio.rss_bytes().saturating_sub(before);
@@ -162,7 +162,7 @@ async fn payloads_that_wait_in_a_queue_take_no_memory() {
 }
 
 #[tokio::test]
-async fn a_queue_that_had_delivered_all_that_it_may_goes_on_at_once_after_a_restart() {
+async fn a_queue_at_max_ack_pending_resumes_at_once_after_a_restart() {
     let (mut a, mut b) = pair().await;
     let settings = json!({"retention": "workqueue", "consumer_limits": {"max_ack_pending": 10}});
     a.create_stream_with("Q", &["q.>"], settings).await;
@@ -184,7 +184,7 @@ async fn a_queue_that_had_delivered_all_that_it_may_goes_on_at_once_after_a_rest
 }
 
 #[tokio::test]
-async fn what_stays_in_a_work_queue_takes_no_room_from_the_rest() {
+async fn retained_jobs_do_not_block_the_rest_of_a_queue() {
     let (mut a, mut b) = pair().await;
     b.rhio.allow_events([
         LogEvent::code("message-not-replicable"),
@@ -202,7 +202,7 @@ async fn what_stays_in_a_work_queue_takes_no_room_from_the_rest() {
     ]);
     a.rhio.set_env("RHIO_TEST_ACK_WAIT_SECONDS", "1");
     common::expect_departures(&mut b);
-    // Twice as many as may be delivered and not acknowledged: schedules, and messages that nobody has signed like this.
+    // Twice the limit of unacknowledged deliveries: schedules, and messages with invalid signatures.
     for number in 0..10 {
         let target = format!("q.out.{number}");
         let schedule = [("Nats-Schedule", "@every 1h"), ("Nats-Schedule-Target", target.as_str())];
@@ -225,7 +225,7 @@ async fn what_stays_in_a_work_queue_takes_no_room_from_the_rest() {
 }
 
 #[tokio::test]
-async fn a_work_queue_refuses_a_second_reader_and_rhio_says_so() {
+async fn a_work_queue_that_refuses_a_second_consumer_is_reported() {
     let (mut a, b) = queue_pair("workqueue").await;
     let other = json!({
         "stream_name": "Q",
@@ -247,7 +247,7 @@ async fn a_work_queue_refuses_a_second_reader_and_rhio_says_so() {
 }
 
 #[tokio::test]
-async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
+async fn messages_deleted_before_sending_are_skipped_and_counted() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_event("messages-lost");
@@ -260,7 +260,7 @@ async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
     for text in ["2", "3", "4", "5", "6"] {
         publish(&a, "s.x", &[], text).await;
     }
-    seal_and_forget(&mut a, 6).await;
+    sign_and_restart(&mut a, 6).await;
     let source = stream(&a, "S").await;
     for sequence in [3, 5, 6] {
         source.delete_message(sequence).await.expect("it is deleted");
@@ -273,7 +273,7 @@ async fn what_was_deleted_before_it_was_sent_is_passed_over_and_counted() {
 }
 
 #[tokio::test]
-async fn a_source_that_was_purged_goes_on_behind_the_gap() {
+async fn a_purged_source_continues_after_the_gap() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
         cluster.rhio.allow_event("messages-lost");
@@ -284,7 +284,7 @@ async fn a_source_that_was_purged_goes_on_behind_the_gap() {
     wait_for_records(&b, "S", 1).await;
     b.rhio.terminate().await;
     a.publisher(&["s.x"]).await.publish(500).await;
-    seal_and_forget(&mut a, 501).await;
+    sign_and_restart(&mut a, 501).await;
     stream(&a, "S").await.purge().await.expect("it is purged");
     publish(&a, "s.x", &[], "after").await;
     b.start().await;
@@ -302,7 +302,7 @@ async fn a_source_that_keeps_its_last_messages_only_sends_those() {
     a.start().await;
     a.rhio.wait_for_event("replication_active", SOON).await;
     publisher.publish(300).await;
-    seal_and_forget(&mut a, 600).await;
+    sign_and_restart(&mut a, 600).await;
     b.start().await;
     let expected = &publisher.acknowledged[550..];
     a.check("S", ">", &b, "S").await.until_clean_against(expected, SOON).await.assert_clean();
@@ -311,12 +311,12 @@ async fn a_source_that_keeps_its_last_messages_only_sends_those() {
 }
 
 #[tokio::test]
-async fn messages_that_expired_before_they_were_sent_are_passed_over() {
+async fn messages_that_expired_before_they_were_sent_are_skipped() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&a, "S", json!({"max_age": 1_000_000_000, "duplicate_window": 1_000_000_000})).await;
     a.start().await;
     a.publisher(&["s.x"]).await.publish(100).await;
-    seal_and_forget(&mut a, 100).await;
+    sign_and_restart(&mut a, 100).await;
     eventually!(Duration::from_secs(10), "the source to be empty", a.stream_len("S").await == 0);
     b.start().await;
     b.rhio.wait_for_event("replication_active", SOON).await;
@@ -334,7 +334,7 @@ async fn a_publication_of_a_queue_can_be_widened() {
         b.rhio.allow_event(LogEvent::subscription().field("subject", "q.>"));
         a.rhio.allow_text("failed to create a consumer");
         start(&mut a, &mut b).await;
-        // Nobody is interested before rhio is.
+        // The stream has no interest until rhio's consumer exists.
         a.rhio
             .wait_for_event(
                 LogEvent::code("replication_active").has("publication").field("subject", "q.a.*").field("stream", "Q"),
@@ -362,7 +362,7 @@ async fn a_publication_of_a_queue_can_be_widened() {
 }
 
 #[tokio::test]
-async fn messages_of_a_queue_that_nobody_subscribes_to_hold_up_the_rest_and_that_is_said() {
+async fn unsubscribed_jobs_that_block_a_queue_are_reported() {
     let (mut a, mut b) = pair().await;
     let settings = json!({"retention": "workqueue", "consumer_limits": {"max_ack_pending": 10}});
     a.create_stream_with("Q", &["q.>"], settings).await;
@@ -389,14 +389,14 @@ async fn messages_of_a_queue_that_nobody_subscribes_to_hold_up_the_rest_and_that
 }
 
 #[tokio::test]
-async fn a_reader_that_is_behind_when_sealing_begins_anew_gets_what_comes_then() {
+async fn a_lagging_subscriber_continues_after_signing_restarts() {
     let (mut a, mut b) = replicating_pair().await;
     // A few seconds' worth.
     a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: \"8Mbit/s\" }".to_owned());
     a.publisher(&["s.x"]).await.size(50_000).publish(80).await;
     start(&mut a, &mut b).await;
     eventually!(SOON, "it to move", b.stream_len("S").await > 5);
-    // Sealing reads the stream with one of these.
+    // The signer reads the stream with one of these consumers.
     let source = stream(&a, "S").await;
     let names = async || -> Vec<String> {
         futures_util::TryStreamExt::try_collect(source.consumer_names()).await.expect("names")
@@ -407,7 +407,7 @@ async fn a_reader_that_is_behind_when_sealing_begins_anew_gets_what_comes_then()
     }
     eventually!(SOON, "sealing to begin anew", names().await.iter().any(|name| name.starts_with("reader-")));
     publish(&a, "s.x", &[], "last").await;
-    // Nobody says that nothing moves.
+    // No stall is reported.
     a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
     finish(a, b).await;
 }

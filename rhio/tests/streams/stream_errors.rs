@@ -1,4 +1,5 @@
-//! Streams that are missing, do not fit, come and go: a visible state of that one entry, which heals when it is put right.
+//! Missing, mismatched, full and recreated streams: only the affected entry reports an error, and it recovers once the
+//! cause is fixed.
 
 use common::{
     SOON, delete_stream, finish, pair, publish, replicating_pair, start, texts, update_stream, wait_for_records,
@@ -7,7 +8,7 @@ use common::{
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually};
 
-/// Adds a second, healthy entry from `a` to `b`, to see that it is not held up.
+/// Adds a second, healthy entry from `a` to `b`, which must not be blocked.
 async fn add_bystander(a: &mut Cluster, b: &mut Cluster) {
     for cluster in [&*a, &*b] {
         cluster.create_stream("OTHER", &["other.>"]).await;
@@ -16,7 +17,7 @@ async fn add_bystander(a: &mut Cluster, b: &mut Cluster) {
     b.subscribe("other.>", "OTHER", a);
 }
 
-/// Sees that the second entry works now.
+/// Asserts that the second entry replicates.
 async fn assert_bystander_works(a: &Cluster, b: &Cluster) {
     publish(a, "other.x", &[], "x").await;
     a.check("OTHER", ">", b, "OTHER").await.until_clean(SOON).await.assert_clean();
@@ -92,7 +93,7 @@ async fn a_source_stream_that_does_not_capture_the_subject_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_local_stream_that_captures_a_part_of_the_subjects_waits_at_the_first_it_does_not() {
+async fn a_destination_waits_at_the_first_subject_it_does_not_capture() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"subjects": ["s.a"]})).await;
     add_bystander(&mut a, &mut b).await;
@@ -111,7 +112,7 @@ async fn a_local_stream_that_captures_a_part_of_the_subjects_waits_at_the_first_
 }
 
 #[tokio::test]
-async fn a_local_stream_deleted_while_rhio_runs_is_said_and_filled_again_from_the_beginning() {
+async fn a_deleted_destination_is_reported_and_refilled() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
     b.rhio.allow_events([
@@ -131,7 +132,7 @@ async fn a_local_stream_deleted_while_rhio_runs_is_said_and_filled_again_from_th
 }
 
 #[tokio::test]
-async fn a_local_stream_created_anew_under_its_name_is_filled_again() {
+async fn a_recreated_destination_is_refilled() {
     let (mut a, mut b) = replicating_pair().await;
     b.rhio.allow_events([
         LogEvent::containing("destination stream 'S'"),
@@ -149,7 +150,7 @@ async fn a_local_stream_created_anew_under_its_name_is_filled_again() {
 }
 
 #[tokio::test]
-async fn a_source_stream_deleted_and_created_again_goes_on_with_its_new_messages() {
+async fn a_recreated_source_replicates_its_new_messages() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
     a.rhio.allow_events([LogEvent::publication().field("stream", "S"), LogEvent::containing("stream 'S'")]);
@@ -172,7 +173,7 @@ async fn a_source_stream_deleted_and_created_again_goes_on_with_its_new_messages
 }
 
 #[tokio::test]
-async fn a_source_stream_created_again_while_the_author_was_down_is_another_one() {
+async fn a_source_recreated_while_the_author_is_down_is_a_new_stream() {
     let (mut a, mut b) = replicating_pair().await;
     common::expect_departures(&mut b);
     start(&mut a, &mut b).await;
@@ -190,7 +191,7 @@ async fn a_source_stream_created_again_while_the_author_was_down_is_another_one(
 }
 
 #[tokio::test]
-async fn a_source_stream_deleted_for_good_is_said_and_hurts_nobody_else() {
+async fn a_deleted_source_is_reported_and_blocks_no_other_entry() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
     a.rhio.allow_events([LogEvent::publication().field("stream", "S"), LogEvent::containing("stream 'S'")]);
@@ -205,7 +206,7 @@ async fn a_source_stream_deleted_for_good_is_said_and_hurts_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_local_stream_that_is_full_waits_and_goes_on_after_a_purge() {
+async fn a_full_destination_resumes_after_a_purge() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"max_msgs": 20, "discard": "new"})).await;
     add_bystander(&mut a, &mut b).await;
@@ -227,14 +228,14 @@ async fn a_local_stream_that_is_full_waits_and_goes_on_after_a_purge() {
 }
 
 #[tokio::test]
-async fn nothing_is_pulled_again_and_again_for_a_local_stream_that_stays_full() {
+async fn a_full_destination_causes_no_repeated_pulls() {
     let (mut a, mut b) = replicating_pair().await;
     update_stream(&b, "S", json!({"max_msgs": 20, "discard": "new"})).await;
     b.rhio.allow_event("stream-full-messages");
     a.publisher(&["s.x"]).await.size(10_000).publish(50).await;
     start(&mut a, &mut b).await;
     waits_with(&b, "stream-full-messages", "max_msgs").await;
-    // Time for what must not come: five more attempts.
+    // Long enough for five more attempts, which must not happen.
     tokio::time::sleep(std::time::Duration::from_secs(4)).await;
     let received = b.rhio.get("/api/v1/peers").await.json()[0]["received_bytes"].as_u64().expect("a number");
     assert!(received < 1_300_000, "{received} bytes for 500,000");
@@ -257,7 +258,7 @@ async fn a_local_stream_that_keeps_one_message_per_subject_gets_the_last_of_each
         (texts.len() == 3 && texts[1..] == ["last a", "last c"]).then_some(arrived)
     });
     assert_eq!(common::subjects(&arrived), ["s.b", "s.a", "s.c"]);
-    // The cursor's own message is gone by now; that is no sign of a stream that forgot.
+    // The cursor's message is gone by now, which must not count as data loss.
     b.rhio.restart().await;
     publish(&a, "s.d", &[], "more").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 4).await)[3], "more");
@@ -281,7 +282,7 @@ async fn a_local_stream_that_denies_deletes_and_purges_is_fine() {
 }
 
 #[tokio::test]
-async fn a_local_stream_that_counts_is_refused_by_name() {
+async fn a_counter_stream_is_refused_as_a_destination() {
     let (mut a, mut b) = pair().await;
     a.create_stream("C", &["c.>"]).await;
     b.create_stream_with("C", &["c.>"], json!({"allow_msg_counter": true, "allow_direct": true})).await;
