@@ -108,7 +108,7 @@ async fn a_corrupt_read_is_not_signed() {
 }
 
 #[tokio::test]
-async fn what_was_signed_as_the_bucket_gave_it_once_is_signed_again_as_it_is() {
+async fn a_wrong_hash_is_signed_again() {
     let (mut a, mut b) = bucket_pair(Kind::S3).await;
     let proxy = S3Proxy::of(&mut a).await;
     // The ETag of a multipart object is no checksum of its content, so the corrupt read goes undetected.
