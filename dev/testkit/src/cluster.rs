@@ -21,19 +21,19 @@ use crate::weed::{Bucket, WeedServer};
 /// A new cluster's NATS runs; its rhio does not, so that it can be configured first.
 #[derive(Debug)]
 pub struct Cluster {
-    /// The rhio. First, so that it goes before its server.
+    /// The rhio. First, so that it is dropped before its server.
     pub rhio: Rhio,
     /// The server; the first one, of a cluster [with three](Cluster::of_three).
     pub nats: NatsServer,
     /// The other two.
     pub(crate) others: Vec<NatsServer>,
-    /// The ways between them, if they can be shut.
+    /// The routes between them, if they have gates.
     pub(crate) ways: Option<Ways>,
     /// The S3 server, of a cluster [with one](Cluster::with_s3).
     pub weed: Option<WeedServer>,
     /// The S3 server of a cluster [with another one](Cluster::with_other).
     pub(crate) objects: Option<ObjectServer>,
-    /// What holds its buckets, of a cluster [with folders](Cluster::with_folder).
+    /// The root of its buckets, for a cluster [with folders](Cluster::with_folder).
     pub(crate) folders: Option<TempDir>,
 }
 
@@ -48,12 +48,12 @@ impl Cluster {
         Self::with(name, NatsOptions::new().at(site), |rhio| rhio.at(site)).await
     }
 
-    /// A cluster to order.
+    /// A cluster with custom NATS and rhio settings.
     pub async fn with(name: &str, nats: NatsOptions, rhio: impl FnOnce(RhioBuilder) -> RhioBuilder) -> Self {
         Self::try_with(name, nats, rhio).await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub async fn try_with(
         name: &str,
         nats: NatsOptions,
@@ -69,7 +69,7 @@ impl Cluster {
         Self::try_with_s3(name, NatsOptions::new(), |rhio| rhio).await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same to order, and for a caller that handles the failure.
+    /// Like `with_s3`, with custom settings. Returns errors instead of panicking.
     pub async fn try_with_s3(
         name: &str,
         nats: NatsOptions,
@@ -86,7 +86,7 @@ impl Cluster {
         Self::keeping_folders(name, NatsOptions::new(), |rhio| rhio).await
     }
 
-    /// The same at a site of the emulated internet.
+    /// Like `with_folder`, at a site of the emulated internet.
     pub async fn with_folder_at(name: &str, site: &Site) -> Self {
         Self::keeping_folders(name, NatsOptions::new().at(site), |rhio| rhio.at(site)).await
     }
@@ -106,7 +106,7 @@ impl Cluster {
         cluster
     }
 
-    /// From the next start of its rhio on its buckets are in this S3 server.
+    /// Uses this S3 server from the next start of its rhio.
     pub fn keep_in(&mut self, server: ObjectServer) {
         self.rhio.rewrite_config(|config| config.s3 = Some(S3Section::at(server.endpoint())));
         (self.objects, self.weed, self.folders) = (Some(server), None, None);
@@ -124,7 +124,7 @@ impl Cluster {
         self.weed.as_ref().expect("a cluster with an S3 server")
     }
 
-    /// The same, to stop or pause it.
+    /// Mutable access to its SeaweedFS, to stop or pause it.
     pub fn s3_mut(&mut self) -> &mut WeedServer {
         self.weed.as_mut().expect("a cluster with an S3 server")
     }
@@ -175,14 +175,14 @@ impl Cluster {
         Publisher::new(&self.client().await, subjects)
     }
 
-    /// Offers a subject of a local stream; takes effect at the next start or reload.
+    /// Publishes a subject of a local stream; takes effect at the next start or reload.
     pub fn publish(&mut self, subject: &str, stream: &str) {
         self.rhio.rewrite_config(|config| {
             config.publish.push(Publish { subject: subject.into(), stream: stream.into(), allow: None });
         });
     }
 
-    /// Wants a subject of another cluster's, in a local stream; takes effect at the next start or reload.
+    /// Subscribes to another cluster's subject, into a local stream; takes effect at the next start or reload.
     pub fn subscribe(&mut self, subject: &str, stream: &str, author: &Cluster) {
         let public_key = author.rhio.public_key();
         self.rhio.rewrite_config(|config| {
@@ -190,19 +190,19 @@ impl Cluster {
         });
     }
 
-    /// Offers a local bucket; takes effect at the next start or reload.
+    /// Publishes a local bucket; takes effect at the next start or reload.
     pub fn publish_bucket(&mut self, bucket: &str) {
         self.rhio.rewrite_config(|config| {
             config.publish_buckets.push(PublishBucket { bucket: bucket.into(), allow: None });
         });
     }
 
-    /// Wants a bucket of another cluster's, in a local one; takes effect at the next start or reload.
+    /// Subscribes to another cluster's bucket, into a local one; takes effect at the next start or reload.
     pub fn subscribe_bucket(&mut self, remote: &str, local: &str, author: &Cluster) {
         self.subscribe_bucket_with(remote, local, author, None);
     }
 
-    /// The same with what becomes of deletes: `keep` or `follow`.
+    /// Like `subscribe_bucket`, with the `deletes` policy: `keep` or `follow`.
     pub fn subscribe_bucket_with(&mut self, remote: &str, local: &str, author: &Cluster, deletes: Option<&str>) {
         let entry = SubscribeBucket {
             remote_bucket: remote.into(),
@@ -213,7 +213,7 @@ impl Cluster {
         self.rhio.rewrite_config(|config| config.subscribe_buckets.push(entry));
     }
 
-    /// What compares this cluster's stream, as the source, with another's.
+    /// A check that compares this cluster's stream, as the source, with another's.
     pub async fn check(&self, source: &str, filter: &str, to: &Cluster, destination: &str) -> Check {
         let subscriptions = to.rhio.config.subscribe.iter().filter(|entry| entry.stream == destination);
         let added_headers = subscriptions.flat_map(Subscribe::added_headers).collect();
@@ -227,7 +227,7 @@ impl Cluster {
     }
 }
 
-/// Lists each cluster under the other's `nodes`. Those that run read it at once.
+/// Lists each cluster under the other's `nodes`. Running nodes reload at once.
 pub fn link(a: &mut Cluster, b: &mut Cluster) {
     let (of_a, of_b) = (a.rhio.as_node(), b.rhio.as_node());
     for (cluster, node) in [(a, of_b), (b, of_a)] {

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// An attempt that takes long is followed by a pause as long as it took, up to this: to look must not keep busy what is
-/// waited for.
+/// After a slow attempt, pause for as long as it took, up to this, so that polling does not starve the system under
+/// test.
 const LONGEST_REST: Duration = Duration::from_secs(1);
 
-/// What an attempt came to: a value, or the reason to try again.
+/// The result of an attempt: a value, or the reason to retry.
 pub trait Verdict {
     /// What a successful attempt yields.
     type Value;
@@ -38,7 +38,7 @@ impl<T, E: Debug> Verdict for Result<T, E> {
     }
 }
 
-/// The clock of one wait: how long it has gone on and how long to pause before the next attempt.
+/// The deadline and backoff of one wait.
 #[derive(Debug)]
 pub struct Poll {
     started: Instant,
@@ -55,24 +55,24 @@ impl Poll {
         Self { started: now, deadline, pause: FIRST_PAUSE, attempted: now }
     }
 
-    /// Whether the deadline is over.
+    /// Whether the deadline has passed.
     pub fn is_over(&self) -> bool {
         self.started.elapsed() >= self.deadline
     }
 
-    /// Fails the test when the deadline is over.
+    /// Fails the test when the deadline has passed.
     #[track_caller]
     pub fn check(&self, what: &dyn Display, reason: &str) {
         assert!(!self.is_over(), "waited {:.1} s in vain for {what}: {reason}", self.started.elapsed().as_secs_f64());
     }
 
-    /// A short pause, longer each time.
+    /// Sleeps with increasing backoff.
     pub async fn pause(&mut self) {
         tokio::time::sleep(self.next_pause()).await;
         self.attempted = Instant::now();
     }
 
-    /// The same for code that is not async.
+    /// Blocking variant of `pause`.
     pub fn pause_blocking(&mut self) {
         std::thread::sleep(self.next_pause());
         self.attempted = Instant::now();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_long_to_look_at_is_looked_at_less_often() {
+    fn slow_conditions_are_polled_less_often() {
         let mut poll = Poll::new(Duration::from_secs(5));
         poll.attempted -= Duration::from_millis(400);
         assert!(poll.next_pause() >= Duration::from_millis(400));
@@ -137,7 +137,7 @@ mod tests {
 
     #[tokio::test]
     #[should_panic(expected = "in vain for pigs to fly: it stayed false")]
-    async fn gives_up_after_the_deadline_and_says_on_what() {
+    async fn a_timeout_names_the_condition() {
         eventually!(Duration::from_millis(20), "pigs to fly", false);
     }
 }

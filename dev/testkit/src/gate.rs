@@ -1,4 +1,4 @@
-//! A way for TCP connections that can be shut.
+//! A TCP proxy that can be closed, stalled or delayed.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use tokio::task::JoinSet;
 /// Autotuning would let a stalled gate take up to 32 MiB from the target, depending on earlier traffic. A partition takes none.
 const RECEIVE_BUFFER: u32 = 256 * 1024;
 
-/// A port on 127.0.0.1 that leads to another one. Shut, it ends the connections through it and lets in no others.
+/// A TCP proxy on 127.0.0.1. While shut, it closes its connections and refuses new ones.
 #[derive(Debug)]
 pub struct Gate {
     port: u16,
     way: watch::Sender<Way>,
-    /// Ends with this.
+    /// Aborted on drop.
     _tasks: JoinSet<()>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Way {
     is_open: bool,
-    /// How many times the connections of the moment were silenced.
+    /// The number of calls to `silence`.
     silenced: u64,
     drops_acks: bool,
     is_stalled: bool,
@@ -63,7 +63,7 @@ impl Gate {
         self.way.send_modify(|way| way.is_open = false);
     }
 
-    /// Lets connections through again; those that were ended have to be made anew.
+    /// Accepts connections again. Clients must reconnect.
     pub fn open(&self) {
         self.way.send_modify(|way| (way.is_open, way.is_stalled) = (true, false));
     }
@@ -73,8 +73,8 @@ impl Gate {
         self.way.send_modify(|way| way.is_stalled = true);
     }
 
-    /// Carries nothing more over the connections that there are, and closes them on neither side, as a firewall does that has
-    /// forgotten them. New ones get through.
+    /// Blackholes the current connections without closing them, like a firewall that lost its state. New connections
+    /// work.
     pub fn silence(&self) {
         self.way.send_modify(|way| way.silenced += 1);
     }
@@ -105,7 +105,7 @@ async fn serve(listener: TcpListener, target: u16, jitter: Duration, state: watc
                     _ = forward(&mut caller, &mut target, jitter, state.clone()) => return,
                     _ = state.wait_for(|now| !now.is_open || now.silenced != way.silenced) => {}
                 }
-                // Silenced, both ends stay open until the gate is shut, or gone.
+                // Silenced: both ends stay open until the gate is shut or dropped.
                 let _ = state.wait_for(|now| !now.is_open).await;
             });
         }

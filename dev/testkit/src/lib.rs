@@ -1,9 +1,9 @@
-//! What rhio's tests and its demo stand on: real `nats-server`, SeaweedFS and other S3 server processes, real rhio
+//! Infrastructure for rhio's tests and demo: real `nats-server`, SeaweedFS and other S3 server processes, real rhio
 //! processes, and a checker that compares what one cluster published with what another one holds.
 //!
-//! Everything listens on 127.0.0.1, keeps its data in a temporary folder, and goes away with its owner, also
-//! when a test panics or the test process is killed. Methods panic with a sentence that says what went wrong:
-//! in a test that is the failure. What a program other than a test may want to handle has a `try_` twin.
+//! Everything listens on 127.0.0.1, keeps its data in a temporary folder, and is cleaned up on drop, also when a test
+//! panics or the test process is killed. Methods panic with a descriptive message. Those that other programs need have
+//! a fallible `try_` variant.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! A network between two nodes that can fail.
+//! A UDP link between two nodes, with fault injection.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,15 +11,15 @@ use tokio::task::JoinSet;
 
 const LARGEST_DATAGRAM: usize = 65_536;
 
-/// A UDP forwarder on 127.0.0.1: whoever sends to it reaches the target, and gets its answers back.
+/// A UDP proxy on 127.0.0.1.
 ///
-/// It can be cut, lose a share of all datagrams, or delay them. Two nodes that learn each other's true addresses may go
-/// around it.
+/// It can be cut, lose a share of the datagrams, or delay them. Two nodes that learn each other's real addresses may
+/// bypass it.
 #[derive(Debug)]
 pub struct LossyLink {
     address: SocketAddr,
     state: Arc<State>,
-    /// Ends with this.
+    /// Aborted on drop.
     _tasks: JoinSet<()>,
 }
 
@@ -57,7 +57,7 @@ impl LossyLink {
         Self { address, state, _tasks: tasks }
     }
 
-    /// Where to send what should reach the target: an endpoint for `nodes`.
+    /// The proxy's address, as an endpoint for `nodes`.
     pub fn endpoint(&self) -> String {
         self.address.to_string()
     }
@@ -72,12 +72,12 @@ impl LossyLink {
         self.state.cut.store(false, Ordering::Relaxed);
     }
 
-    /// Drops so many of a thousand datagrams.
+    /// Drops `per_thousand` of every thousand datagrams.
     pub fn lose(&self, per_thousand: u32) {
         self.state.lost_per_thousand.store(per_thousand, Ordering::Relaxed);
     }
 
-    /// Holds each datagram back for so long, in each direction.
+    /// Delays each datagram, in both directions.
     pub fn delay(&self, delay: Duration) {
         self.state.delay_micros.store(u64::try_from(delay.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -92,13 +92,13 @@ async fn any_port() -> UdpSocket {
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("the kernel gives a port")
 }
 
-/// Takes datagrams from callers; each caller gets a socket of its own towards the target, by which answers find back.
+/// Forwards datagrams. Each caller gets its own socket towards the target, which routes the responses back.
 async fn serve(front: Arc<UdpSocket>, target: SocketAddr, state: Arc<State>) {
     let mut callers: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut answers = JoinSet::new();
     let mut buffer = vec![0; LARGEST_DATAGRAM];
     loop {
-        // An error on a UDP socket is an echo of an earlier datagram that nobody took.
+        // A UDP receive error only reports that an earlier datagram was undeliverable.
         let Ok((length, caller)) = front.recv_from(&mut buffer).await else { continue };
         let back = match callers.get(&caller) {
             Some(back) => Arc::clone(back),

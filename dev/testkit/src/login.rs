@@ -1,4 +1,4 @@
-//! What it takes to log in at a NATS server: JWTs and certificates.
+//! NATS credentials: JWTs and certificates.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use data_encoding::{BASE32_NOPAD, BASE64URL_NOPAD};
 use nkeys::KeyPair;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose};
 
-/// A JWT as NATS wants it: claims about `subject`, signed by `issuer`.
+/// A JWT in NATS's format: claims about `subject`, signed by `issuer`.
 fn jwt(issuer: &KeyPair, subject: &str, name: &str, nats: &str) -> String {
     let header = r#"{"typ":"JWT","alg":"ed25519-nkey"}"#;
     let id = BASE32_NOPAD.encode(&[7; 32]);
@@ -30,12 +30,12 @@ pub fn creds(account: &KeyPair, user: &KeyPair) -> String {
     )
 }
 
-/// The server's side: an operator, and the accounts that it vouches for.
+/// Server configuration for operator mode, with its accounts.
 pub fn operator_mode(operator: &KeyPair, system: &KeyPair, account: &KeyPair) -> String {
     operator_mode_with(operator, system, account, r#""mem_storage":-1,"disk_storage":-1,"streams":-1,"consumer":-1"#)
 }
 
-/// The same with an account that may have this of JetStream, as its claims say it.
+/// Like `operator_mode`, with JetStream limits in the account's claims.
 pub fn operator_mode_with(operator: &KeyPair, system: &KeyPair, account: &KeyPair, jetstream: &str) -> String {
     let limits = r#""subs":-1,"data":-1,"payload":-1,"imports":-1,"exports":-1,"wildcards":true,"conn":-1,"leaf":-1"#;
     let jetstream = format!(",{jetstream}");
@@ -71,7 +71,7 @@ impl Certificates {
         Self::of(&["localhost", "127.0.0.1"])
     }
 
-    /// The same for a server of other names or addresses.
+    /// Like `new`, for other server names or addresses.
     pub fn of(names: &[&str]) -> Self {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let folder = tempfile::tempdir().expect("it can be made");
@@ -121,12 +121,12 @@ impl Certificates {
         self.path.join(name)
     }
 
-    /// The server's side, in its own configuration language.
+    /// The server's TLS configuration.
     pub fn server_config(&self, verify: bool) -> String {
         self.server_config_with(&format!("verify: {verify}"))
     }
 
-    /// The same with these further settings in the `tls` section.
+    /// Like `server_config`, with extra settings in the `tls` section.
     pub fn server_config_with(&self, settings: &str) -> String {
         let file = |name: &str| self.file(name).display().to_string();
         format!(

@@ -1,4 +1,4 @@
-//! Real S3 servers of one's own beside SeaweedFS: MinIO, Garage, versitygw and rclone, and nginx in front of one.
+//! Real S3 servers besides SeaweedFS: MinIO, Garage, versitygw and rclone, and nginx as a reverse proxy.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::ports::PortLease;
 use crate::process::{Process, find, print_tail};
 use crate::weed::{ACCESS_KEY, Bucket, REGION, SECRET_KEY, list_buckets};
 
-/// How long one may take to answer.
+/// Startup timeout.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// How the servers of the extra tests are installed.
 const EXTRA: &str = "`make test-all` installs it";
@@ -25,7 +25,7 @@ pub struct ObjectServer {
     binary: PathBuf,
     folder: TempDir,
     port: PortLease,
-    // Ends with this.
+    // Killed on drop.
     process: Process,
 }
 
@@ -58,18 +58,18 @@ impl ObjectServer {
         Self::versity_in(None, false, options, &[]).await
     }
 
-    /// One whose buckets can keep versions. It needs a file system with extended attributes: with a folder beside the data
-    /// for what they hold, it never shows again what was deleted once.
+    /// Starts a versitygw with versioning. It needs a file system with extended attributes: with a sidecar folder, a
+    /// key that was deleted once never reappears.
     pub async fn versity_with_versions() -> Self {
         Self::versity_in(None, true, &[], &[]).await
     }
 
-    /// One that keeps its data in this folder.
+    /// Starts a versitygw with its data in this folder.
     pub async fn versity_at(data: &Path) -> Self {
         Self::versity_in(Some(data), false, &[], &[]).await
     }
 
-    /// One that tells of changes under a subject of a NATS server at this address.
+    /// Starts a versitygw that publishes bucket notifications to this NATS server and subject.
     pub async fn versity_telling(nats: &str, subject: &str) -> Self {
         Self::versity_in(None, false, &[], &["--event-nats-url", nats, "--event-nats-topic", subject]).await
     }
@@ -209,7 +209,7 @@ impl ObjectServer {
         poll.pause().await;
     }
 
-    /// `http://127.0.0.1:<port>`: what `s3.endpoint` says. Buckets are folders of it (path style).
+    /// `http://127.0.0.1:<port>`: the value for `s3.endpoint`, with path-style addressing.
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.port.port())
     }
@@ -232,7 +232,7 @@ impl ObjectServer {
         self.process.id()
     }
 
-    /// Creates a bucket and yields a client for it.
+    /// Creates a bucket and returns a client for it.
     pub async fn create_bucket(&self, name: &str) -> Bucket {
         let bucket = Bucket::new(&self.endpoint(), name);
         bucket.create().await;

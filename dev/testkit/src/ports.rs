@@ -1,17 +1,16 @@
-//! Ports that stay ours while nothing listens on them.
+//! Port leases that last while nothing listens.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Where leased ports come from when the kernel's own range leaves no room.
+/// The lease range if there are too few ports below the kernel's ephemeral range.
 const FALLBACK: (u16, u16) = (20_000, 30_000);
 
-/// A port for a process that goes away and comes back on the same port.
+/// A port for a process that restarts on the same port.
 ///
-/// A port that the kernel hands out for "any" may be handed to somebody else while our process is down. So leases
-/// come from below the kernel's range, and a file lock per port, which ends with the process that holds it, keeps
-/// test processes out of each other's way.
+/// The kernel may reassign an ephemeral port while the process is down, so leases come from below that range. A file
+/// lock per port, released when its process exits, keeps test processes apart.
 #[derive(Debug)]
 pub struct PortLease {
     port: u16,
@@ -42,13 +41,13 @@ impl PortLease {
         panic!("no port between {low} and {high} is free");
     }
 
-    /// The number.
+    /// The port number.
     pub fn port(&self) -> u16 {
         self.port
     }
 }
 
-/// Up to 10,000 ports below those which the kernel picks from.
+/// Up to 10,000 ports below the kernel's ephemeral range.
 fn range() -> (u16, u16) {
     let low = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")
         .ok()
@@ -61,7 +60,7 @@ fn range() -> (u16, u16) {
 
 fn is_free(port: u16) -> bool {
     let udp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok();
-    // A machine without IPv6 refuses for that reason, which says nothing about the port.
+    // Without IPv6 the bind fails whether or not the port is free.
     let udp6 = match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port)) {
         Ok(_) => true,
         Err(e) => e.kind() != std::io::ErrorKind::AddrInUse,

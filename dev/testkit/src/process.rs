@@ -15,15 +15,15 @@ use tempfile::TempDir;
 use crate::eventually::Poll;
 use crate::wan::Site;
 
-/// How long a process that was told to stop may go on.
+/// Timeout for a stop signal to take effect.
 const STOPPED_WITHIN: Duration = Duration::from_secs(5);
 
-/// How a process ended, and how long it took to after it was asked.
+/// A process's exit status and shutdown time.
 #[derive(Debug, Clone, Copy)]
 pub struct Ended {
-    /// What it returned.
+    /// The exit status.
     pub status: ExitStatus,
-    /// From the request to the end.
+    /// The time from the signal to the exit.
     pub took: Duration,
 }
 
@@ -41,9 +41,8 @@ impl Ended {
 
 /// A running child whose output goes to a file.
 ///
-/// It is killed when this is dropped. In case this process is killed itself, so that nothing is dropped any more, a
-/// small shell waits at the other end of a pipe: when the pipe closes without a word, it kills the child and removes
-/// its folder.
+/// It is killed on drop. In case this process is itself killed, a watchdog shell reads from a pipe: if the pipe closes
+/// without data, it kills the child and removes its folder.
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
@@ -57,7 +56,7 @@ impl Process {
         Self::spawn_at(None, command, log, folder)
     }
 
-    /// The same at a site of the emulated internet.
+    /// Like `spawn`, at a site of the emulated internet.
     pub(crate) fn spawn_at(
         site: Option<&Site>,
         mut command: Command,
@@ -65,9 +64,9 @@ impl Process {
         folder: &TempDir,
     ) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(log)?;
-        // The servers are written in Go: for the little that they keep here, collecting garbage is half of their work.
+        // The Go servers hold little data here, and would spend half their time on garbage collection.
         command.env("GOGC", "off").env("GOMEMLIMIT", "512MiB");
-        // Its own process group: Ctrl-C in a terminal reaches us alone, and we end our children in order.
+        // A separate process group, so that Ctrl-C reaches only this process, which stops its children gracefully.
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         let mut child = match site {
             Some(site) => site.spawn(&mut command)?,
@@ -99,7 +98,7 @@ impl Process {
     /// The signal reaches one thread; on a busy machine the others work on for a while.
     fn wait_until_stopped(&mut self) {
         let tasks = PathBuf::from(format!("/proc/{}/task", self.child.id()));
-        // The state is the first word after the name, which is in brackets and may hold any.
+        // The state follows the name, which is in parentheses and may contain some.
         let state = |stat: &str| stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
         let stopped = |task: io::Result<std::fs::DirEntry>| match task.map(|task| task.path().join("stat")) {
             Ok(path) => std::fs::read_to_string(path).is_ok_and(|stat| matches!(state(&stat), Some('T' | 't'))),
@@ -112,7 +111,7 @@ impl Process {
         }
     }
 
-    /// Sends a signal, unless the process has ended. After one that stops it, all of it stands still.
+    /// Sends a signal, unless the process has exited. For a stop signal, waits until all threads have stopped.
     pub(crate) fn signal(&mut self, signal: Signal) {
         if self.ended().is_some() {
             return;
@@ -136,7 +135,7 @@ impl Process {
         self.child.wait().expect("a child can be waited for")
     }
 
-    /// Asks it to end and waits; `None` when it has not ended in time.
+    /// Sends SIGTERM and waits; `None` on a timeout.
     pub(crate) async fn terminate(&mut self, deadline: Duration) -> Option<Ended> {
         let (asked, pid) = (Instant::now(), Pid::from_child(&self.child));
         // A thread notes the exit, because another future may block this task, such as one that deletes a site's folders.
@@ -153,7 +152,7 @@ impl Process {
         Some(Ended { status, took: exited.join().expect("waiting does not panic") })
     }
 
-    /// Waits for its end; `None` when it has not ended in time.
+    /// Waits for the exit; `None` on a timeout.
     pub(crate) async fn wait(&mut self, deadline: Duration) -> Option<ExitStatus> {
         let mut poll = Poll::new(deadline);
         loop {
@@ -204,8 +203,7 @@ pub(crate) fn print_tail(who: &str, log: &Path) {
     eprintln!("--- the last lines of {who}'s log\n{}\n---", tail(log, 40));
 }
 
-/// The server of this name to use: what the variable names, else one on PATH, else the one in `.servers`, of which `source`
-/// says how it gets there.
+/// Finds a server binary: from the variable, else on PATH, else in `.servers`. `source` describes how to install it.
 pub(crate) fn find(name: &str, variable: &str, source: &str) -> anyhow::Result<PathBuf> {
     if let Some(named) = std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from) {
         ensure!(named.is_file(), "{variable} names {}, which is no file", named.display());
@@ -234,13 +232,13 @@ pub(crate) fn memory(pid: u32, field: &str) -> u64 {
     kib.unwrap_or_else(|| panic!("{path} has no {field}")) * 1024
 }
 
-/// Processor time that a process has used so far, in user and system mode together.
+/// CPU time that a process has used so far, in user and system mode together.
 pub(crate) fn cpu_time(pid: u32) -> Duration {
     /// The unit of `/proc/<pid>/stat` on every Linux that Rust supports.
     const TICKS_PER_SECOND: u64 = 100;
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("cannot read {path}: {e}"));
-    // The name in brackets may hold spaces; what follows it is regular, beginning with field 3.
+    // The name in parentheses may contain spaces. Field 3 follows it.
     let rest = text.rsplit(") ").next().unwrap_or_default();
     let fields: Vec<u64> = rest.split(' ').skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
     Duration::from_millis(fields.iter().sum::<u64>() * 1000 / TICKS_PER_SECOND)
@@ -256,7 +254,7 @@ mod tests {
         Process::spawn(command, &folder.path().join("log"), folder).expect("sleep starts")
     }
 
-    /// Whether the process still runs; one that ended and that nobody waits for counts as gone.
+    /// Whether the process still runs. A zombie counts as gone.
     fn runs(pid: u32) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         !matches!(stat.rsplit(") ").next().and_then(|rest| rest.chars().next()), None | Some('Z' | 'X'))
@@ -284,7 +282,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_watchdog_kills_when_its_pipe_closes_without_a_word() {
+    async fn the_watchdog_kills_when_its_pipe_closes_unexpectedly() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let mut process = sleeper(&folder);
         // What the kernel does to the pipe when this process is killed.

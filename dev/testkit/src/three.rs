@@ -18,7 +18,7 @@ impl Cluster {
         Self::joined(name, nats, rhio, false).await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same with ways between the servers that can be [shut](Cluster::isolate).
+    /// Like `of_three`, with routes that can be [cut](Cluster::isolate).
     pub async fn of_three_with_gates(
         name: &str,
         nats: NatsOptions,
@@ -27,8 +27,8 @@ impl Cluster {
         Self::joined(name, nats, rhio, true).await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same with a fourth server that holds no stream, and that rhio and all clients use. It reaches both sides of a
-    /// [partition](Cluster::isolate), the isolated server first.
+    /// A gated cluster with a fourth server that holds no stream, and that rhio and all clients use. It reaches both
+    /// sides of a [partition](Cluster::isolate), the isolated server first.
     pub async fn of_three_with_frontend(name: &str, rhio: impl FnOnce(RhioBuilder) -> RhioBuilder) -> Self {
         let mut cluster = Self::of_three_with_gates(name, NatsOptions::new().config(three::SYSTEM_ACCOUNT), rhio).await;
         let servers = std::iter::once(&mut cluster.nats).chain(&mut cluster.others).collect();
@@ -75,7 +75,7 @@ impl Cluster {
         info["cluster"]["leader"].as_str()?.rsplit('-').next()?.parse().ok()
     }
 
-    /// Makes the leader of a stream step down. Whether it did: an election may be under way.
+    /// Makes a stream's leader step down. Returns whether it did: an election may be in progress.
     pub async fn step_down(&self, client: &Client, stream: &str) -> bool {
         three::api(client, &format!("STREAM.LEADER.STEPDOWN.{stream}")).await.is_some()
     }
@@ -104,21 +104,20 @@ impl Cluster {
         }
     }
 
-    /// Moves the replica of a stream's leader to a server that has none. Whether that was begun.
+    /// Moves the replica of a stream's leader to a server that has none. Returns whether the move started.
     pub async fn move_leader(&self, client: &Client, stream: &str) -> bool {
         let info = three::api(client, &format!("STREAM.INFO.{stream}")).await.unwrap_or_default();
         let body = serde_json::json!({"peer": info["cluster"]["leader"]}).to_string();
         three::ask(client, &format!("STREAM.PEER.REMOVE.{stream}"), body).await.is_some()
     }
 
-    /// How many messages a stream holds; `None` while its cluster does not say.
+    /// How many messages a stream holds; `None` while its cluster does not respond.
     pub async fn try_len(&self, stream: &str) -> Option<u64> {
         let info = three::api(&self.try_client().await?, &format!("STREAM.INFO.{stream}")).await?;
         info["state"]["messages"].as_u64()
     }
 
-    /// Waits until these streams have a leader, and replicas that are there and hold what it does: only then may the
-    /// next server go.
+    /// Waits until these streams have a leader and current replicas. Only then is it safe to stop the next server.
     pub async fn until_replicated(&self, client: &Client, streams: &[&str]) {
         for stream in streams {
             eventually!(SETTLED, format!("every replica of {stream} to be current"), {
@@ -161,7 +160,7 @@ impl Cluster {
         self.ways.as_ref().expect("a cluster with gates").delay(|other| other == server, Duration::from_millis(100));
     }
 
-    /// Ends either.
+    /// Ends either kind of isolation.
     pub fn rejoin(&self, server: usize) {
         let ways = self.ways.as_ref().expect("a cluster with gates");
         ways.delay(|_| false, Duration::ZERO);

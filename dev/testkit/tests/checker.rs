@@ -1,4 +1,4 @@
-//! The checker finds what it is for.
+//! The checker detects each kind of fault.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ fn published(count: u64) -> Vec<Record> {
         .collect()
 }
 
-/// The same as a faithful rhio would write them, three to an operation.
+/// The messages as a correct rhio would write them, three per operation.
 fn replicated(published: &[Record]) -> Vec<Record> {
     let mark = |index: usize, record: &Record| {
         let mut record = record.clone();
@@ -51,7 +51,7 @@ fn a_faithful_copy_is_clean_whatever_else_the_stream_holds() {
 }
 
 #[test]
-fn what_is_missing_is_lost() {
+fn a_missing_message_is_lost() {
     let source = published(20);
     let mut destination = replicated(&source);
     destination.drain(5..7);
@@ -62,7 +62,7 @@ fn what_is_missing_is_lost() {
 }
 
 #[test]
-fn what_is_there_twice_is_duplicated() {
+fn a_repeated_message_is_duplicated() {
     let source = published(20);
     let mut destination = replicated(&source);
     destination.push(destination[3].clone());
@@ -82,7 +82,7 @@ fn equal_messages_are_counted_each() {
 }
 
 #[test]
-fn what_changed_places_is_reordered() {
+fn swapped_messages_are_reordered() {
     let source = published(20);
     let mut destination = replicated(&source);
     destination.swap(6, 7);
@@ -92,7 +92,7 @@ fn what_changed_places_is_reordered() {
 }
 
 #[test]
-fn what_was_changed_is_altered() {
+fn a_changed_message_is_altered() {
     let source = published(20);
     let mut destination = replicated(&source);
     destination[4].payload = "message X".into();
@@ -107,7 +107,7 @@ fn what_was_changed_is_altered() {
 }
 
 #[test]
-fn what_nobody_published_is_unexpected() {
+fn an_unpublished_message_is_unexpected() {
     let source = published(6);
     let mut more = published(7);
     let destination = replicated(&more);
@@ -118,7 +118,7 @@ fn what_nobody_published_is_unexpected() {
 }
 
 #[test]
-fn bad_marks_are_malformed() {
+fn bad_rhio_headers_are_malformed() {
     let source = published(4);
     let mut destination = replicated(&source);
     destination[1].headers.remove("X-Rhio-Operation");

@@ -1,4 +1,4 @@
-//! The browser of the tests: what goes wrong in a page is told, and nothing stays behind.
+//! The test browser reports page errors and cleans up after itself.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,7 @@ const SOON: Duration = Duration::from_secs(20);
 #[ignore = "needs a browser: make test-all"]
 async fn a_page_is_read_and_driven() {
     let chromium = Chromium::start().await;
-    // Telephones take a page that does not know of them for a wide one.
+    // Without a viewport tag, a phone lays the page out at desktop width.
     let html = "data:text/html,<meta name=viewport content=width=device-width><p>one</p><button>two";
     let page = chromium.open_with(html, Look::PHONE.dark(), "window.early = 1").await;
     assert_eq!(page.text("p").await.as_deref(), Some("one"));
@@ -25,13 +25,13 @@ async fn a_page_is_read_and_driven() {
     page.press("Tab").await;
     page.press("Enter").await;
     eventually!(SOON, "the click", page.text("p").await.filter(|text| text == "three"));
-    assert_eq!(page.complaints(), Vec::<String>::new());
+    assert_eq!(page.errors(), Vec::<String>::new());
     assert_eq!(page.requests().len(), 1);
 }
 
 #[tokio::test]
 #[ignore = "needs a browser: make test-all"]
-async fn whatever_goes_wrong_in_a_page_is_told() {
+async fn page_errors_are_reported() {
     let chromium = Chromium::start().await;
     let page = chromium.open("about:blank", Look::DESK).await;
     for (script, words) in [
@@ -39,12 +39,12 @@ async fn whatever_goes_wrong_in_a_page_is_told() {
         ("Promise.reject(new Error('a rejection')); 0", "a rejection"),
         ("console.error('an error')", "an error"),
         ("console.warn('a warning')", "a warning"),
-        // Nobody listens on this port.
+        // Nothing listens on this port.
         ("fetch('http://127.0.0.1:1/').catch(() => 0)", "net::ERR_"),
     ] {
-        assert!(!page.complaints().iter().any(|complaint| complaint.contains(words)));
+        assert!(!page.errors().iter().any(|error| error.contains(words)));
         page.evaluate(script).await;
-        eventually!(SOON, words, page.complaints().iter().any(|complaint| complaint.contains(words)));
+        eventually!(SOON, words, page.errors().iter().any(|error| error.contains(words)));
     }
     assert!(page.requests().contains(&"http://127.0.0.1:1/".to_owned()));
 }

@@ -39,7 +39,7 @@ async fn a_restart_keeps_port_and_data_and_clients_come_back() {
 }
 
 #[tokio::test]
-async fn a_store_put_back_forgets_what_came_later() {
+async fn a_restored_store_loses_later_writes() {
     let (mut server, client) = server_with_stream(NatsOptions::new()).await;
     create_stream(&client, "T", &["t.>"], json!({})).await.expect("the stream is created");
     Publisher::new(&client, &["s.a", "t.a"]).publish(20).await;
@@ -100,7 +100,7 @@ async fn two_servers_are_joined_by_a_leaf_node() {
 }
 
 #[tokio::test]
-async fn a_bad_configuration_is_an_error_with_the_servers_words() {
+async fn a_bad_configuration_is_an_error_with_the_servers_output() {
     let error =
         NatsServer::try_start(NatsOptions::new().config("no_such_setting_block {")).await.expect_err("it fails");
     assert!(format!("{error:#}").contains("ended at its start"), "{error:#}");

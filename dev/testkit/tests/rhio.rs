@@ -10,7 +10,7 @@ use testkit::{NatsOptions, NatsServer, Rhio, RhioBuilder};
 
 const SOON: Duration = Duration::from_secs(10);
 
-/// Says that it is ready, answers SIGHUP and SIGTERM, and shows what it was started with.
+/// Logs readiness, handles SIGHUP and SIGTERM, and prints how it was started.
 const SCRIPT: &str = r#"
 say() { printf '{"level":"%s","target":"fake","fields":{"message":"%s"}}\n' "$1" "$2"; }
 trap 'say INFO "reloaded"' HUP
@@ -88,7 +88,7 @@ async fn key_and_configuration_are_written_before_the_start() {
 }
 
 #[tokio::test]
-async fn a_rhio_that_ends_at_its_start_is_an_error_with_its_words() {
+async fn an_exit_at_startup_is_an_error_with_its_output() {
     let (_folder, builder) = fake("a");
     let mut rhio = builder.env("FAKE_EXIT", "2").build();
     let error = rhio.try_start().await.expect_err("it fails").to_string();

@@ -42,7 +42,7 @@ async fn two_servers() -> (NatsServer, NatsServer, Check) {
 }
 
 #[tokio::test]
-async fn what_was_copied_is_clean_and_what_is_deleted_there_is_lost() {
+async fn a_copy_is_clean_until_a_message_is_deleted() {
     let (_a, _b, check) = two_servers().await;
     let mut publisher = Publisher::new(&check.source.0, &["s.a", "s.b.c"]).sizes(1..=2000).header("Nats-Msg-Id", "{n}");
     publisher.publish(200).await;
@@ -56,14 +56,14 @@ async fn what_was_copied_is_clean_and_what_is_deleted_there_is_lost() {
     let report = check.now().await.expect("both can be read");
     assert_eq!((report.lost.count, report.is_clean_so_far()), (1, true));
 
-    // The source may forget: the publisher's own list is what counts then.
+    // If the source is gone, the publisher's own list is the reference.
     jetstream::new(check.source.0.clone()).delete_stream("S").await.expect("it is deleted");
     let report = check.against(&publisher.acknowledged).await.expect("the destination can be read");
     assert_eq!((report.expected, report.lost.count), (200, 1));
 }
 
 #[tokio::test]
-async fn a_publisher_in_the_background_counts_what_was_acknowledged_while_its_server_restarts() {
+async fn a_background_publisher_tracks_acks_across_a_restart() {
     let (mut a, _b, check) = two_servers().await;
     let running = Publisher::new(&check.source.0, &["s.a"]).run(500);
     eventually!(SOON, "100 messages", running.sent() >= 100);

@@ -1,4 +1,4 @@
-//! The S3 server that other tests stand on.
+//! The S3 server that other tests rely on.
 
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::time::{Duration, Instant};
@@ -40,7 +40,7 @@ async fn listings_have_as_many_pages_as_it_takes() {
 }
 
 #[tokio::test]
-async fn a_large_file_goes_up_in_parts() {
+async fn a_large_file_is_uploaded_in_parts() {
     let server = WeedServer::start().await;
     let bucket = server.create_bucket("large").await;
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
@@ -86,7 +86,7 @@ async fn data_and_address_survive_a_crash() {
 }
 
 #[tokio::test]
-async fn a_paused_server_answers_when_it_goes_on() {
+async fn a_paused_server_responds_once_resumed() {
     let mut server = WeedServer::start().await;
     let bucket = server.create_bucket("bucket").await;
     server.pause();

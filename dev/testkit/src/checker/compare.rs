@@ -1,4 +1,4 @@
-//! Sets what arrived against what should have.
+//! Compares a destination stream with the expected messages.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub fn compare(expected: &[Record], destination: &[Record], filter: &str, author
     compare_allowing(expected, destination, filter, author, &[])
 }
 
-/// The same for a subscription whose options add these headers.
+/// Like [`compare`], for a subscription whose options add these headers.
 pub fn compare_allowing(
     expected: &[Record],
     destination: &[Record],
@@ -43,7 +43,7 @@ pub fn compare_allowing(
         places.entry((&record.subject, &record.payload)).or_default().push_back(index);
     }
     let mut found = vec![false; expected.len()];
-    // Arrived messages like no expected one, each with the place after which it stands.
+    // Messages that match no expected one, each with the position that it follows.
     let mut strange = Vec::new();
     let mut last: Option<usize> = None;
     for record in &arrived {
@@ -65,7 +65,7 @@ pub fn compare_allowing(
         }
     }
     for (after, record) in strange {
-        // It stands where an expected one is missing: most likely that one, altered.
+        // It is in the place of a missing message, so it is most likely that one, altered.
         let place = after.map_or(0, |index| index + 1);
         match found.get_mut(place) {
             Some(there) if !*there => {
@@ -81,7 +81,7 @@ pub fn compare_allowing(
     report
 }
 
-/// Checks what rhio itself puts into each message.
+/// Checks the headers that rhio adds to each message.
 fn check_marks(arrived: &[&Record], report: &mut Report) {
     let mut ids = HashSet::new();
     let mut operations = HashSet::new();
@@ -113,7 +113,7 @@ fn check_marks(arrived: &[&Record], report: &mut Report) {
     }
 }
 
-/// Says how a message differs from the one that was published.
+/// Describes how a message differs from the one that was published.
 fn changed(published: &Record, arrived: &Record, added: &[&str]) -> String {
     let mut parts = Vec::new();
     if published.subject != arrived.subject {
@@ -127,7 +127,7 @@ fn changed(published: &Record, arrived: &Record, added: &[&str]) -> String {
     format!("{} became #{}: {}", published.describe(), arrived.sequence, parts.join(", "))
 }
 
-/// A subscription to check: where it comes from, where it goes, whose it is.
+/// A subscription to check: its source, destination and author.
 #[derive(Debug, Clone)]
 pub struct Check {
     /// A client of the source's NATS, and the stream there.
@@ -161,7 +161,7 @@ impl Check {
         self.wait(None, deadline).await
     }
 
-    /// The same for an explicit list.
+    /// Like `until_clean`, against an explicit list.
     pub async fn until_clean_against(&self, expected: &[Record], deadline: Duration) -> Report {
         self.wait(Some(expected), deadline).await
     }
@@ -179,7 +179,7 @@ impl Check {
                     assert!(report.is_clean_so_far(), "{report}");
                     poll.check(&"everything to arrive", &report.to_string());
                 }
-                // A server may be on its way back.
+                // A server may be restarting.
                 Err(e) => poll.check(&"both streams to be readable", &format!("{e:#}")),
             }
             poll.pause().await;

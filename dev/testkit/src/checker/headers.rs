@@ -1,4 +1,4 @@
-//! What becomes of a message's headers on its way.
+//! The expected header translation.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +6,22 @@ use super::Record;
 
 /// Names the author of a replicated message.
 pub(super) const PUBLIC_KEY: &str = "X-Rhio-PublicKey";
-/// Names the signed operation that covers it, and its place in there.
+/// Names the signed operation that covers it, and its index in that operation.
 pub(super) const OPERATION: &str = "X-Rhio-Operation";
 /// JetStream's duplicate detection: at the destination it is kept under another name.
 const MESSAGE_ID: &str = "Nats-Msg-Id";
-/// Where the author's stream has it.
+/// The message's position in the author's stream.
 pub(super) const SOURCE: &str = "X-Rhio-Source";
 const TTL: &str = "Nats-TTL";
-/// The condition under which a value of a key was written that several may write.
+/// The write condition on a key with several writers.
 const CONDITION: &str = "Nats-Expected-Last-Subject-Sequence";
 
-/// Headers that make JetStream do something, beside the two above.
+/// JetStream control headers, besides the two above.
 const CONTROL: &[&str] =
     &["Nats-Expected-", "Nats-Batch-", "Nats-Rollup", "Nats-Schedule", "Nats-Incr", "Nats-Required-Api-Level"];
 
-/// What is wrong with the headers of an arrived message, seen beside the message that was published. It may also
-/// have one value of each `added` header.
+/// Header differences between a published message and its copy. The copy may also have one value of each `added`
+/// header.
 pub(super) fn differences(published: &Record, arrived: &Record, added: &[&str]) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut rest: BTreeMap<String, &Vec<String>> =
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_went_the_right_way_are_accepted() {
+    fn correctly_translated_headers_are_accepted() {
         let published = record(&[
             ("Trace", "1"),
             ("Trace", "2"),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_changed_vanished_appeared_or_still_steer_are_found() {
+    fn changed_missing_extra_and_control_headers_are_found() {
         let published = record(&[("A", "1"), ("B", "1"), ("Nats-Rollup", "all")]);
         let arrived = record(&[("A", "2"), ("C", "1"), ("Nats-Rollup", "all")]);
         let wrong = differences(&published, &arrived, &[]).join("\n");

@@ -1,8 +1,8 @@
-//! Did everything arrive, once, in order, and unchanged?
+//! Checks that every message arrived once, in order and unchanged.
 //!
-//! A [`Publisher`] puts messages with unique bodies into a stream, [`read_stream`] reads a stream as it is, and
-//! [`compare`] sets what a source holds against what a destination holds. It knows the rules for headers from the
-//! contract and shares no code with rhio, so that a mistake there is not made here too.
+//! A [`Publisher`] puts messages with unique bodies into a stream, [`read_stream`] reads a stream, and [`compare`]
+//! compares a source with a destination. The checker implements the header rules from the contract and shares no code
+//! with rhio, so that it does not repeat rhio's mistakes.
 
 mod compare;
 mod headers;

@@ -1,4 +1,4 @@
-//! Publishes messages of which no two are the same, and remembers them.
+//! Publishes unique messages and records them.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -54,7 +54,7 @@ impl Publisher {
         }
     }
 
-    /// The size of each body, in bytes. What makes a body unique takes about 20 of them in any case.
+    /// The size of each body in bytes. The unique prefix always takes about 20.
     pub fn size(self, bytes: usize) -> Self {
         self.sizes(bytes..=bytes)
     }
@@ -76,7 +76,7 @@ impl Publisher {
         self.number
     }
 
-    /// Publishes so many messages as fast as the server takes them, and waits for every acknowledgement.
+    /// Publishes `count` messages as fast as the server takes them, and waits for every acknowledgement.
     pub async fn publish(&mut self, count: u64) {
         let mut waiting = VecDeque::with_capacity(WINDOW);
         for _ in 0..count {
@@ -93,14 +93,14 @@ impl Publisher {
         }
     }
 
-    /// Publishes a message of the caller's making and waits for its acknowledgement.
+    /// Publishes a message given by the caller and waits for its acknowledgement.
     pub async fn publish_message(&mut self, subject: &str, headers: HeaderMap, payload: impl Into<Bytes>) {
         self.number += 1;
         let sent = self.send(subject.into(), headers, payload.into()).await;
         self.settle(sent).await;
     }
 
-    /// Goes on in the background, at so many messages a second, until it is [stopped](Running::stop).
+    /// Publishes `per_second` messages a second in the background, until it is [stopped](Running::stop).
     pub fn run(mut self, per_second: u32) -> Running {
         let (stop, stopped) = watch::channel(false);
         let (count, sent) = watch::channel(self.number);
@@ -137,7 +137,7 @@ impl Publisher {
         (self.subjects[turn].clone(), headers, self.body(number))
     }
 
-    /// A text that names publisher and number, filled up to its size with bytes that do not compress.
+    /// The publisher's id and the message number, padded with incompressible bytes.
     fn body(&self, number: u64) -> Bytes {
         let mut random = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut draw = || {
@@ -163,8 +163,7 @@ impl Publisher {
             message = message.headers(headers);
         }
         let sent = self.context.send_publish(subject, message).await.ok();
-        // Each waits from now on. A server that dies takes hundreds of acknowledgements along, and waiting for one after
-        // the other until it is overdue would take as long as all of them together.
+        // Start each timeout now. A crashed server loses hundreds of acks, and sequential timeouts would add up.
         let acknowledgement = sent.map(|sent| tokio::spawn(async move { sent.await.ok() }));
         Sent { record, acknowledgement }
     }
@@ -187,13 +186,13 @@ impl Publisher {
     }
 }
 
-/// A message on its way.
+/// A message in flight.
 struct Sent {
     record: Record,
     acknowledgement: Option<JoinHandle<Option<PublishAck>>>,
 }
 
-/// A publisher at work in the background.
+/// A publisher that runs in the background.
 #[derive(Debug)]
 pub struct Running {
     stop: watch::Sender<bool>,
@@ -207,7 +206,7 @@ impl Running {
         *self.sent.borrow()
     }
 
-    /// Ends it after the last acknowledgement and gives the publisher back.
+    /// Stops after the last acknowledgement and returns the publisher.
     pub async fn stop(self) -> Publisher {
         self.stop.send_replace(true);
         self.task.await.expect("the publisher does not panic")

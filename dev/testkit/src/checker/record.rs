@@ -10,7 +10,7 @@ use async_nats::{Client, HeaderMap, jetstream};
 use bytes::Bytes;
 use futures_util::StreamExt;
 
-/// How long a server may take between two messages that it has.
+/// Timeout between two deliveries while messages are pending.
 const IDLE: Duration = Duration::from_secs(5);
 
 /// One message of a stream.
@@ -42,7 +42,7 @@ impl Record {
         self.headers.get(name)?.first().map(String::as_str)
     }
 
-    /// A few words that name it in a report.
+    /// A short description for reports.
     pub(super) fn describe(&self) -> String {
         let start = &self.payload[..self.payload.len().min(40)];
         let (sequence, subject, length) = (self.sequence, &self.subject, self.payload.len());
@@ -61,8 +61,8 @@ pub async fn read_stream(client: &Client, stream: &str, filter: &str) -> anyhow:
     }
 }
 
-/// `None` when the server stops before it has delivered all that it counts: messages that leave the stream while it is read
-/// may stay in that count for ever.
+/// `None` if the server stops before it has delivered its pending count, which may keep counting messages that were
+/// removed during the read.
 async fn read_once(stream: &Stream, filter: &str) -> anyhow::Result<Option<Vec<Record>>> {
     let config = OrderedConfig { filter_subject: filter.into(), ..OrderedConfig::default() };
     let mut consumer = stream.create_consumer(config).await.context("cannot create a consumer")?;

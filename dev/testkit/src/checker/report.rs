@@ -1,4 +1,4 @@
-//! What a comparison found.
+//! The result of a comparison.
 
 use std::fmt;
 
@@ -23,25 +23,25 @@ impl Findings {
     }
 }
 
-/// What a comparison found. Its text is for a person who wants to know what went wrong first.
+/// The result of a comparison. Its text describes the first failures.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[must_use]
 pub struct Report {
-    /// How many messages should be there.
+    /// The number of expected messages.
     pub expected: usize,
-    /// How many of that author's are there.
+    /// The number of that author's messages that arrived.
     pub arrived: usize,
-    /// Expected and not there.
+    /// Expected but missing.
     pub lost: Findings,
-    /// There more often than expected.
+    /// Stored more often than expected.
     pub duplicated: Findings,
-    /// There after a message that it should precede.
+    /// Stored after a message that it should precede.
     pub reordered: Findings,
-    /// There with another payload, subject or headers.
+    /// Stored with another payload, subject or headers.
     pub altered: Findings,
-    /// There and never published.
+    /// Stored but never published.
     pub unexpected: Findings,
-    /// Without well-formed marks of rhio's own.
+    /// Without well-formed rhio headers.
     pub malformed: Findings,
 }
 

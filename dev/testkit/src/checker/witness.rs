@@ -1,4 +1,4 @@
-//! Reads a stream along while it grows, as an app does.
+//! Follows a growing stream, as an application does.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +11,14 @@ use tokio::task::JoinHandle;
 use super::Record;
 use crate::eventually;
 
-/// How long the server keeps one request.
+/// Expiry of one pull request.
 const EXPIRES: Duration = Duration::from_secs(1);
 /// Pause between requests. They return at once, so without it the reader would keep a core busy.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A consumer that delivers nothing for this long is replaced: one on a replica that was cut off may never deliver again.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Keeps what it is given, in that order. What the stream loses and gets again it sees twice.
+/// Records deliveries in order. A message that the stream loses and stores again is seen twice.
 #[derive(Debug)]
 pub struct Witness {
     seen: watch::Receiver<Vec<Record>>,
@@ -26,7 +26,7 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Reads a stream from its beginning on, over any number of servers that go and come.
+    /// Reads a stream from its start, across server restarts.
     pub fn of(client: &Client, stream: &str) -> Self {
         let (sender, seen) = watch::channel(Vec::new());
         let (context, stream) = (jetstream::new(client.clone()), stream.to_owned());
@@ -41,7 +41,7 @@ impl Witness {
         Self { seen, task }
     }
 
-    /// Waits until it has seen so many, and gives all that it has seen until then.
+    /// Waits for `count` messages, and returns all that it has seen.
     pub async fn until(&self, count: usize, deadline: Duration) -> Vec<Record> {
         eventually!(deadline, format!("a consumer to see {count} messages"), {
             let seen = self.seen.borrow();
@@ -84,8 +84,7 @@ async fn read_on(
             record.sequence = place;
             seen.send_modify(|seen| seen.push(record));
         }
-        // An empty answer is what a consumer without a server gives too, and what came in the moment in which a request
-        // was over has got lost.
+        // A consumer without a server also returns an empty batch, and a delivery at the moment of expiry is lost.
         if consumer.get_info().await?.delivered.consumer_sequence != delivered {
             return Err("a delivery got lost".into());
         }

@@ -1,4 +1,4 @@
-//! A real Chromium without a window.
+//! A real headless Chromium.
 
 mod page;
 mod wire;
@@ -18,7 +18,7 @@ use crate::process::{Process, on_path, print_tail, tail};
 pub use page::{Look, Page};
 use wire::Wire;
 
-/// How long it may take to start.
+/// Startup timeout.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// The Chromium to use: what `RHIO_TEST_CHROMIUM` names, else one on PATH.
@@ -39,7 +39,7 @@ pub fn find_chromium() -> anyhow::Result<PathBuf> {
 /// process goes away, so does Chromium.
 #[derive(Debug)]
 pub struct Chromium {
-    // First, so that it goes before its folder.
+    // First, so that it is dropped before its folder.
     process: Process,
     wire: Wire,
     folder: TempDir,
@@ -51,7 +51,7 @@ impl Chromium {
         Self::try_start().await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub async fn try_start() -> anyhow::Result<Self> {
         // Chromium reads commands from descriptor 3 and writes answers to 4.
         const SCRIPT: &str = r#"mkfifo commands answers && exec "$0" "$@" 3<commands 4>answers"#;
@@ -65,9 +65,9 @@ impl Chromium {
             "--disable-gpu",
             // Tests run as root too, where its sandbox does not work. It shows nothing but what rhio serves.
             "--no-sandbox",
-            // Machines for tests may have little shared memory.
+            // Test machines may have little shared memory.
             "--disable-dev-shm-usage",
-            // Nothing goes to anybody but who is tested.
+            // No traffic except to the node under test.
             "--disable-quic",
             "--disable-background-networking",
             "--disable-component-update",
@@ -80,7 +80,7 @@ impl Chromium {
 
         let mut poll = Poll::new(READY_WITHIN);
         let sender = loop {
-            // It can be opened as soon as the other side reads.
+            // Opening succeeds once Chromium has the read end open.
             match pipe::OpenOptions::new().open_sender(path("commands")) {
                 Ok(sender) => break sender,
                 Err(error) => {
@@ -90,7 +90,7 @@ impl Chromium {
             }
             poll.pause().await;
         };
-        // Also for writing, so that nobody writing yet does not count as the end.
+        // Open for writing too, so that having no writer yet is not EOF.
         let receiver = pipe::OpenOptions::new().read_write(true).open_receiver(path("answers"));
         let wire = Wire::new(sender, receiver.context("cannot open chromium's pipe")?);
         let chromium = Self { process, wire, folder };
@@ -105,7 +105,7 @@ impl Chromium {
         Page::open(&self.wire, url, look, "").await
     }
 
-    /// The same; the script runs before any of the page's own.
+    /// Like `open`, with a script that runs before the page's own.
     pub async fn open_with(&self, url: &str, look: Look, script: &str) -> Page {
         Page::open(&self.wire, url, look, script).await
     }
@@ -126,7 +126,7 @@ impl Drop for Chromium {
             print_tail("chromium", &self.log_path());
         }
         self.process.kill();
-        // Its helpers write into the profile until they notice.
+        // Its child processes write to the profile until they notice the exit.
         for _ in 0..40 {
             if std::fs::remove_dir_all(self.folder.path()).is_ok() {
                 break;

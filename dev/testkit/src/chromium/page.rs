@@ -10,30 +10,30 @@ use super::wire::Wire;
 
 const LOADED_WITHIN: Duration = Duration::from_secs(30);
 
-/// How a page is looked at.
+/// Viewport and colour scheme.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
     /// The window's width in CSS pixels.
     pub width: u32,
     /// Its height.
     pub height: u32,
-    /// Whether the reader prefers dark pages.
+    /// Whether the dark colour scheme is preferred.
     pub dark: bool,
 }
 
 impl Look {
-    /// A window on a desk.
+    /// A desktop window.
     pub const DESK: Self = Self { width: 1280, height: 900, dark: false };
-    /// A telephone.
+    /// A phone screen.
     pub const PHONE: Self = Self { width: 390, height: 844, dark: false };
 
-    /// The same at night.
+    /// The same viewport with the dark colour scheme.
     pub const fn dark(self) -> Self {
         Self { dark: true, ..self }
     }
 }
 
-/// A page that is open. Its failures panic.
+/// An open page. Its methods panic on failure.
 #[derive(Debug)]
 pub struct Page {
     wire: Wire,
@@ -64,7 +64,11 @@ impl Page {
         }
         let gone = page.call("Page.navigate", json!({ "url": url })).await;
         assert!(gone.get("errorText").is_none(), "{url} can't be opened: {gone}");
-        crate::eventually!(LOADED_WITHIN, format!("{url} to be loaded"), page.told("Page.loadEventFired").len() == 1);
+        crate::eventually!(
+            LOADED_WITHIN,
+            format!("{url} to be loaded"),
+            page.events_of("Page.loadEventFired").len() == 1
+        );
         page
     }
 
@@ -73,12 +77,12 @@ impl Page {
     }
 
     /// The parameters of all events of this name so far.
-    fn told(&self, method: &str) -> Vec<Value> {
+    fn events_of(&self, method: &str) -> Vec<Value> {
         let events = self.wire.events(&self.session).into_iter();
         events.filter(|event| event["method"] == method).map(|mut event| event["params"].take()).collect()
     }
 
-    /// Looks at it in another way from now on.
+    /// Changes the viewport and colour scheme.
     pub async fn look(&self, look: Look) {
         let Look { width, height, dark } = look;
         let metrics = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600 });
@@ -95,13 +99,13 @@ impl Page {
         answer["result"]["value"].take()
     }
 
-    /// The text that a reader sees of the first element that a selector finds; `None` when there is none.
+    /// The visible text of the first element that matches; `None` if none does.
     pub async fn text(&self, selector: &str) -> Option<String> {
         let expression = format!("document.querySelector({})?.innerText", json!(selector));
         self.evaluate(&expression).await.as_str().map(str::to_owned)
     }
 
-    /// Presses a key such as `Tab` or `Enter`, as a reader would.
+    /// Presses a key such as `Tab` or `Enter`.
     pub async fn press(&self, key: &str) {
         let code = match key {
             "Tab" => 9,
@@ -127,7 +131,7 @@ impl Page {
         self.click_slowly(selector, async {}).await;
     }
 
-    /// The same, with the button held until `meanwhile` ends. The mouse does not follow an element that moves.
+    /// Like `click`, with the button held until `meanwhile` ends. The mouse does not follow an element that moves.
     pub async fn click_slowly(&self, selector: &str, meanwhile: impl Future<Output = ()>) {
         const MIDDLE: &str = "(node) => {
             node.scrollIntoView({ block: 'nearest' });
@@ -156,32 +160,32 @@ impl Page {
 
     /// Reloads it and waits until it is loaded.
     pub async fn reload(&self) {
-        let loads = self.told("Page.loadEventFired").len();
+        let loads = self.events_of("Page.loadEventFired").len();
         self.call("Page.reload", json!({})).await;
-        crate::eventually!(LOADED_WITHIN, "the page to reload", self.told("Page.loadEventFired").len() > loads);
+        crate::eventually!(LOADED_WITHIN, "the page to reload", self.events_of("Page.loadEventFired").len() > loads);
     }
 
-    /// Writes a picture of the whole page, as PNG.
+    /// Saves a PNG screenshot of the whole page.
     pub async fn screenshot(&self, path: &Path) {
         let answer = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true })).await;
         let picture = BASE64.decode(answer["data"].as_str().expect("a picture").as_bytes());
         std::fs::write(path, picture.expect("base64")).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     }
 
-    /// The address of everything that was asked for, in order.
+    /// The URL of every request, in order.
     pub fn requests(&self) -> Vec<String> {
-        let sent = self.told("Network.requestWillBeSent").into_iter();
+        let sent = self.events_of("Network.requestWillBeSent").into_iter();
         sent.filter_map(|event| event["request"]["url"].as_str().map(str::to_owned)).collect()
     }
 
-    /// Whatever went wrong in it: exceptions, errors and warnings on its console, and what the browser itself
-    /// complains of, such as violations of the page's content policy.
-    pub fn complaints(&self) -> Vec<String> {
+    /// The page's errors: exceptions, console errors and warnings, and browser reports such as Content Security Policy
+    /// violations.
+    pub fn errors(&self) -> Vec<String> {
         let exceptions =
-            self.told("Runtime.exceptionThrown").into_iter().map(|event| event["exceptionDetails"].to_string());
-        let logged = self.told("Runtime.consoleAPICalled").into_iter();
+            self.events_of("Runtime.exceptionThrown").into_iter().map(|event| event["exceptionDetails"].to_string());
+        let logged = self.events_of("Runtime.consoleAPICalled").into_iter();
         let logged = logged.filter(|call| ["error", "warning", "assert"].iter().any(|kind| call["type"] == **kind));
-        let noted = self.told("Log.entryAdded").into_iter().map(|mut event| event["entry"].take());
+        let noted = self.events_of("Log.entryAdded").into_iter().map(|mut event| event["entry"].take());
         let noted = noted.filter(|entry| entry["level"] == "error" || entry["level"] == "warning");
         exceptions.chain(logged.map(|call| call.to_string())).chain(noted.map(|entry| entry.to_string())).collect()
     }

@@ -1,4 +1,4 @@
-//! The DevTools protocol over a pipe: JSON messages, each with a zero byte behind it.
+//! The DevTools protocol over a pipe: NUL-terminated JSON messages.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-/// How long an answer may take.
+/// Response timeout.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Commands go out here, answers and events come in. Cheap to clone.
+/// Sends commands and receives responses and events. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Wire {
     outgoing: mpsc::UnboundedSender<Value>,
     shared: Arc<Mutex<Shared>>,
-    /// They end with the last clone.
+    /// Aborted when the last clone is dropped.
     _tasks: Arc<JoinSet<()>>,
 }
 
@@ -64,7 +64,7 @@ impl Wire {
         action(&mut self.shared.lock())
     }
 
-    /// Sends a command and waits for its answer; a session is one page.
+    /// Sends a command and waits for its response; a session is one page.
     pub(super) async fn call(&self, session: Option<&str>, method: &str, params: Value) -> anyhow::Result<Value> {
         let (done, answer) = oneshot::channel();
         let id = self.with(|shared| {
@@ -85,7 +85,7 @@ impl Wire {
         }
     }
 
-    /// What a page has told so far, each with `method` and `params`.
+    /// A page's events so far, each with `method` and `params`.
     pub(super) fn events(&self, session: &str) -> Vec<Value> {
         self.with(|shared| shared.events.get(session).cloned().unwrap_or_default())
     }
@@ -94,7 +94,7 @@ impl Wire {
 fn take_in(shared: &Mutex<Shared>, message: Value) {
     let mut shared = shared.lock();
     if let Some(id) = message["id"].as_u64() {
-        // Who does not wait any more is not told.
+        // The caller may have stopped waiting.
         let _ = shared.calls.remove(&id).map(|done| done.send(message));
     } else if let Some(session) = message["sessionId"].as_str() {
         shared.events.entry(session.to_owned()).or_default().push(message);

@@ -28,7 +28,7 @@ enum State {
 #[derive(Default)]
 struct Application {
     states: [State; 2],
-    /// A statement has said that the other site does not know what this one delivers.
+    /// A command has reported that the other site does not know what this one delivers.
     is_contested: [bool; 2],
     /// Processed, or skipped in an earlier episode.
     settled: BTreeSet<Id>,
@@ -104,7 +104,7 @@ impl Oracle {
         applications.all(|(consumer, application)| !selects(consumer, id) || application.settled.contains(&id))
     }
 
-    /// Takes note of a site's messages. Returns whether it has all of the other site's.
+    /// Records a site's messages. Returns whether it has all of the other site's.
     pub fn stored(&mut self, site: Site, ids: &[Id]) -> bool {
         self.unreplicated[1 - site].retain(|id| !ids.contains(id));
         self.unreplicated[1 - site].is_empty()

@@ -1,4 +1,4 @@
-//! Plays a script against two sites, and tells the oracle what happens.
+//! Plays a script against two sites, and reports the events to the oracle.
 
 use super::oracle::{Oracle, Tally};
 use super::script::{Script, Step};

@@ -144,7 +144,7 @@ pub trait Sites {
     async fn start(&mut self, site: Site);
     /// Kills and starts rhio.
     async fn restart(&mut self, site: Site);
-    /// Lets enough time pass for each running rhio to look at its consumers once.
+    /// Lets enough time pass for each running rhio to poll its consumers once.
     async fn tick(&mut self);
     /// Runs a command. The error is the output of one that failed.
     async fn command(&mut self, command: Command) -> Result<Vec<Moved>, String>;

@@ -1,4 +1,4 @@
-//! A real `nats-server` of one's own.
+//! A real `nats-server` for one test.
 
 mod options;
 mod store;
@@ -24,10 +24,10 @@ pub(crate) use options::Login;
 pub use options::NatsOptions;
 pub use store::StoreCopy;
 
-/// How long a server may take to answer, also with a large store to recover.
+/// Startup timeout, which allows for recovering a large store.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
-/// Another program may bind a leased port before we do. That many are tried.
+/// Another program may bind a leased port first, so up to this many are tried.
 const PORTS_TRIED: usize = 3;
 
 /// The `nats-server` to use: what `RHIO_TEST_NATS_SERVER` names, else one on PATH, else the one that
@@ -46,7 +46,7 @@ pub struct NatsServer {
     folder: TempDir,
     port: PortLease,
     leaf_port: Option<PortLease>,
-    /// Where the other servers of its cluster connect to, if it has any.
+    /// The route port, if it is clustered.
     route_port: Option<PortLease>,
     /// The addresses of all servers of its cluster, its own first; empty when it stands alone.
     together: Vec<String>,
@@ -59,7 +59,7 @@ impl NatsServer {
         Self::try_start(options).await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub async fn try_start(options: NatsOptions) -> anyhow::Result<Self> {
         let mut server = Self {
             binary: find_nats_server()?,
@@ -122,14 +122,14 @@ impl NatsServer {
         }
     }
 
-    /// Ends it like a crash: SIGKILL.
+    /// Kills it with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Ends it in order and waits.
+    /// Stops it gracefully and waits.
     pub async fn stop(&mut self) -> Option<Ended> {
         let mut process = self.process.take()?;
         let ended = process.terminate(STOPPED_WITHIN).await;
@@ -148,7 +148,7 @@ impl NatsServer {
         self.process.as_mut().expect("a running server").signal(Signal::STOP);
     }
 
-    /// Lets it go on after [`pause`](Self::pause).
+    /// Resumes it after [`pause`](Self::pause).
     pub fn resume(&mut self) {
         self.process.as_mut().expect("a running server").signal(Signal::CONT);
     }
@@ -158,7 +158,7 @@ impl NatsServer {
         self.process.as_mut().is_some_and(|process| process.ended().is_none())
     }
 
-    /// Changes its settings while it runs, as far as it lets them be changed. It takes a moment.
+    /// Reloads the settings that can change at run time. They take effect asynchronously.
     pub fn reload(&mut self, change: impl FnOnce(NatsOptions) -> NatsOptions) {
         self.configure(change);
         self.write_config().unwrap_or_else(|e| panic!("{e:#}"));
@@ -182,13 +182,13 @@ impl NatsServer {
         StoreCopy::take(&self.store_path())
     }
 
-    /// Makes the store what it was, as if whatever came later had never reached the disk. The server must be down.
+    /// Rolls the store back to a copy, as if later writes had never reached the disk. The server must be down.
     pub fn restore_store(&mut self, copy: &StoreCopy) {
         assert!(self.process.is_none(), "a store is put back while its server is down");
         copy.restore(&self.store_path());
     }
 
-    /// Makes one stream what it was and leaves the others. The server must be down.
+    /// Rolls one stream back to a copy. The server must be down.
     pub fn restore_stream(&mut self, copy: &StoreCopy, stream: &str) {
         assert!(self.process.is_none(), "a store is put back while its server is down");
         copy.restore_stream(&self.store_path(), stream);
@@ -216,7 +216,7 @@ impl NatsServer {
         format!("nats-leaf://{host}:{}", port.port())
     }
 
-    /// A client of its own, logged in as the server's options want it. It reconnects by itself.
+    /// A new client with the server's credentials. It reconnects automatically.
     pub async fn client(&self) -> async_nats::Client {
         let options = async_nats::ConnectOptions::new();
         let options = match &self.options.login {
@@ -256,12 +256,12 @@ impl NatsServer {
         self.process.as_ref().expect("a running server").id()
     }
 
-    /// The most memory that it has used since its start, in bytes.
+    /// Peak RSS since its start, in bytes.
     pub fn rss_peak_bytes(&self) -> u64 {
         memory(self.process_id(), "VmHWM")
     }
 
-    /// Its log file, which goes on over restarts.
+    /// Its log file, which is appended to across restarts.
     pub fn log_path(&self) -> PathBuf {
         self.folder.path().join("nats.log")
     }
@@ -285,8 +285,8 @@ impl Drop for NatsServer {
     }
 }
 
-/// Whether a NATS server says hello at this address. It does so once JetStream has recovered its streams.
-/// One that waits for a TLS handshake says nothing, but opens its port no earlier either.
+/// Whether a NATS server sends its INFO at this address, which it does once JetStream has recovered its streams. A
+/// TLS-first server sends nothing, but does not open its port earlier either.
 fn greets(address: SocketAddr, is_tls_first: bool) -> bool {
     let Ok(mut stream) = TcpStream::connect_timeout(&address, Duration::from_millis(200)) else { return false };
     if is_tls_first {

@@ -1,4 +1,4 @@
-//! How a test wants its NATS server.
+//! Options for a test's NATS server.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -22,20 +22,20 @@ pub struct NatsOptions {
     pub(super) member: Option<Member>,
 }
 
-/// A server's place among those that form a cluster.
+/// A server's cluster settings.
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     /// The cluster's name.
     pub cluster: String,
-    /// Where the other servers connect to.
+    /// The route listener's port.
     pub port: u16,
-    /// Where this one connects to.
+    /// The route ports that it dials.
     pub routes: Vec<u16>,
-    /// Where the others are told that this one is, when they must not find it by themselves.
+    /// The advertised route port, to keep the others from connecting directly.
     pub advertised: Option<u16>,
 }
 
-/// How clients prove who they are.
+/// Client authentication.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Login {
     #[default]

@@ -1,4 +1,4 @@
-//! Copies of a server's JetStream store: how a test plays a power cut.
+//! Copies of a server's JetStream store, to simulate a power cut.
 
 use std::fs;
 use std::io;
@@ -19,12 +19,12 @@ impl StoreCopy {
         Self { folder }
     }
 
-    /// Makes the store what it was.
+    /// Rolls the store back to this copy.
     pub(super) fn restore(&self, store: &Path) {
         replace(self.folder.path(), store);
     }
 
-    /// Makes one stream what it was, and leaves the others.
+    /// Rolls one stream back to this copy.
     pub(super) fn restore_stream(&self, store: &Path, stream: &str) {
         let inside = stream_folder(self.folder.path(), stream)
             .unwrap_or_else(|| panic!("the copy of the store has no stream {stream}"));

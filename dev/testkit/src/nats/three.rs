@@ -1,4 +1,4 @@
-//! Three servers that hold streams together.
+//! A JetStream cluster of three servers.
 
 use std::time::Duration;
 
@@ -15,23 +15,23 @@ use crate::process::Ended;
 
 /// How many servers a cluster has.
 pub(crate) const COUNT: usize = 3;
-/// How long three servers may take to agree on who leads them.
+/// Timeout for the meta leader election.
 const AGREED_WITHIN: Duration = Duration::from_secs(30);
 /// How many sets of servers are started before a test gives up.
 const MAX_BOOTSTRAPS: usize = 4;
-/// How long a server may take that ends as a lame duck: it closes one connection after the other.
+/// Timeout for a lame-duck shutdown, which closes connections one at a time.
 const LAME_WITHIN: Duration = Duration::from_secs(60);
 
 const FRONTEND: &str = "frontend";
 /// Clients without a login stay in the global account.
 pub(crate) const SYSTEM_ACCOUNT: &str = "accounts { $SYS { users: [{ user: system, password: system }] } }";
 
-/// The ways between three servers, when a test can shut them.
+/// The gated routes between three servers.
 #[derive(Debug)]
 pub(crate) struct Ways {
-    /// By who connects, and to whom.
+    /// By dialling server and target server.
     gates: Vec<(usize, usize, Gate)>,
-    /// What the servers tell each other to be at. Nobody is there, so that no way goes around the gates.
+    /// The advertised route port. Nothing listens on it, so no route bypasses the gates.
     nowhere: PortLease,
     /// A fourth server that holds no stream, and its gate to each of the three.
     frontend: Option<(NatsServer, Vec<Gate>)>,
@@ -52,7 +52,7 @@ impl Ways {
         self.gates.iter().filter(|(from, ..)| *from == server).map(|(.., gate)| gate.port()).collect()
     }
 
-    /// Those of one server, in both directions.
+    /// The gates of one server, in both directions.
     pub(crate) fn of(&self, server: usize) -> impl Iterator<Item = &Gate> {
         self.gates.iter().filter(move |(from, to, _)| *from == server || *to == server).map(|(.., gate)| gate)
     }
@@ -149,7 +149,7 @@ async fn spawn(name: &str, options: &NatsOptions, with_gates: bool) -> anyhow::R
 async fn has_formed(server: &NatsServer) -> bool {
     let client = server.client().await;
     let mut poll = Poll::new(AGREED_WITHIN);
-    // Who leads them may not know all of them yet, and then refuses streams with three replicas.
+    // The meta leader may not know all servers yet, and then refuses streams with three replicas.
     let probe = format!("{{\"name\":\"PROBE\",\"subjects\":[\"testkit.probe\"],\"num_replicas\":{COUNT}}}");
     while ask(&client, "STREAM.CREATE.PROBE", probe.clone()).await.is_none() {
         if poll.is_over() {
@@ -161,7 +161,7 @@ async fn has_formed(server: &NatsServer) -> bool {
     true
 }
 
-/// What JetStream's API answers; `None` when it does not, or with an error.
+/// A JetStream API response; `None` on a timeout or an error.
 pub(crate) async fn api(client: &async_nats::Client, what: &str) -> Option<Value> {
     ask(client, what, String::new()).await
 }
@@ -178,8 +178,8 @@ impl NatsServer {
         Ok(start(name, options, false).await?.0)
     }
 
-    /// Ends it as a lame duck: it gives up what it leads, takes no new clients, and closes one connection after the
-    /// other.
+    /// Stops it in lame-duck mode: it transfers its leaderships, refuses new clients, and closes connections one at a
+    /// time.
     pub async fn retire(&mut self) -> Option<Ended> {
         let mut process = self.process.take()?;
         let asked = std::time::Instant::now();

@@ -1,4 +1,4 @@
-//! Putting a rhio together before its first start.
+//! Builder for a rhio under test.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -17,14 +17,14 @@ use crate::nats::NatsServer;
 use crate::ports::PortLease;
 use crate::wan::Site;
 
-/// Names the log level of every rhio that a test does not give one, to look at what a test does.
+/// Sets the log level of every rhio whose test sets none, for debugging.
 const LOG_LEVEL: &str = "RHIO_TEST_LOG_LEVEL";
 /// Keeps peer traffic on loopback. A variable also applies where a test writes the whole configuration file.
 const BIND_ADDRESS: &str = "RHIO_BIND_ADDRESS";
-/// What the log says once a node does its work.
+/// The log message that signals readiness.
 const READY_LOG: &str = "rhio is running";
 
-/// A rhio to be. Its keys and ports are known as soon as it is built, before anything starts.
+/// Builds a [`Rhio`]. Its keys and ports are known once it is built, before it starts.
 #[derive(Debug)]
 pub struct RhioBuilder {
     name: String,
@@ -86,7 +86,7 @@ impl RhioBuilder {
         self
     }
 
-    /// The private key that a number stands for, the same each time. Without it: a random one.
+    /// Derives the private key from a seed. The default is a random key.
     pub fn seed(mut self, seed: u64) -> Self {
         let mut bytes = [0x5a; 32];
         bytes[..8].copy_from_slice(&seed.to_le_bytes());
@@ -100,7 +100,7 @@ impl RhioBuilder {
         self
     }
 
-    /// Works with this NATS server, with the credentials that it wants.
+    /// Uses this NATS server and its credentials.
     pub fn nats(mut self, server: &NatsServer) -> Self {
         self.config.nats(server);
         self
@@ -125,37 +125,37 @@ impl RhioBuilder {
         self
     }
 
-    /// Knows another node.
+    /// Adds a peer to `nodes`.
     pub fn node(mut self, node: Node) -> Self {
         self.config.nodes.push(node);
         self
     }
 
-    /// Offers a subject of a local stream.
+    /// Publishes a subject of a local stream.
     pub fn publish(mut self, subject: &str, stream: &str) -> Self {
         self.config.publish.push(Publish { subject: subject.into(), stream: stream.into(), allow: None });
         self
     }
 
-    /// Wants a subject of an author's, in a local stream.
+    /// Subscribes to an author's subject, into a local stream.
     pub fn subscribe(mut self, subject: &str, stream: &str, public_key: &str) -> Self {
         self.config.subscribe.push(Subscribe::new(subject, stream, public_key));
         self
     }
 
-    /// Works with buckets there.
+    /// Sets the `s3` section.
     pub fn s3(mut self, s3: S3Section) -> Self {
         self.config.s3 = Some(s3);
         self
     }
 
-    /// Offers a bucket.
+    /// Publishes a bucket.
     pub fn publish_bucket(mut self, bucket: &str) -> Self {
         self.config.publish_buckets.push(PublishBucket { bucket: bucket.into(), allow: None });
         self
     }
 
-    /// Wants an author's bucket, in a local one.
+    /// Subscribes to an author's bucket, into a local one.
     pub fn subscribe_bucket(mut self, remote_bucket: &str, local_bucket: &str, public_key: &str) -> Self {
         self.config.subscribe_buckets.push(SubscribeBucket {
             remote_bucket: remote_bucket.into(),
@@ -178,7 +178,7 @@ impl RhioBuilder {
         self
     }
 
-    /// The words in the log that [`Rhio::start`] waits for.
+    /// The log text that [`Rhio::start`] waits for.
     pub fn ready_log(mut self, words: &str) -> Self {
         self.ready_log = words.into();
         self
@@ -190,9 +190,9 @@ impl RhioBuilder {
         self
     }
 
-    /// Whatever is logged is fine.
+    /// Allows every log line.
     pub fn allow_any_log(self) -> Self {
-        // Every line holds the empty words.
+        // Every line contains the empty string.
         self.allow_text("")
     }
 
@@ -201,14 +201,14 @@ impl RhioBuilder {
         self.try_build().unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub fn try_build(mut self) -> anyhow::Result<Rhio> {
         let binary = self.binary.map_or_else(find_rhio, Ok)?;
         let folder =
             TempDir::with_prefix(format!("rhio-{}-", self.name)).context("cannot create a temporary folder")?;
         let port = PortLease::take();
         self.config.bind_port = port.port();
-        // The lease is good for both; one is UDP, the other TCP.
+        // One lease covers both the UDP and the TCP port.
         self.config.http_bind_port = port.port();
         if self.config.s3.is_some() && self.config.blobs_dir.is_none() {
             self.config.blobs_dir = Some(folder.path().join("blobs").display().to_string());

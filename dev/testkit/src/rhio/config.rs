@@ -9,7 +9,7 @@ use crate::weed::{ACCESS_KEY, SECRET_KEY, WeedServer};
 /// What goes into the file. Fields may be changed at any time; they take effect when the file is written.
 #[derive(Debug, Clone, Default)]
 pub struct RhioConfig {
-    /// Nodes with another id never talk. By default one id per test process.
+    /// Nodes with another id never connect. By default one id per test process.
     pub network_id: String,
     /// UDP port.
     pub bind_port: u16,
@@ -19,13 +19,13 @@ pub struct RhioConfig {
     pub access: Option<String>,
     /// Log level or filter; `None` leaves it out.
     pub log_level: Option<String>,
-    /// `json`, or `text`, of which [`LogLine`](super::LogLine) makes nothing.
+    /// `json`, or `text`, which [`LogLine`](super::LogLine) does not parse.
     pub log_format: String,
     /// The NATS server, `host:port` or an URL.
     pub nats_endpoint: String,
     /// Further lines below `nats:`, indented by two spaces.
     pub nats_lines: String,
-    /// Where buckets are; `None` leaves it out.
+    /// The `s3` section; `None` leaves it out.
     pub s3: Option<S3Section>,
     /// The section `s3_gateway`; `None` leaves it out.
     pub s3_gateway: Option<serde_json::Value>,
@@ -37,13 +37,13 @@ pub struct RhioConfig {
     pub import_bucket: Option<String>,
     /// Other nodes.
     pub nodes: Vec<Node>,
-    /// What this node offers.
+    /// Subject publications.
     pub publish: Vec<Publish>,
-    /// What this node wants.
+    /// Subject subscriptions.
     pub subscribe: Vec<Subscribe>,
-    /// Buckets that this node offers.
+    /// Bucket publications.
     pub publish_buckets: Vec<PublishBucket>,
-    /// Buckets that this node wants.
+    /// Bucket subscriptions.
     pub subscribe_buckets: Vec<SubscribeBucket>,
     /// Further keys of `s3`, one `key: value` each.
     pub s3_options: Vec<String>,
@@ -137,9 +137,9 @@ pub struct S3Section {
     pub credentials: Option<(String, String)>,
     /// How often buckets are listed, as a duration that rhio reads. Empty leaves it out.
     pub poll_interval: String,
-    /// How long an object must have been still; `None` leaves it out.
+    /// How long an object must be unchanged; `None` leaves it out.
     pub settle: Option<String>,
-    /// Subject under which the server tells of changes; `None` leaves it out.
+    /// Subject of the server's bucket notifications; `None` leaves it out.
     pub events: Option<String>,
 }
 
@@ -166,18 +166,18 @@ pub struct SubscribeBucket {
 }
 
 impl S3Section {
-    /// Buckets of this server, looked at five times a second.
+    /// Buckets of this server, polled five times a second.
     pub fn server(server: &WeedServer) -> Self {
         Self::at(server.endpoint())
     }
 
-    /// The same of any server that takes our servers' credentials.
+    /// Like `server`, for any endpoint that accepts the test credentials.
     pub fn at(endpoint: String) -> Self {
         let credentials = Some((ACCESS_KEY.into(), SECRET_KEY.into()));
         Self { endpoint, credentials, poll_interval: "200ms".into(), settle: None, events: None }
     }
 
-    /// Folders below this one, looked at five times a second. Files are written whole, and read at once.
+    /// Folders below this one, polled five times a second. Files are written whole, and read at once.
     pub fn folder(root: &Path) -> Self {
         let endpoint = format!("file://{}", root.display());
         let settle = Some("0s".into());

@@ -1,11 +1,11 @@
-//! Asks a rhio over HTTP.
+//! HTTP requests to a rhio.
 
 use std::time::Duration;
 
-/// How long an answer may take.
+/// Request timeout.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// Its status.
@@ -30,7 +30,7 @@ impl Answer {
 
 pub(super) async fn send(method: &str, url: &str, token: Option<&str>, body: &str) -> Option<Answer> {
     let _ = rustls::crypto::ring::default_provider().install_default();
-    // Without TLS no certificates are needed, and to read all that the system has takes longer than to ask.
+    // Plain HTTP needs no root certificates, and loading them takes longer than the request.
     let client = reqwest::Client::builder().timeout(DEADLINE).no_proxy().tls_certs_only([]).build().expect("a client");
     let request = client.request(method.parse().expect("an HTTP method"), url).body(body.to_owned());
     let answer = token.into_iter().fold(request, reqwest::RequestBuilder::bearer_auth).send().await.ok()?;

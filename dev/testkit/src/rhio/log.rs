@@ -1,4 +1,4 @@
-//! What a rhio under test wrote to its log.
+//! The log of a rhio under test.
 
 use std::fs;
 use std::io::{Read, Seek, SeekFrom};
@@ -13,7 +13,7 @@ pub struct LogLine {
     pub level: String,
     /// The module that wrote it.
     pub target: String,
-    /// The sentence.
+    /// The message.
     pub message: String,
     /// The record as written, with its fields; `Null` when the line is not a log record.
     pub json: Value,
@@ -50,7 +50,7 @@ impl LogLine {
         self.field("error").and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// Whether somebody should look at it: a warning, an error, or a panic.
+    /// Whether it is a warning, an error or a panic.
     pub fn is_loud(&self) -> bool {
         matches!(self.level.as_str(), "WARN" | "ERROR")
             || (self.json.is_null() && (self.raw.contains("panicked at") || self.raw.contains("overflowed its stack")))
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_and_other_lines_are_told_apart() {
+    fn records_and_other_lines_are_distinguished() {
         let warning = LogLine::parse(r#"{"level":"WARN","target":"rhio::x","fields":{"message":"slow","peer":"ab"}}"#);
         assert!(warning.is_loud());
         assert_eq!((warning.message.as_str(), warning.field("peer")), ("slow", Some(&Value::from("ab"))));

@@ -30,9 +30,9 @@ pub use http::Answer;
 use log::LogFile;
 pub use log::LogLine;
 
-/// How long a start may take until the log says that the node is ready.
+/// Startup timeout.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// How long a graceful end may take before a test counts it as hanging. The contract says 10 s.
+/// Timeout for a graceful shutdown. The contract allows 10 s.
 const ENDED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The rhio to run: what `RHIO_BIN` names, else the one that cargo built beside this program.
@@ -58,7 +58,7 @@ pub struct Rhio {
     folder: TempDir,
     key: SigningKey,
     port: PortLease,
-    /// What the next written `config.yaml` says.
+    /// The contents of the next `config.yaml`.
     pub config: RhioConfig,
     /// When set, the `config.yaml` is this text and `config` is ignored.
     text: Option<String>,
@@ -74,7 +74,7 @@ pub struct Rhio {
 }
 
 impl Rhio {
-    /// A rhio to be; the name appears in failures.
+    /// Returns a builder. The name appears in failure messages.
     pub fn builder(name: &str) -> RhioBuilder {
         RhioBuilder::new(name)
     }
@@ -89,7 +89,7 @@ impl Rhio {
         self.try_start().await.unwrap_or_else(|e| panic!("{e:#}"));
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub async fn try_start(&mut self) -> anyhow::Result<()> {
         self.spawn()?;
         let mut poll = Poll::new(READY_WITHIN);
@@ -125,26 +125,26 @@ impl Rhio {
     fn command(&self) -> Command {
         let mut command = Command::new(&self.binary);
         command.arg("--config").arg(self.config_path()).current_dir(self.folder.path());
-        // Variables that begin so are configuration, or lead to S3 credentials; those of the test run are not meant for it.
+        // These variables are configuration or S3 credentials, and must not be inherited from the test run.
         let is_ours = |name: &str| name.starts_with("RHIO_") || name.starts_with("AWS_");
         for (variable, _) in std::env::vars_os().filter(|(name, _)| is_ours(&name.to_string_lossy())) {
             command.env_remove(variable);
         }
         command.env("HOME", self.folder.path()).env("AWS_EC2_METADATA_DISABLED", "true");
-        // So that what tests have of large objects goes in parts.
+        // Makes the tests' large objects use multipart uploads.
         command.env("RHIO_TEST_LARGEST_PUT", (8 << 20).to_string());
         command.envs(&self.env);
         command
     }
 
-    /// Ends it like a crash: SIGKILL.
+    /// Kills it with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Asks it to end with SIGTERM and waits.
+    /// Sends SIGTERM and waits for the exit.
     pub async fn terminate(&mut self) -> Ended {
         let process = self.process.as_mut().expect("a running rhio");
         let ended = process.terminate(ENDED_WITHIN).await;
@@ -160,7 +160,7 @@ impl Rhio {
         Some(status)
     }
 
-    /// Starts it again, after ending it in order if it runs.
+    /// Starts it again, after a graceful stop if it runs.
     pub async fn restart(&mut self) {
         if self.is_running() {
             self.terminate().await;
@@ -178,7 +178,7 @@ impl Rhio {
         self.process.as_mut().expect("a running rhio").signal(Signal::STOP);
     }
 
-    /// Lets it go on after [`pause`](Self::pause).
+    /// Resumes it after [`pause`](Self::pause).
     pub fn resume(&mut self) {
         self.process.as_mut().expect("a running rhio").signal(Signal::CONT);
     }
@@ -204,7 +204,7 @@ impl Rhio {
         self.env.remove(name);
     }
 
-    /// Writes `config.yaml` as a whole: nobody reads half of it.
+    /// Writes `config.yaml` atomically.
     fn write_config(&self) {
         let key_file = self.key_path().to_string_lossy().into_owned();
         let text = self.text.clone().unwrap_or_else(|| self.config.render(&key_file));
@@ -250,17 +250,17 @@ impl Rhio {
         format!("http://127.0.0.1:{}", self.config.http_bind_port)
     }
 
-    /// Asks it over HTTP. `None` when it does not answer.
+    /// Sends an HTTP GET. `None` without a response.
     pub async fn try_get(&self, path: &str) -> Option<Answer> {
         http::send("GET", &format!("{}{path}", self.http_url()), None, "").await
     }
 
-    /// Asks it over HTTP; it must answer.
+    /// Sends an HTTP GET. Panics without a response.
     pub async fn get(&self, path: &str) -> Answer {
         self.try_get(path).await.unwrap_or_else(|| panic!("rhio {} does not answer to {path}", self.name))
     }
 
-    /// Sends any HTTP request, with a bearer token if there is one; it must answer.
+    /// Sends any HTTP request, with a bearer token if there is one. Panics without a response.
     pub async fn request(&self, method: &str, path: &str, token: Option<&str>, body: &str) -> Answer {
         let answer = http::send(method, &format!("{}{path}", self.http_url()), token, body).await;
         answer.unwrap_or_else(|| panic!("rhio {} does not answer {method} {path}", self.name))
@@ -274,7 +274,7 @@ impl Rhio {
         output.expect("no panic").unwrap_or_else(|e| panic!("cannot run {}: {e}", self.binary.display()))
     }
 
-    /// The same for a command that must succeed. Returns its standard output.
+    /// Like `cli`, for a command that must succeed. Returns its standard output.
     pub async fn cli_ok(&self, arguments: &[&str]) -> String {
         let output = self.cli(arguments).await;
         assert!(output.status.success(), "rhio {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -301,7 +301,7 @@ impl Rhio {
         self.folder.path().join("private-key.txt")
     }
 
-    /// Its log file, which goes on over restarts.
+    /// Its log file, which is appended to across restarts.
     pub fn log_path(&self) -> &Path {
         &self.log.path
     }
@@ -311,17 +311,17 @@ impl Rhio {
         self.process.as_ref().expect("a running rhio").id()
     }
 
-    /// The most memory that it has used since its start, in bytes.
+    /// Peak RSS since its start, in bytes.
     pub fn rss_peak_bytes(&self) -> u64 {
         memory(self.process_id(), "VmHWM")
     }
 
-    /// The memory that it uses now, in bytes.
+    /// Current RSS in bytes.
     pub fn rss_bytes(&self) -> u64 {
         memory(self.process_id(), "VmRSS")
     }
 
-    /// Processor time that it has used since its start.
+    /// CPU time that it has used since its start.
     pub fn cpu_time(&self) -> Duration {
         cpu_time(self.process_id())
     }
@@ -399,13 +399,13 @@ impl Rhio {
         self.allow_event(LogEvent::containing(text));
     }
 
-    /// The lines that nobody allowed.
+    /// The warnings, errors and panics that were not allowed.
     pub fn loud_lines(&self) -> Vec<LogLine> {
         let allowed = |line: &LogLine| self.allowed.iter().any(|event| event.matches(line));
         self.logs().into_iter().filter(|line| line.is_loud() && !allowed(line)).collect()
     }
 
-    /// Ends it in order, and fails the test unless it returned 0 within 10 s and its log is quiet.
+    /// Stops it gracefully. Fails the test unless it exits with 0 within 10 s and logged nothing unexpected.
     pub async fn finish(mut self) {
         if self.is_running() {
             let ended = self.terminate().await;
@@ -413,7 +413,7 @@ impl Rhio {
             let allowed = Duration::from_secs(10);
             assert!(ended.took <= allowed, "rhio {} took {:?} to end", self.name, ended.took);
         }
-        // Dropping it looks at the log.
+        // `Drop` checks the log.
     }
 
     fn assert_quiet(&self) {

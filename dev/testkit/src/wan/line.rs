@@ -1,27 +1,27 @@
-//! One direction of a way between two sites, and what becomes of a packet on it.
+//! One direction of an emulated link: delay, loss, rate and queue.
 
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 
-/// What a way is like in one direction. The default is a perfect one.
+/// The properties of a link in one direction. The default is a perfect link.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Line {
-    /// How long a packet is under way.
+    /// One-way delay.
     pub delay: Duration,
-    /// How much longer that may be by chance. Packets keep their order.
+    /// Maximum random extra delay. Packets keep their order.
     pub jitter: Duration,
     /// Share of the packets that are lost, from 0 to 1.
     pub loss: f64,
-    /// How many are lost one after the other, on average; 1 when each is lost by itself.
+    /// Mean length of a loss burst; 1 for independent losses.
     pub burst: f64,
-    /// Share of the packets that come later than those behind them.
+    /// Share of the packets that are reordered.
     pub late: f64,
-    /// Bits per second at its narrowest place; `None` takes whatever comes.
+    /// Bottleneck rate in bits per second; `None` is unlimited.
     pub rate: Option<u64>,
-    /// What may wait at that place, as the time that it takes to get through. More is dropped.
+    /// Bottleneck queue, as the time to drain it. Excess packets are dropped.
     pub queue: Duration,
-    /// Bytes of the largest packet. A larger one vanishes, and nobody is told.
+    /// Path MTU in bytes. Larger packets are dropped silently.
     pub largest: usize,
     /// Nothing gets through.
     pub is_cut: bool,
@@ -44,19 +44,19 @@ impl Default for Line {
 }
 
 impl Line {
-    /// A way of so many milliseconds and bits per second.
+    /// A link with this delay in milliseconds and this rate in bits per second.
     pub fn new(delay_ms: u64, rate: u64) -> Self {
         Self { delay: Duration::from_millis(delay_ms), rate: Some(rate), ..Self::default() }
     }
 
-    /// The same, losing a share of the packets.
+    /// Sets the loss rate.
     #[must_use]
     pub fn losing(self, loss: f64) -> Self {
         Self { loss, ..self }
     }
 }
 
-/// What went over a way in one direction.
+/// Traffic counters of a link in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Carried {
     /// Packets that got through.
@@ -65,25 +65,25 @@ pub struct Carried {
     pub bytes: u64,
     /// Of these, the bytes of UDP packets.
     pub udp_bytes: u64,
-    /// Packets lost by chance, because the way was cut, or because they were too large.
+    /// Packets lost randomly, to a cut, or to the MTU.
     pub lost: u64,
     /// Packets that found the queue full.
     pub dropped: u64,
 }
 
-/// Where a way stands.
+/// The state of a link.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// When the narrow place has sent what waits there.
+    /// When the bottleneck queue will be empty.
     free_at: Option<Instant>,
-    /// When the last packet arrives that keeps the order.
+    /// When the last in-order packet arrives.
     last: Option<Instant>,
     is_losing: bool,
     pub(super) carried: Carried,
 }
 
 impl Progress {
-    /// When a packet that comes now arrives; `None` when it does not.
+    /// The arrival time of a packet sent now; `None` if it is lost.
     pub(super) fn pass(&mut self, line: &Line, bytes: usize, now: Instant, random: &mut Rng) -> Option<Instant> {
         if line.is_cut || bytes > line.largest {
             self.carried.lost += 1;
@@ -99,7 +99,7 @@ impl Progress {
             sent = begins + Duration::from_secs_f64(bytes as f64 * 8.0 / rate as f64);
             self.free_at = Some(sent);
         }
-        // It has taken its time at the narrow place all the same.
+        // A lost packet still uses its time at the bottleneck.
         if self.loses(line, random) {
             self.carried.lost += 1;
             return None;
@@ -115,7 +115,7 @@ impl Progress {
         Some(due)
     }
 
-    /// Two states, each left with a fixed chance: so bursts have the wanted length and losses the wanted share.
+    /// A two-state Markov model, which yields the configured burst length and loss rate.
     fn loses(&mut self, line: &Line, random: &mut Rng) -> bool {
         if line.loss <= 0.0 {
             self.is_losing = false;
@@ -133,7 +133,7 @@ impl Progress {
 mod tests {
     use super::*;
 
-    /// Sends packets of 1,250 bytes, one each millisecond, which is 10 Mbit/s. Returns how long each was under way.
+    /// Sends packets of 1,250 bytes, one each millisecond, which is 10 Mbit/s. Returns each packet's delay.
     fn send(line: &Line, count: u32) -> (Progress, Vec<Option<Duration>>) {
         let (mut progress, mut random, start) = (Progress::default(), Rng::with_seed(7), Instant::now());
         let took = (0..count).map(|n| {
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_wait_where_it_is_narrow_and_are_dropped_when_too_many_do() {
+    fn packets_queue_at_the_bottleneck_and_overflow() {
         let (_, took) = send(&Line::new(20, 10_000_000), 100);
         assert!(took.iter().all(|took| took.is_some_and(|took| took.as_millis() == 21)), "{took:?}");
         let (progress, took) = send(&Line::new(20, 5_000_000), 1000);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_have_the_share_and_the_length_that_were_asked_for() {
+    fn losses_match_the_configured_rate_and_burst() {
         for (loss, burst) in [(0.01, 1.0), (0.02, 5.0), (0.2, 10.0)] {
             let line = Line { loss, burst, ..Line::default() };
             let (progress, took) = send(&line, 200_000);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_large_gets_through_a_black_hole_and_nothing_at_all_a_cut() {
+    fn the_mtu_drops_large_packets_and_a_cut_drops_all() {
         let (progress, _) = send(&Line { largest: 1249, ..Line::default() }, 10);
         assert_eq!(progress.carried, Carried { lost: 10, ..Carried::default() });
         let (progress, _) = send(&Line { is_cut: true, ..Line::default() }, 10);

@@ -1,8 +1,8 @@
-//! An internet of one's own: sites far apart, each a network namespace, with a router between them that loses, delays,
-//! translates and blocks as it is told, also while it runs.
+//! An emulated internet. Each site is a network namespace, and a router between them applies loss, delay, NAT and
+//! filtering, all adjustable at run time.
 //!
-//! Servers and rhios are started [at a site](crate::NatsOptions::at). Among themselves they use the sites' addresses. The
-//! test reaches them as always, at 127.0.0.1: what it says to a port there goes to the same port of the site.
+//! Servers and rhios are started [at a site](crate::NatsOptions::at), and use the sites' addresses among themselves.
+//! The test still reaches them at 127.0.0.1, where each port is forwarded to the same port at the site.
 
 mod line;
 mod nat;
@@ -21,7 +21,7 @@ pub use site::Site;
 
 use router::{Access, Network, Router};
 
-/// What is missing where it can't run.
+/// The error text for missing prerequisites.
 const NEEDS: &str = "the emulated internet needs network namespaces and /dev/net/tun: run as root, with unshare and ip";
 
 /// Sites and the router between them.
@@ -32,12 +32,12 @@ pub struct Wan {
 }
 
 impl Wan {
-    /// So many sites, at most 200, with perfect ways between them.
+    /// Creates up to 200 sites with perfect links between them.
     pub fn new(sites: usize) -> Self {
         Self::try_new(sites).unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub fn try_new(sites: usize) -> anyhow::Result<Self> {
         let places: anyhow::Result<Vec<_>> = (0..sites).map(site::Place::new).collect();
         let (places, devices): (Vec<_>, Vec<_>) = places.context(NEEDS)?.into_iter().unzip();
@@ -59,23 +59,23 @@ impl Wan {
         &self.sites[number]
     }
 
-    /// Makes every way like this, in both directions.
+    /// Sets every link, in both directions.
     pub fn set_all(&self, line: Line) {
         self.router.network().lines.iter_mut().for_each(|(now, _)| *now = line);
     }
 
-    /// Changes the way between two sites, in both directions.
+    /// Changes the link between two sites, in both directions.
     pub fn set(&self, one: usize, other: usize, line: Line) {
         self.set_one_way(one, other, line);
         self.set_one_way(other, one, line);
     }
 
-    /// Changes the way from one site to another.
+    /// Changes the link from one site to another.
     pub fn set_one_way(&self, from: usize, to: usize, line: Line) {
         self.router.network().line(from, to).0 = line;
     }
 
-    /// Cuts the way between two sites, or mends it, and leaves what else it is like.
+    /// Cuts or restores the link between two sites, and keeps its other properties.
     pub fn cut(&self, one: usize, other: usize, is_cut: bool) {
         let mut network = self.router.network();
         for (from, to) in [(one, other), (other, one)] {
@@ -83,7 +83,7 @@ impl Wan {
         }
     }
 
-    /// What went from one site to another so far.
+    /// The traffic from one site to another so far.
     pub fn carried(&self, from: usize, to: usize) -> Carried {
         self.router.network().line(from, to).1.carried
     }

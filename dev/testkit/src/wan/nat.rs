@@ -1,29 +1,29 @@
-//! A router of the kind that homes and offices have: many addresses inside, one outside.
+//! Network address translation.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::packet::{self, Addressed};
 
-/// How a router translates.
+/// The NAT's mapping behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nat {
-    /// What is sent from one port inside has one port outside, whoever it goes to. Only those who were sent something may
-    /// answer. Two nodes behind such routers can reach each other when both send first.
+    /// Endpoint-independent mapping that admits only replies from contacted peers. Hole punching works between two such
+    /// NATs.
     Steady,
-    /// Another port outside for everybody: two nodes behind such routers can't reach each other directly.
+    /// A separate external port per destination. Two nodes behind such NATs cannot connect directly.
     Symmetric,
 }
 
-/// Where a packet came from inside; and for [`Nat::Symmetric`] where it goes to.
+/// A packet's internal source and, for [`Nat::Symmetric`], its destination.
 type Inside = (u8, SocketAddrV4, Option<SocketAddrV4>);
 
-/// The table of one router.
+/// The mapping table of one NAT.
 #[derive(Debug)]
 pub(super) struct Translation {
     kind: Nat,
     ports: HashMap<Inside, u16>,
-    /// Who is inside behind a port, and who was sent something from there.
+    /// By external port: the internal address, and the peers that it has contacted.
     insides: HashMap<(u8, u16), (SocketAddrV4, HashSet<SocketAddrV4>)>,
     next: u16,
 }
@@ -33,13 +33,13 @@ impl Translation {
         Self { kind, ports: HashMap::new(), insides: HashMap::new(), next: 40_000 }
     }
 
-    /// Forgets everybody, as after a restart. Who sends again gets another port.
+    /// Drops all mappings, as after a restart. New ones get other ports.
     pub(super) fn forget(&mut self) {
         self.ports.clear();
         self.insides.clear();
     }
 
-    /// A packet on its way out gets a source that can be answered.
+    /// Rewrites the source of an outbound packet.
     pub(super) fn out(&mut self, bytes: &mut [u8], addressed: &Addressed, outside: Ipv4Addr) {
         let Addressed { protocol, from, to } = *addressed;
         let key = (protocol, from, (self.kind == Nat::Symmetric).then_some(to));
@@ -51,7 +51,7 @@ impl Translation {
         packet::set_from(bytes, SocketAddrV4::new(outside, port));
     }
 
-    /// A packet that arrives is sent on to whoever it answers. `false` when it answers nobody.
+    /// Rewrites the destination of an inbound packet. `false` if no mapping admits it.
     pub(super) fn back(&self, bytes: &mut [u8], addressed: &Addressed) -> bool {
         match self.insides.get(&(addressed.protocol, addressed.to.port())) {
             Some((inside, asked)) if asked.contains(&addressed.from) => {

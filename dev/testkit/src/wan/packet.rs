@@ -1,11 +1,11 @@
-//! What a router looks at, and changes, in a packet.
+//! Parsing and rewriting of IP packet addresses.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 pub(super) const TCP: u8 = 6;
 pub(super) const UDP: u8 = 17;
 
-/// From where to where a packet goes.
+/// A packet's source and destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Addressed {
     pub(super) protocol: u8,
@@ -13,7 +13,7 @@ pub(super) struct Addressed {
     pub(super) to: SocketAddrV4,
 }
 
-/// Reads the addresses of a packet; ports are 0 where there are none. `None` for what is no whole IPv4 packet.
+/// Reads the addresses of a packet; ports are 0 where there are none. `None` unless it is a complete IPv4 packet.
 pub(super) fn read(packet: &[u8]) -> Option<Addressed> {
     let ports = ports_at(packet)?;
     let address = |at: usize| <[u8; 4]>::try_from(packet.get(at..at + 4)?).ok().map(Ipv4Addr::from);
@@ -26,23 +26,23 @@ pub(super) fn read(packet: &[u8]) -> Option<Addressed> {
     })
 }
 
-/// Reads the protocol of an IPv6 packet, and where it goes. `None` for what is no whole one.
+/// Reads the protocol and destination of an IPv6 packet. `None` unless it is complete.
 pub(super) fn read_v6(packet: &[u8]) -> Option<(u8, Ipv6Addr)> {
     let header = packet.first_chunk::<40>().filter(|header| header[0] >> 4 == 6)?;
     Some((header[6], Ipv6Addr::from(<[u8; 16]>::try_from(&header[24..]).ok()?)))
 }
 
-/// Writes another source into a packet that was read.
+/// Rewrites the source of a parsed packet.
 pub(super) fn set_from(packet: &mut [u8], from: SocketAddrV4) {
     replace(packet, 12, 0, from);
 }
 
-/// Writes another destination into a packet that was read.
+/// Rewrites the destination of a parsed packet.
 pub(super) fn set_to(packet: &mut [u8], to: SocketAddrV4) {
     replace(packet, 16, 2, to);
 }
 
-/// Where the ports are, when the protocol has some. The outer `None`: this is no IPv4.
+/// The offset of the ports, if the protocol has any. The outer `None` means that it is not IPv4.
 fn ports_at(packet: &[u8]) -> Option<Option<usize>> {
     let first = *packet.first()?;
     let header = usize::from(first & 0xf) * 4;
@@ -57,7 +57,7 @@ fn word(packet: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([packet[at], packet[at + 1]])
 }
 
-/// Changes an address and a port, and the checksums by what that changes.
+/// Replaces an address and a port, and updates the checksums.
 fn replace(packet: &mut [u8], address_at: usize, port_offset: usize, new: SocketAddrV4) {
     let ports = ports_at(packet).flatten();
     let [a, b, c, d] = new.ip().octets();
@@ -72,7 +72,7 @@ fn replace(packet: &mut [u8], address_at: usize, port_offset: usize, new: Socket
     let Some(ports) = ports else { return };
     match packet[9] {
         TCP if packet.len() >= ports + 18 => adjust(packet, ports + 16, &of_all),
-        // In UDP, 0 says that there is none.
+        // A UDP checksum of 0 means none.
         UDP if word(packet, ports + 6) != 0 => {
             adjust(packet, ports + 6, &of_all);
             if word(packet, ports + 6) == 0 {
@@ -83,7 +83,7 @@ fn replace(packet: &mut [u8], address_at: usize, port_offset: usize, new: Socket
     }
 }
 
-/// The checksum's complement grows by what is new and shrinks by what was there.
+/// Updates a one's complement checksum incrementally.
 fn adjust(packet: &mut [u8], at: usize, changes: &[(u16, u16)]) {
     let mut sum = u32::from(!word(packet, at));
     for (old, new) in changes {
@@ -107,14 +107,14 @@ mod tests {
         sum as u16
     }
 
-    /// Whether both checksums of a UDP packet are right: all of what they cover adds up to ones.
+    /// Whether the IP and UDP checksums are valid.
     fn is_whole(packet: &[u8]) -> bool {
         let length = u16::try_from(packet.len() - 20).expect("short").to_be_bytes();
         sum(&[&packet[..20]]) == 0xffff && sum(&[&packet[12..20], &[0, UDP], &length, &packet[20..]]) == 0xffff
     }
 
     #[test]
-    fn a_packet_whose_addresses_change_stays_whole() {
+    fn rewriting_addresses_keeps_checksums_valid() {
         let mut packet = vec![0x45, 0, 0, 32, 0, 1, 0x40, 0, 64, UDP, 0, 0, 10, 0, 0, 2, 198, 18, 0, 1];
         packet.extend([0x23, 0x8e, 0x23, 0x8f, 0, 12, 0, 0, 1, 2, 3, 4]);
         let header = !sum(&[&packet[..20]]);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_packet_is_not_read() {
+    fn invalid_packets_are_rejected() {
         for bytes in [&[][..], &[0x45; 19], &[0x65; 60], &[0x4f; 40]] {
             assert_eq!(read(bytes), None);
         }

@@ -1,4 +1,4 @@
-//! The program between the sites: takes packets from each one's device, and hands them on when they are due.
+//! The router between the sites: reads packets from each site's device, and delivers them when they are due.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,12 +18,12 @@ use super::packet::{self, UDP};
 
 /// Packets taken from one device before others have their turn.
 const TURN: usize = 64;
-/// How long it sleeps at most, and so how long it lives on when it is told to end.
+/// The longest sleep, which also bounds the shutdown delay.
 const NAP: Duration = Duration::from_millis(20);
-/// The largest packet that a device hands out.
+/// The largest packet that a device returns.
 const LARGEST: usize = 2048;
 
-/// What can be changed while it runs.
+/// The state that can change at run time.
 #[derive(Debug)]
 pub(super) struct Network {
     pub(super) sites: Vec<Access>,
@@ -34,11 +34,11 @@ pub(super) struct Network {
 /// How a site is connected.
 #[derive(Debug)]
 pub(super) struct Access {
-    /// Where others reach it.
+    /// The public address.
     pub(super) address: Ipv4Addr,
-    /// The same for IPv6, which nobody translates.
+    /// The IPv6 address, which is never translated.
     pub(super) address_v6: Ipv6Addr,
-    /// The first three numbers of a further 256 addresses of its.
+    /// The prefix of an additional /24 block.
     pub(super) block: Option<[u8; 3]>,
     /// Whether UDP gets in and out.
     pub(super) has_udp: bool,
@@ -57,7 +57,7 @@ impl Network {
         &mut self.lines[from * sites + to]
     }
 
-    /// Where a packet from a site goes, and when it is there.
+    /// The destination site and arrival time of a packet.
     fn pass(&mut self, from: usize, bytes: &mut [u8], now: Instant, random: &mut Rng) -> Option<(Instant, usize)> {
         let (protocol, to) = match packet::read_v6(bytes) {
             Some((protocol, target)) => {
@@ -78,7 +78,7 @@ impl Network {
         protocol != UDP || (self.sites[from].has_udp && self.sites[to].has_udp)
     }
 
-    /// The protocol of an IPv4 packet, and where it goes; what the site's own router does with it is done.
+    /// Applies the site's NAT to an outbound IPv4 packet, and returns its protocol and destination.
     fn send_out(&mut self, from: usize, bytes: &mut [u8]) -> Option<(u8, usize)> {
         let addressed = packet::read(bytes)?;
         let to = self.sites.iter().position(|site| site.has(*addressed.to.ip()))?;
@@ -88,7 +88,7 @@ impl Network {
         let (outside, is_own) = (self.sites[from].address, self.sites[from].has(*addressed.from.ip()));
         match &mut self.sites[from].nat {
             Some(nat) => nat.out(bytes, &addressed, outside),
-            // It has moved, and this was sent before.
+            // The packet was sent before the site changed its address.
             None if !is_own => return None,
             None => {}
         }
@@ -116,11 +116,11 @@ pub(super) struct Router {
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-/// A packet under way: due, counted so that equal times keep their order, for whom, and its bytes.
+/// A packet in flight: due time, a counter that orders equal times, destination site, and bytes.
 type UnderWay = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
 impl Router {
-    /// Begins to carry packets between these devices, one of each site.
+    /// Starts routing between these devices, one per site.
     pub(super) fn start(network: Network, devices: Vec<SyncDevice>) -> std::io::Result<Self> {
         let (network, ends) = (Arc::new(Mutex::new(network)), Arc::new(AtomicBool::new(false)));
         let work = Work { network: Arc::clone(&network), devices, under_way: BinaryHeap::new(), free: Vec::new() };
@@ -164,7 +164,7 @@ impl Work {
         }
     }
 
-    /// Takes what the sites send. Returns whether there was anything.
+    /// Reads packets from the sites. Returns whether there were any.
     fn take(&mut self, random: &mut Rng, count: &mut u64) -> bool {
         let mut network = self.network.lock();
         let mut taken = false;

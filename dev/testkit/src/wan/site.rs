@@ -1,4 +1,4 @@
-//! One place on the emulated internet.
+//! One site of the emulated internet.
 
 use std::collections::HashSet;
 use std::io;
@@ -17,9 +17,9 @@ use super::nat::{Nat, Translation};
 use super::router::Router;
 use super::space::Space;
 
-/// Packets that may wait for the router. It is to lose none but those that it is told to.
+/// The device's queue length, large enough that the only losses are the configured ones.
 const WAITING: u32 = 20_000;
-/// The one address behind a router that translates.
+/// The single address behind a NAT.
 const INSIDE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 
 /// A namespace with an interface and an address.
@@ -27,12 +27,12 @@ const INSIDE: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 2);
 pub(super) struct Place {
     space: Space,
     number: u8,
-    /// Counts addresses: 198.18.0.0/15 is for measurements.
+    /// Counts address changes. 198.18.0.0/15 is reserved for benchmarks.
     moves: Mutex<u8>,
 }
 
 impl Place {
-    /// A new place, and the other end of its interface.
+    /// Creates the namespace, and returns it with the router's end of its interface.
     pub(super) fn new(number: usize) -> anyhow::Result<(Self, SyncDevice)> {
         let number = u8::try_from(number + 1).context("too many sites")?;
         let place = Self { space: Space::new()?, number, moves: Mutex::new(0) };
@@ -52,7 +52,7 @@ impl Place {
         Ipv4Addr::new(198, 18, *self.moves.lock(), self.number)
     }
 
-    /// 2001:2::/48 is for measurements, too.
+    /// 2001:2::/48 is reserved for benchmarks too.
     pub(super) fn address_v6(&self) -> Ipv6Addr {
         Ipv6Addr::new(0x2001, 2, 0, 0, 0, 0, 0, self.number.into())
     }
@@ -65,7 +65,7 @@ impl Place {
     }
 }
 
-/// One place on the emulated internet. Cheap to clone.
+/// One site of the emulated internet. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Site {
     place: Arc<Place>,
@@ -99,7 +99,7 @@ impl Site {
         address
     }
 
-    /// It gets another address, as a laptop does that leaves the house; behind a router that translates, the router does.
+    /// Changes its address, like a roaming laptop. Behind a NAT, the NAT's address changes.
     pub fn move_away(&self) {
         *self.place.moves.lock() += 1;
         let address = self.address();
@@ -124,14 +124,14 @@ impl Site {
         first
     }
 
-    /// Puts it behind a router that translates, or takes that away.
+    /// Adds or removes a NAT.
     pub fn set_nat(&self, nat: Option<Nat>) {
         self.router.network().sites[self.index()].nat = nat.map(Translation::new);
         let address = if nat.is_some() { INSIDE } else { self.address() };
         self.place.settle(address).unwrap_or_else(|e| panic!("{e:#}"));
     }
 
-    /// The router that translates forgets whom it has sent for: everybody gets another port outside.
+    /// Drops the NAT's mappings, so that every flow gets a new external port.
     pub fn rebind(&self) {
         if let Some(nat) = &mut self.router.network().sites[self.index()].nat {
             nat.forget();
@@ -143,16 +143,16 @@ impl Site {
         self.router.network().sites[self.index()].has_udp = has_udp;
     }
 
-    /// The largest packet that its interface takes: the system knows it, other than with [`Line::largest`](super::Line).
+    /// Sets the interface's MTU. Unlike [`Line::largest`](super::Line), the kernel knows this limit.
     pub fn set_mtu(&self, bytes: u16) {
         self.place.space.ip(&format!("link set wan0 mtu {bytes}")).unwrap_or_else(|e| panic!("{e:#}"));
     }
 
-    /// From now on this port leads, for whoever is there or reaches the site, to `127.0.0.1:<port>` outside. Needs a runtime.
+    /// Forwards this port of the site to `127.0.0.1:<port>` on the host. Needs a runtime.
     pub fn open_window(&self, port: u16) -> io::Result<()> {
         let listener = self.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))?;
         listener.set_nonblocking(true)?;
-        // A socket stays where it was opened: this one there, the other one here.
+        // A socket stays in the namespace that opened it: the listener in the site's, the upstream in the host's.
         tokio::spawn(carry(listener, port));
         Ok(())
     }
@@ -162,12 +162,12 @@ impl Site {
         self.place.space.inside(|| command.spawn())?
     }
 
-    /// Does something there: sockets that it opens are the site's.
+    /// Runs a closure in the site's namespace, so that its sockets belong to the site.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.place.space.inside(work).unwrap_or_else(|e| panic!("cannot enter a namespace: {e}"))
     }
 
-    /// From now on `127.0.0.1:<port>` outside leads to the same address there.
+    /// Forwards `127.0.0.1:<port>` on the host to the same address at the site.
     pub(crate) fn open_door(&self, port: u16) -> anyhow::Result<()> {
         self.doors.open(&self.place, port).with_context(|| format!("no way to port {port} of a site"))
     }
@@ -177,7 +177,7 @@ impl Site {
 #[derive(Debug, Default)]
 struct Doors(Mutex<Option<Porter>>);
 
-/// A thread that lives in the namespace, with what it carries. It ends when this is dropped.
+/// A forwarding thread in the namespace. It stops on drop.
 #[derive(Debug)]
 struct Porter {
     runtime: Handle,
@@ -216,13 +216,13 @@ impl Porter {
     }
 }
 
-/// Hands on what comes to a listener, to the same port where the thread is that runs this.
+/// Forwards a listener's connections to the same port in the current thread's namespace.
 async fn carry(listener: TcpListener, port: u16) {
     let Ok(listener) = tokio::net::TcpListener::from_std(listener) else { return };
     loop {
         let Ok((mut outside, _)) = listener.accept().await else { continue };
         tokio::spawn(async move {
-            // Nobody is there yet, or any more: the caller sees its connection closed.
+            // Nothing is listening, so the caller's connection is closed.
             let Ok(mut inside) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else { return };
             let _ = (outside.set_nodelay(true), inside.set_nodelay(true));
             let _ = tokio::io::copy_bidirectional_with_sizes(&mut outside, &mut inside, 1 << 16, 1 << 16).await;

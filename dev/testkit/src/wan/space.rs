@@ -1,4 +1,4 @@
-//! A network namespace: a machine's worth of interfaces, addresses and ports of its own.
+//! A network namespace.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -8,7 +8,7 @@ use anyhow::{Context as _, ensure};
 use rustix::fd::AsFd;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// A namespace that lasts as long as this, or a process in it.
+/// A namespace that lives as long as this handle or any process in it.
 #[derive(Debug)]
 pub(super) struct Space(File);
 
@@ -33,13 +33,13 @@ impl Space {
         Ok(Self(opened.context("cannot open the namespace")?))
     }
 
-    /// Moves the calling thread there, for good.
+    /// Moves the calling thread into the namespace permanently.
     pub(super) fn enter(&self) -> std::io::Result<()> {
         move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))?;
         Ok(())
     }
 
-    /// Does something there. Sockets that it opens and processes that it starts stay there.
+    /// Runs a closure in the namespace. Its sockets and child processes stay there.
     pub(super) fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
         let there = || self.enter().map(|()| work());
         std::thread::scope(|scope| match scope.spawn(there).join() {
@@ -48,7 +48,7 @@ impl Space {
         })
     }
 
-    /// Runs `ip` there, with words separated by spaces.
+    /// Runs `ip` in the namespace, with space-separated arguments.
     pub(super) fn ip(&self, arguments: &str) -> anyhow::Result<()> {
         let run = || Command::new("ip").args(arguments.split(' ')).output();
         let done = self.inside(run)?.context("cannot run ip, of iproute2")?;

@@ -16,7 +16,7 @@ fn address(site: &Site, socket: &UdpSocket) -> SocketAddr {
     (site.address(), socket.local_addr().expect("an address").port()).into()
 }
 
-/// What arrives, and from where; `None` when nothing does in a short while.
+/// The next datagram and its source; `None` after a short timeout.
 fn hear(socket: &UdpSocket) -> Option<(Vec<u8>, SocketAddr)> {
     socket.set_read_timeout(Some(Duration::from_millis(100))).expect("a deadline");
     let mut buffer = [0; 2000];
@@ -26,7 +26,7 @@ fn hear(socket: &UdpSocket) -> Option<(Vec<u8>, SocketAddr)> {
 
 #[test]
 #[ignore = "needs root: make test-all"]
-fn packets_take_their_time_and_udp_can_be_blocked() {
+fn packets_are_delayed_and_udp_can_be_blocked() {
     let wan = Wan::new(2);
     wan.set_all(Line::new(30, 100_000_000));
     let (a, b) = (socket(wan.site(0)), socket(wan.site(1)));
@@ -50,7 +50,7 @@ fn packets_take_their_time_and_udp_can_be_blocked() {
 
 #[test]
 #[ignore = "needs root: make test-all"]
-fn who_is_behind_a_router_that_translates_is_reached_by_those_it_has_asked() {
+fn a_nat_admits_only_replies() {
     let wan = Wan::new(3);
     wan.site(0).set_nat(Some(Nat::Steady));
     let [inside, one, other] = [0, 1, 2].map(|n| socket(wan.site(n)));
@@ -75,7 +75,7 @@ fn who_is_behind_a_router_that_translates_is_reached_by_those_it_has_asked() {
     assert_ne!(seen[0], seen[1]);
 }
 
-/// Bits a second that one TCP connection moves within a time.
+/// The throughput of one TCP connection, in bits per second.
 fn speed(wan: &Wan, lasting: Duration) -> f64 {
     let listener = wan.site(1).inside(|| TcpListener::bind("0.0.0.0:0")).expect("a port");
     let target = SocketAddr::from((wan.site(1).address(), listener.local_addr().expect("an address").port()));

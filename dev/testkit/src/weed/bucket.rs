@@ -1,4 +1,4 @@
-//! What tests do with a bucket, over the wire and without rhio's own code.
+//! A minimal S3 client for tests that shares no code with rhio.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,8 +18,8 @@ const PART: usize = 16 << 20;
 /// Header names in lower case, and values.
 pub type Headers = BTreeMap<String, String>;
 
-/// One bucket of a [`WeedServer`](super::WeedServer) or an [`ObjectServer`](crate::ObjectServer). Everything panics that
-/// does not work.
+/// One bucket of a [`WeedServer`](super::WeedServer) or an [`ObjectServer`](crate::ObjectServer). Methods panic on
+/// failure.
 #[derive(Debug, Clone)]
 pub struct Bucket {
     endpoint: String,
@@ -28,7 +28,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// One on any server that takes our servers' credentials. `endpoint` is `http://host:port`.
+    /// A bucket on any server that accepts the test credentials. `endpoint` is `http://host:port`.
     pub fn new(endpoint: &str, name: &str) -> Self {
         Self { endpoint: endpoint.into(), name: name.into(), client: CLIENT.clone() }
     }
@@ -38,12 +38,12 @@ impl Bucket {
         &self.name
     }
 
-    /// Creates it. No failure when it is there.
+    /// Creates the bucket unless it exists.
     pub async fn create(&self) {
         self.create_with(&[]).await;
     }
 
-    /// Creates it so that objects can be kept from being changed, which can't be had later.
+    /// Creates the bucket with object lock, which cannot be enabled later.
     pub async fn create_locked(&self) {
         self.create_with(&[("x-amz-bucket-object-lock-enabled", "true")]).await;
     }
@@ -60,25 +60,25 @@ impl Bucket {
         );
     }
 
-    /// Has it keep the versions of its objects.
+    /// Enables versioning.
     pub async fn keep_versions(&self) {
         let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         self.set(None, "versioning", enabled).await;
     }
 
-    /// Says what the bucket, or one of its objects, is to be like: with a document of S3's, such as a `policy`.
+    /// Puts a subresource of the bucket or of an object, such as `policy`.
     pub async fn set(&self, key: Option<&str>, what: &str, document: &str) {
         let sum = data_encoding::BASE64.encode(&md5::Md5::digest(document));
         let request = self.request(Method::PUT, key, &[(what, "")], &[("content-md5", &sum)]);
         self.done(request.body(document.to_owned()), what).await;
     }
 
-    /// Takes back what was [set](Self::set) of the bucket.
+    /// Deletes a bucket subresource that was [set](Self::set).
     pub async fn unset(&self, what: &str) {
         self.done(self.request(Method::DELETE, None, &[(what, "")], &[]), what).await;
     }
 
-    /// Deletes it with all that is in it.
+    /// Deletes the bucket and its objects.
     pub async fn remove(&self) {
         for key in self.keys().await {
             self.delete(&key).await;
@@ -113,7 +113,7 @@ impl Bucket {
         Some((headers, size))
     }
 
-    /// Gives an object these tags instead of those that it has.
+    /// Replaces an object's tags.
     pub async fn tag(&self, key: &str, tags: &[(&str, &str)]) {
         let tags = tags.iter().map(|(name, value)| format!("<Tag><Key>{name}</Key><Value>{value}</Value></Tag>"));
         let document = format!("<Tagging><TagSet>{}</TagSet></Tagging>", tags.collect::<String>());
@@ -129,7 +129,7 @@ impl Bucket {
         tags
     }
 
-    /// Deletes the newest version of an object, or what says that it is deleted: what was there before is there again.
+    /// Deletes an object's newest version or delete marker, which restores the previous version.
     pub async fn take_back(&self, key: &str) {
         let query = [("prefix", key), ("versions", "")];
         let text = self.done(self.request(Method::GET, None, &query, &[]), "versions").await;
@@ -138,13 +138,13 @@ impl Bucket {
         self.done(self.request(Method::DELETE, Some(key), &[("versionId", &newest)], &[]), key).await;
     }
 
-    /// Copies an object with all that belongs to it.
+    /// Copies an object on the server, with CopyObject.
     pub async fn copy(&self, from: &str, to: &str) {
         let from = format!("/{}/{}", self.name, encoded(from));
         self.done(self.request(Method::PUT, Some(to), &[], &[("x-amz-copy-source", &from)]), to).await;
     }
 
-    /// Deletes an object. No failure when there is none.
+    /// Deletes an object if it exists.
     pub async fn delete(&self, key: &str) {
         self.done(self.request(Method::DELETE, Some(key), &[], &[]), key).await;
     }
@@ -169,7 +169,7 @@ impl Bucket {
         }
     }
 
-    /// All uploads in parts that are neither completed nor aborted: key and id.
+    /// The key and id of each incomplete multipart upload.
     pub async fn uploads(&self) -> Vec<(String, String)> {
         let mut uploads = Vec::new();
         let mut from = None::<(String, String)>;
@@ -188,7 +188,7 @@ impl Bucket {
         }
     }
 
-    /// How many parts of an object are stored that are not made into an object yet, up to 1000 of each upload.
+    /// The number of parts in a key's incomplete uploads, up to 1000 per upload.
     pub async fn parts(&self, key: &str) -> usize {
         let mut count = 0;
         for (_, id) in self.uploads().await.into_iter().filter(|(of, _)| of == key) {
@@ -206,7 +206,7 @@ impl Bucket {
         self.put_file_with(key, path, &[]).await;
     }
 
-    /// The same with these headers, such as metadata.
+    /// Like `put_file`, with headers such as metadata.
     pub async fn put_file_with(&self, key: &str, path: &Path, headers: &[(&str, &str)]) {
         let mut file =
             tokio::fs::File::open(path).await.unwrap_or_else(|e| panic!("cannot open {}: {e}", path.display()));
@@ -235,7 +235,7 @@ impl Bucket {
         assert!(!text.contains("<Error>"), "cannot complete {key}: {text}");
     }
 
-    /// Writes a part of an upload, from 1 on. Its version, in quotes.
+    /// Uploads a part, numbered from 1. Returns its quoted ETag.
     pub async fn put_part(&self, key: &str, upload: &str, number: u32, content: impl Into<Bytes>) -> String {
         let number = number.to_string();
         let query = [("partNumber", number.as_str()), ("uploadId", upload)];
@@ -297,26 +297,26 @@ impl Bucket {
     }
 }
 
-/// Asks the server at this address for its buckets.
+/// Sends ListBuckets to this endpoint.
 pub(crate) async fn list_buckets(endpoint: &str) -> Result<(), String> {
     let url = signed(endpoint, "", &Method::GET, &[], &[]);
     get_text(url.as_str()).await.map(drop)
 }
 
-/// A GET whose answer comes soon or not.
+/// A GET with a short timeout.
 pub(super) async fn get_text(url: &str) -> Result<String, String> {
     let request = CLIENT.get(url).timeout(Duration::from_secs(2));
     let answer = request.send().await.and_then(Response::error_for_status).map_err(|e| format!("{e:?}"))?;
     answer.text().await.map_err(|e| format!("{e:?}"))
 }
 
-/// The one that everybody here uses: to make one takes longer than a request.
+/// Shared, because creating a client takes longer than a request.
 static CLIENT: LazyLock<Client> = LazyLock::new(new_client);
 
 fn new_client() -> Client {
     // A connection belongs to the runtime of the test that made it, so none is kept for the next test.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    // Without TLS no certificates are needed, and to read all that the system has takes longer than most requests.
+    // Plain HTTP needs no root certificates, and loading them takes longer than most requests.
     let builder = Client::builder().no_proxy().pool_max_idle_per_host(0).tls_certs_only([]);
     builder.build().unwrap_or_else(|e| panic!("cannot make an HTTP client: {e}"))
 }
@@ -331,7 +331,7 @@ fn signed(endpoint: &str, path: &str, method: &Method, query: &[(&str, &str)], h
         _ => rusty_s3::Method::Delete,
     };
     let now = SystemTime::now().try_into().expect("a time that can be written");
-    // The signature wants them sorted.
+    // The signer expects sorted parameters.
     let query: BTreeMap<_, _> = query.iter().copied().collect();
     let headers: BTreeMap<_, _> = headers.iter().copied().collect();
     let pairs = query.iter().map(|(name, value)| (*name, *value));
@@ -339,7 +339,7 @@ fn signed(endpoint: &str, path: &str, method: &Method, query: &[(&str, &str)], h
     rusty_s3::signing::sign(&now, method, url, ACCESS_KEY, SECRET_KEY, None, REGION, 600, pairs, headers)
 }
 
-/// Everything but what is safe in a path.
+/// Percent-encodes a key for a path.
 fn encoded(key: &str) -> String {
     let mut out = String::new();
     for byte in key.bytes() {

@@ -1,4 +1,4 @@
-//! A real S3 server of one's own: SeaweedFS.
+//! A real S3 server for one test: SeaweedFS.
 
 mod bucket;
 mod xml;
@@ -21,16 +21,16 @@ use crate::process::{Ended, Process, find, memory, print_tail, tail};
 pub(crate) use bucket::list_buckets;
 pub use bucket::{Bucket, Headers};
 
-/// How long a server may take to answer, also with data to recover.
+/// Startup timeout, which allows for recovering data.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
-/// Another program may bind a leased port before we do. That many are tried.
+/// Another program may bind a leased port first, so up to this many are tried.
 const PORTS_TRIED: usize = 3;
-/// What it accepts; a constant, since it listens on 127.0.0.1 only. Garage requires this format of both keys.
+/// The access key. A constant, since it listens on 127.0.0.1 only. Garage requires this format of both keys.
 pub const ACCESS_KEY: &str = "GK7e577e577e577e577e577e57";
 /// The region that requests name: what rhio names where the configuration does not. SeaweedFS takes any.
 pub(crate) const REGION: &str = "eu-central-1";
-/// The other half.
+/// The secret key.
 pub const SECRET_KEY: &str = "7e577e577e577e577e577e577e577e577e577e577e577e577e577e577e577e57";
 
 /// The `weed` to use: what `RHIO_TEST_WEED` names, else one on PATH, else the one that `make servers` installs.
@@ -52,7 +52,7 @@ pub struct WeedServer {
     process: Option<Process>,
 }
 
-/// Each of its parts listens twice. Whatever is not given a port here takes a fixed one.
+/// Each component listens on two ports. Any that is not set here would use a fixed default.
 #[derive(Debug)]
 struct Ports {
     master: [PortLease; 2],
@@ -81,12 +81,12 @@ impl Ports {
 }
 
 impl WeedServer {
-    /// Starts a server and waits until it takes objects.
+    /// Starts a server and waits until it accepts writes.
     pub async fn start() -> Self {
         Self::try_start().await.unwrap_or_else(|e| panic!("{e:#}"))
     }
 
-    /// The same, for a caller that handles the failure.
+    /// Fallible variant: returns the error instead of panicking.
     pub async fn try_start() -> anyhow::Result<Self> {
         Self::try_start_with(None).await
     }
@@ -125,7 +125,7 @@ impl WeedServer {
         fs::write(&identities, text.to_string()).with_context(|| format!("cannot write {}", identities.display()))?;
         fs::create_dir_all(self.data_path()).context("cannot create the data folder")?;
 
-        // All parts in one process; `weed server` does the same but takes several times longer to start.
+        // All components in one process; `weed server` does the same but takes several times longer to start.
         let mut command = Command::new(&self.binary);
         command.current_dir(self.folder.path()).args(["-logtostderr", "mini", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
         for (part, [http, grpc]) in self.ports.all() {
@@ -139,7 +139,7 @@ impl WeedServer {
             format!("-filer.localSocket={}", path("filer.sock")),
         ]);
         command.args([
-            // A bucket that does not exist is to be missed, as by other servers.
+            // A missing bucket must be an error, as on other servers.
             "-s3.autoCreateBucket=false",
             "-master.telemetry=false",
             "-master.electionTimeout=100ms",
@@ -180,7 +180,7 @@ impl WeedServer {
         }
     }
 
-    /// Whether it takes signed requests and has a place for what they bring.
+    /// Whether it accepts signed requests and has a writable volume.
     async fn takes_objects(&self) -> Result<(), String> {
         let master = format!("http://127.0.0.1:{}/dir/status", self.ports.master[0].port());
         let places = bucket::get_text(&master).await?;
@@ -191,14 +191,14 @@ impl WeedServer {
         bucket::list_buckets(&self.endpoint()).await
     }
 
-    /// Ends it like a crash: SIGKILL.
+    /// Kills it with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// Ends it in order and waits.
+    /// Stops it gracefully and waits.
     pub async fn stop(&mut self) -> Option<Ended> {
         let mut process = self.process.take()?;
         let ended = process.terminate(STOPPED_WITHIN).await;
@@ -217,7 +217,7 @@ impl WeedServer {
         self.process.as_mut().expect("a running server").signal(Signal::STOP);
     }
 
-    /// Lets it go on after [`pause`](Self::pause).
+    /// Resumes it after [`pause`](Self::pause).
     pub fn resume(&mut self) {
         self.process.as_mut().expect("a running server").signal(Signal::CONT);
     }
@@ -227,7 +227,7 @@ impl WeedServer {
         self.process.as_mut().is_some_and(|process| process.ended().is_none())
     }
 
-    /// `http://127.0.0.1:<port>`: what `s3.endpoint` says. Buckets are folders of it (path style).
+    /// `http://127.0.0.1:<port>`: the value for `s3.endpoint`, with path-style addressing.
     pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports.s3[0].port())
     }
@@ -237,12 +237,12 @@ impl WeedServer {
         self.certificates.as_ref().map(|_| format!("https://127.0.0.1:{}", self.ports.https.port()))
     }
 
-    /// Half of the only credentials that it accepts.
+    /// The only access key that it accepts.
     pub fn access_key(&self) -> &str {
         ACCESS_KEY
     }
 
-    /// The other half.
+    /// The matching secret key.
     pub fn secret_key(&self) -> &str {
         SECRET_KEY
     }
@@ -252,7 +252,7 @@ impl WeedServer {
         Bucket::new(&self.endpoint(), name)
     }
 
-    /// Creates a bucket and yields a client for it.
+    /// Creates a bucket and returns a client for it.
     pub async fn create_bucket(&self, name: &str) -> Bucket {
         let bucket = self.bucket(name);
         bucket.create().await;
@@ -264,12 +264,12 @@ impl WeedServer {
         self.process.as_ref().expect("a running server").id()
     }
 
-    /// The most memory that it has used since its start, in bytes.
+    /// Peak RSS since its start, in bytes.
     pub fn rss_peak_bytes(&self) -> u64 {
         memory(self.process_id(), "VmHWM")
     }
 
-    /// Its log file, which goes on over restarts.
+    /// Its log file, which is appended to across restarts.
     pub fn log_path(&self) -> PathBuf {
         self.folder.path().join("weed.log")
     }
@@ -283,7 +283,7 @@ impl WeedServer {
         fs::read_to_string(self.log_path()).is_ok_and(|text| text.contains(words))
     }
 
-    /// Its parts also talk over sockets with fixed names, which stay behind when it is killed.
+    /// Its components also use Unix sockets with fixed names, which a kill leaves behind.
     fn remove_sockets(&self) {
         for (part, [_, grpc]) in self.ports.all() {
             let _ = fs::remove_file(format!("/tmp/seaweedfs-{part}-grpc-{}.sock", grpc.port()));

@@ -1,4 +1,4 @@
-//! The few answers of S3 that tests read.
+//! The S3 responses that tests parse.
 
 use serde::Deserialize;
 
@@ -33,14 +33,14 @@ pub(super) struct Named {
     pub(super) id: String,
 }
 
-/// A begun upload.
+/// The response to CreateMultipartUpload.
 #[derive(Debug, Deserialize)]
 pub(super) struct Begun {
     #[serde(rename = "UploadId")]
     pub(super) id: String,
 }
 
-/// What an object is tagged with.
+/// An object's tags.
 #[derive(Debug, Deserialize)]
 pub(super) struct Tagging {
     #[serde(rename = "TagSet")]
@@ -61,7 +61,7 @@ pub(super) struct Tag {
     pub(super) value: String,
 }
 
-/// The versions of objects, and what says that they are deleted, in any order.
+/// Object versions and delete markers, in any order.
 #[derive(Debug, Deserialize)]
 pub(super) struct Versions {
     #[serde(rename = "$value", default)]
@@ -85,7 +85,7 @@ struct Version {
 }
 
 impl Versions {
-    /// The name of the newest one.
+    /// The version id of the newest one.
     pub(super) fn newest(self) -> Option<String> {
         let version = |member| match member {
             Member::Version(version) | Member::DeleteMarker(version) => Some(version),

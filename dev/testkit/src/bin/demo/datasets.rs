@@ -16,8 +16,8 @@ pub async fn call(screen: Screen, site: &Cluster, arguments: &[&str]) -> anyhow:
     Ok(printed)
 }
 
-/// `object` is a key in A's bucket, with its content.
-pub async fn show(screen: Screen, a: &Cluster, b: &Cluster, (key, content): (&str, &[u8])) -> anyhow::Result<()> {
+/// `key` names an object in A's bucket, and `content` is its content.
+pub async fn show(screen: Screen, a: &Cluster, b: &Cluster, key: &str, content: &[u8]) -> anyhow::Result<()> {
     screen.heading("Browse A's bucket from B, read a part of an object, and wait for B's signed receipt");
     let [author, reader] = [a, b].map(|site| site.rhio.public_key()[..10].to_owned());
     let listing = call(screen, b, &["ls", &format!("{author}/{OUT}")]).await?;

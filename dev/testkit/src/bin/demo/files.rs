@@ -1,4 +1,4 @@
-//! The files of the demo, and what becomes of them.
+//! The demo's files and their replication.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ pub const OUT: &str = "bucket-out-1";
 /// Where they appear in B.
 pub const IN: &str = "bucket-in-1";
 
-/// Content that looks like nothing, another one for each number: Marsaglia's generator.
+/// Pseudo-random content seeded by `number`, from Marsaglia's generator.
 pub fn content(number: u64, len: usize) -> Vec<u8> {
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut next = || {
@@ -39,7 +39,7 @@ impl Files {
         Self { bucket: a.s3().bucket(OUT), put: BTreeMap::new() }
     }
 
-    /// Puts a file into A's bucket; the time is that of sending.
+    /// Puts a file into A's bucket, and returns the send time.
     pub async fn put(&mut self, name: &str, content: Vec<u8>) -> Instant {
         let sent = Instant::now();
         self.bucket.put(name, content.clone()).await;
@@ -47,12 +47,12 @@ impl Files {
         sent
     }
 
-    /// A file came into A's bucket another way.
+    /// Records a file that was imported into A's bucket.
     pub fn imported(&mut self, name: &str, content: Vec<u8>) {
         self.put.insert(name.to_owned(), content);
     }
 
-    /// Compares what is in B's bucket with what was put into A's, byte for byte. Says how much there is.
+    /// Compares what is in B's bucket with what was put into A's, byte for byte. Returns the totals.
     pub async fn check(&self, b: &Cluster) -> anyhow::Result<(usize, usize)> {
         let bucket = b.s3().bucket(IN);
         let keys = bucket.keys().await;
@@ -66,7 +66,7 @@ impl Files {
 }
 
 /// A file that appeared in B.
-pub struct Landed {
+pub struct ArrivedFile {
     pub key: String,
     pub size: u64,
     /// The BLAKE3 hash, 64 hex digits.
@@ -74,20 +74,20 @@ pub struct Landed {
     pub at: Instant,
 }
 
-/// Hears of every file that arrives in B.
-pub struct Landings {
+/// Receives an event for every file that arrives in B.
+pub struct FileArrivals {
     subscriber: Subscriber,
 }
 
-impl Landings {
+impl FileArrivals {
     pub async fn watch(client: &Client) -> anyhow::Result<Self> {
         let subscriber = client.subscribe("rhio.events.object").await.context("cannot subscribe in B")?;
         client.flush().await.context("cannot subscribe in B")?;
         Ok(Self { subscriber })
     }
 
-    /// The next file, which may take so long.
-    pub async fn next(&mut self, within: Duration) -> anyhow::Result<Landed> {
+    /// Waits up to `within` for the next file.
+    pub async fn next(&mut self, within: Duration) -> anyhow::Result<ArrivedFile> {
         let Ok(message) = tokio::time::timeout(within, self.subscriber.next()).await else {
             bail!("no file in B within {} s", within.as_secs());
         };
@@ -95,11 +95,11 @@ impl Landings {
         let event: Value = serde_json::from_slice(&message.payload).context("an event in JSON")?;
         let text = |name: &str| event[name].as_str().map(str::to_owned).with_context(|| format!("{name} in {event}"));
         let size = event["size"].as_u64().with_context(|| format!("size in {event}"))?;
-        Ok(Landed { key: text("key")?, size, hash: text("hash")?, at: Instant::now() })
+        Ok(ArrivedFile { key: text("key")?, size, hash: text("hash")?, at: Instant::now() })
     }
 }
 
-/// Asks A's rhio to import a file; its hash.
+/// Imports a file through A's rhio, and returns its hash.
 pub async fn import(client: &Client, path: &str, within: Duration) -> anyhow::Result<String> {
     let request = async_nats::Request::new().payload(path.to_owned().into()).timeout(Some(within));
     let answer = client.send_request("rhio.import", request).await.context("no answer to rhio.import")?;

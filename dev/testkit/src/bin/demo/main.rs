@@ -20,7 +20,7 @@ use testkit::checker::{Report, read_stream};
 use testkit::{Cluster, NatsOptions, Rhio, create_stream, link};
 use tokio::signal::unix::{SignalKind, signal};
 
-use files::{Files, Landings};
+use files::{FileArrivals, Files};
 use screen::{Screen, millis, size};
 use traffic::{Arrivals, Meters};
 
@@ -33,10 +33,10 @@ const EARLY: u64 = 200;
 const LIVE: u64 = 10;
 const LIVE_PACE: Duration = Duration::from_millis(150);
 const TRICKLE_PACE: Duration = Duration::from_secs(2);
-/// How long a rhio that somebody ended stays away, in messages of the trickle.
+/// How long a stopped rhio stays down, in ticks of the trickle.
 const DOWN_FOR_TICKS: u32 = 3;
 const ARRIVED_WITHIN: Duration = Duration::from_secs(30);
-/// Files from before rhio ever ran, with their bytes. The last one is brought in several parts.
+/// Files that exist before rhio first runs, with their sizes. The last one is a multipart upload.
 const EARLY_FILES: [(&str, usize); 3] =
     [("hello.txt", 14), ("reports/2026 März.csv", 300 * 1024), ("maps/berlin.tiles", 24 * 1024 * 1024)];
 /// Files that are put there while it runs.
@@ -44,7 +44,7 @@ const LIVE_FILES: [(&str, usize); 3] =
     [("photos/1.jpg", 20 * 1024), ("photos/2.jpg", 2 * 1024 * 1024), ("photos/3.jpg", 10 * 1024 * 1024)];
 /// A file that rhio imports.
 const IMPORT: (&str, usize) = ("video.mp4", 40 * 1024 * 1024);
-/// The trickle has a file now and then.
+/// The trickle adds a file at this interval.
 const FILE_EVERY_TICKS: u64 = 5;
 
 #[tokio::main]
@@ -60,7 +60,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Sets both clusters up, shows them at work, and takes them down whatever happened.
+/// Sets up both clusters, runs the demo, and always tears them down.
 async fn run(screen: Screen, once: bool) -> anyhow::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -89,7 +89,7 @@ async fn run(screen: Screen, once: bool) -> anyhow::Result<()> {
             cluster.rhio.terminate().await;
         }
         cluster.nats.stop().await;
-        // The rest of it goes with its owner; there is no data to be careful with.
+        // Dropping the cluster stops the rest; the data is disposable.
         cluster.weed = None;
     }
     result?;
@@ -145,11 +145,11 @@ async fn set_up(screen: Screen) -> anyhow::Result<(Cluster, Cluster)> {
     Ok((a, b))
 }
 
-/// The demo itself. `shown` tells whether it got through to the end, before it goes on until Ctrl-C.
+/// The demo itself. Sets `shown` after the last step, and then runs until Ctrl-C.
 async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, shown: &mut bool) -> anyhow::Result<()> {
     let mut meters = Meters::new(a.client().await);
     let mut arrivals = Arrivals::watch(&b.client().await, FILTER).await?;
-    let mut landings = Landings::watch(&b.client().await).await?;
+    let mut file_arrivals = FileArrivals::watch(&b.client().await).await?;
     let mut files = Files::new(a);
 
     screen.heading("Messages and files from before rhio ever ran");
@@ -172,8 +172,8 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     }
     screen.good(format_args!("{EARLY} messages arrived in B, the last one {} after that", millis(linked.elapsed())));
     for _ in EARLY_FILES {
-        let landed = landings.next(ARRIVED_WITHIN).await?;
-        screen.landing(&landed, Some(landed.at.saturating_duration_since(linked)));
+        let landed = file_arrivals.next(ARRIVED_WITHIN).await?;
+        screen.file_arrival(&landed, Some(landed.at.saturating_duration_since(linked)));
     }
 
     screen.heading("Live messages, and the time from publishing in A to arrival in B");
@@ -193,11 +193,11 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     screen.heading("Live files: found by listing the bucket five times a second, verified against their BLAKE3 hash");
     for (number, (name, len)) in (100..).zip(LIVE_FILES) {
         let sent = files.put(name, files::content(number, len)).await;
-        let landed = landings.next(ARRIVED_WITHIN).await?;
+        let landed = file_arrivals.next(ARRIVED_WITHIN).await?;
         ensure!(landed.key == name, "'{}' arrived in B instead of '{name}'", landed.key);
-        screen.landing(&landed, Some(landed.at.saturating_duration_since(sent)));
+        screen.file_arrival(&landed, Some(landed.at.saturating_duration_since(sent)));
     }
-    import(screen, a, &mut files, &mut landings).await?;
+    import(screen, a, &mut files, &mut file_arrivals).await?;
 
     screen.heading("Is everything there, once, in order and unchanged?");
     let check = a.check(STREAM, FILTER, b, STREAM).await;
@@ -213,7 +213,7 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     for (name, values) in example.headers.iter().filter(|(name, _)| name.starts_with("X-Rhio-")) {
         screen.entry(&format!("  {name}"), values.join(", "));
     }
-    datasets::show(screen, a, b, (IMPORT.0, &files::content(200, IMPORT.1))).await?;
+    datasets::show(screen, a, b, IMPORT.0, &files::content(200, IMPORT.1)).await?;
     signatures::show(screen, a, b, &mut arrivals, ARRIVED_WITHIN).await?;
     collections::show(screen, a, b).await?;
     summary(screen, count, bytes);
@@ -223,11 +223,16 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     }
 
     play_on(screen, a, b);
-    trickle(screen, a, b, (&mut meters, &mut arrivals), (&mut files, &mut landings)).await
+    trickle(screen, a, b, &mut meters, &mut arrivals, &mut files, &mut file_arrivals).await
 }
 
-/// Has A's rhio put a file into the bucket.
-async fn import(screen: Screen, a: &Cluster, files: &mut Files, landings: &mut Landings) -> anyhow::Result<()> {
+/// Imports a file through A's rhio.
+async fn import(
+    screen: Screen,
+    a: &Cluster,
+    files: &mut Files,
+    file_arrivals: &mut FileArrivals,
+) -> anyhow::Result<()> {
     let (name, len) = IMPORT;
     let path = import_folder(a).join(name);
     let content = files::content(200, len);
@@ -237,9 +242,9 @@ async fn import(screen: Screen, a: &Cluster, files: &mut Files, landings: &mut L
     let hash = files::import(&a.client().await, &path.display().to_string(), ARRIVED_WITHIN).await?;
     screen.line(format_args!("rhio answers after {}: {hash}", millis(asked.elapsed())));
     files.imported(name, content);
-    let landed = landings.next(ARRIVED_WITHIN).await?;
+    let landed = file_arrivals.next(ARRIVED_WITHIN).await?;
     ensure!(landed.key == name && landed.hash == hash, "'{}' with hash {} arrived in B", landed.key, landed.hash);
-    screen.landing(&landed, Some(landed.at.saturating_duration_since(asked)));
+    screen.file_arrival(&landed, Some(landed.at.saturating_duration_since(asked)));
     Ok(())
 }
 
@@ -252,7 +257,7 @@ fn summary(screen: Screen, files: usize, bytes: usize) {
     screen.line(NEXT_STEP);
 }
 
-/// What there is to try while it runs.
+/// Prints commands to try while the demo runs.
 fn play_on(screen: Screen, a: &Cluster, b: &Cluster) {
     screen.heading("Look at it");
     for (name, cluster) in [("A", a), ("B", b)] {
@@ -297,8 +302,10 @@ async fn trickle(
     screen: Screen,
     a: &mut Cluster,
     b: &mut Cluster,
-    (meters, arrivals): (&mut Meters, &mut Arrivals),
-    (files, landings): (&mut Files, &mut Landings),
+    meters: &mut Meters,
+    arrivals: &mut Arrivals,
+    files: &mut Files,
+    file_arrivals: &mut FileArrivals,
 ) -> anyhow::Result<()> {
     let mut pace = tokio::time::interval(TRICKLE_PACE);
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -335,17 +342,17 @@ async fn trickle(
                 let took = sent.map(|sent| arrived.at.saturating_duration_since(sent));
                 screen.arrival(&arrived.subject, &arrived.payload, took);
             }
-            landed = landings.next(Duration::MAX) => {
+            landed = file_arrivals.next(Duration::MAX) => {
                 let landed = landed?;
                 let place = files_on_their_way.iter().position(|(name, _)| *name == landed.key);
                 let sent = place.map(|place| files_on_their_way.swap_remove(place).1);
-                screen.landing(&landed, sent.map(|sent| landed.at.saturating_duration_since(sent)));
+                screen.file_arrival(&landed, sent.map(|sent| landed.at.saturating_duration_since(sent)));
             }
         }
     }
 }
 
-/// Starts a rhio again that somebody ended, once it has been down for a while.
+/// Restarts a stopped rhio once it has been down for a while.
 async fn revive(screen: Screen, rhio: &mut Rhio, down: &mut u32) -> anyhow::Result<()> {
     if rhio.is_running() {
         return Ok(());

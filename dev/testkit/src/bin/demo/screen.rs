@@ -1,12 +1,12 @@
-//! What the demo puts on the terminal.
+//! The demo's terminal output.
 
 use std::fmt::Display;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use crate::files::Landed;
+use crate::files::ArrivedFile;
 
-/// Plain lines, with colours where somebody watches.
+/// Plain lines, coloured on a terminal.
 #[derive(Debug, Clone, Copy)]
 pub struct Screen {
     colours: bool,
@@ -31,17 +31,17 @@ impl Screen {
         println!("  {text}");
     }
 
-    /// A name and what there is to know of it.
+    /// A name and its value.
     pub fn entry(self, name: &str, value: impl Display) {
         println!("  {}  {value}", self.paint("2", format!("{name:<13}")));
     }
 
-    /// Something that went well.
+    /// A success.
     pub fn good(self, text: impl Display) {
         println!("  {} {text}", self.paint("32", "ok"));
     }
 
-    /// Something that did not.
+    /// A failure.
     pub fn bad(self, text: impl Display) {
         println!("  {} {text}", self.paint("31", "!!"));
     }
@@ -53,7 +53,7 @@ impl Screen {
     }
 
     /// A file that arrived.
-    pub fn landing(self, landed: &Landed, took: Option<Duration>) {
+    pub fn file_arrival(self, landed: &ArrivedFile, took: Option<Duration>) {
         let took = took.map_or_else(|| "from elsewhere".into(), millis);
         let hash = landed.hash.get(..16).unwrap_or(&landed.hash);
         let what = format!("{:>8}  {hash}…", size(landed.size));
@@ -61,7 +61,7 @@ impl Screen {
     }
 }
 
-/// A number of bytes, short.
+/// Formats a byte count.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["B", "KiB", "MiB", "GiB"];
     let mut value = bytes as f64;
@@ -74,7 +74,7 @@ pub fn size(bytes: u64) -> String {
     format!("{value:.digits$} {}", UNITS[unit])
 }
 
-/// A time in milliseconds, short.
+/// Formats a duration in milliseconds.
 pub fn millis(time: Duration) -> String {
     let millis = time.as_secs_f64() * 1000.0;
     if millis < 100.0 { format!("{millis:.1} ms") } else { format!("{millis:.0} ms") }

@@ -1,4 +1,4 @@
-//! What an app has signed itself, with the program `rhio-client` as a user would call it.
+//! Application signatures, with the `rhio-client` program.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn program() -> anyhow::Result<PathBuf> {
     Ok(program)
 }
 
-/// Calls it, shows the call and what it prints. Returns that, and whether it ended well.
+/// Runs the program, and prints the command and its output. Returns the output and whether it succeeded.
 async fn call(screen: Screen, home: &Path, cluster: &Cluster, arguments: &[&str]) -> anyhow::Result<(String, bool)> {
     let quoted = |text: &&str| if text.contains(' ') { format!("'{text}'") } else { (*text).to_owned() };
     let typed: Vec<String> = arguments.iter().map(quoted).collect();
@@ -37,7 +37,7 @@ async fn call(screen: Screen, home: &Path, cluster: &Cluster, arguments: &[&str]
     Ok((printed, output.status.success()))
 }
 
-/// Signs a message in A and verifies it in B; then somebody in B changes a copy of it.
+/// Signs a message in A and verifies it in B, and then tampers with a copy in B.
 pub async fn show(
     screen: Screen,
     a: &Cluster,

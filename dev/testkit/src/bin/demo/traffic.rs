@@ -20,11 +20,11 @@ impl Meters {
         Self { context: jetstream::new(client), number: 0, payload: String::new() }
     }
 
-    /// Publishes the next reading and waits until A's stream has it; the time is that of sending.
+    /// Publishes the next reading, waits for the ack, and returns the send time.
     pub async fn publish_next(&mut self) -> anyhow::Result<Instant> {
         self.number += 1;
         let subject = METERS[self.number % METERS.len()];
-        // A curve that looks like something, and a number that makes each reading unique.
+        // A plausible curve, and a number that makes each reading unique.
         let kilowatts = 4.0 + 3.0 * (self.number as f64 / 7.0).sin();
         self.payload = format!("{{\"reading\": {}, \"kw\": {kilowatts:.2}}}", self.number);
         let sent = Instant::now();
@@ -54,12 +54,12 @@ pub struct Arrivals {
 impl Arrivals {
     pub async fn watch(client: &Client, filter: &str) -> anyhow::Result<Self> {
         let subscriber = client.subscribe(filter.to_owned()).await.context("cannot subscribe in B")?;
-        // The server knows the subscription once it has answered.
+        // The flush confirms that the server has the subscription.
         client.flush().await.context("cannot subscribe in B")?;
         Ok(Self { subscriber })
     }
 
-    /// The next message, which may take so long.
+    /// Waits up to `within` for the next message.
     pub async fn next(&mut self, within: Duration) -> anyhow::Result<Arrival> {
         match tokio::time::timeout(within, self.subscriber.next()).await {
             Ok(Some(message)) => Ok(Arrival {
