@@ -134,7 +134,7 @@ pub async fn holds(cluster: &Cluster, numbers: impl IntoIterator<Item = u32>) {
     assert_eq!(found, expected, "at {}", cluster.rhio.name());
 }
 
-/// Does what the workers of queue `S` do: waits until it has stored so many messages in all, and removes them.
+/// Acts as the workers of queue `S`: waits until it has stored `total` messages, and removes them.
 pub async fn work_off(cluster: &Cluster, total: u64) {
     let state = eventually!(SOON, format!("{total} jobs at {}", cluster.rhio.name()), {
         let state = info(cluster, "S").await["state"].clone();

@@ -1,4 +1,4 @@
-//! A subscriber of two authors: one is a real rhio, the other a node that a test plays itself and that misbehaves.
+//! A subscriber of two authors: a real rhio and a scripted, misbehaving peer.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::peer::Peer;
 
 /// The bad author's bucket.
 pub const REMOTE: &str = "goods";
-/// Where it goes.
+/// The subscriber's bucket for it.
 pub const LOCAL: &str = "wares";
 
 /// A subscriber `b` of a good author, `a`, and of a bad one.
@@ -38,7 +38,7 @@ impl Scene {
             });
         });
         b.rhio.set_env("RHIO_TEST_STALL_SECONDS", "2");
-        // Whatever is said about the bad author; the good one's entry must be quiet.
+        // Allow any event about the bad author; the good one's entry must be quiet.
         b.rhio.allow_event(LogEvent::subscription().field("bucket", "wares"));
         b.rhio.allow_event("peer_connect_failed");
         super::start(&mut a, &mut b).await;
@@ -49,13 +49,13 @@ impl Scene {
         CatalogLog::of(&self.bad.key, REMOTE)
     }
 
-    /// The good author is heard all the same.
+    /// Asserts that the good author still replicates.
     pub async fn others_go_on(&self, key: &str) {
         put(&self.a, "out", key, "fine").await;
         wait_for_object(&self.b, "inbox", key, b"fine").await;
     }
 
-    /// Nothing that was begun is left anywhere.
+    /// Asserts that no partial transfer is left behind.
     pub async fn finish(self) {
         let own = self.b.folder().join(".rhio");
         for folder in ["tmp", "uploads/wares"] {

@@ -1,4 +1,4 @@
-//! A node that a test plays itself, for buckets: it signs catalogs, and sends content as it should or as it should not.
+//! A scripted bucket peer. It signs catalogs, and sends correct or corrupt content.
 
 use std::collections::HashMap;
 use std::io;
@@ -44,28 +44,28 @@ pub struct CatalogLog {
 }
 
 impl CatalogLog {
-    /// An empty one.
+    /// An empty catalog.
     pub fn of(key: &SigningKey, bucket: &str) -> Self {
         let descriptor = LogDescriptor::bucket(key.verifying_key().into(), 1_700_000_000_000, bucket);
         Self { key: key.clone(), descriptor, head: None, total: Total::default(), operations: Vec::new() }
     }
 
-    /// The next operation, without going on.
+    /// Signs the next operation without appending it.
     pub fn next(&self, entries: Vec<CatalogEntry>) -> Operation {
         self.sign(&self.key, self.total, entries)
     }
 
-    /// The same with any key, and with whatever it says that came before.
+    /// Like `next`, with any key and any previous total.
     pub fn sign(&self, key: &SigningKey, before: Total, entries: Vec<CatalogEntry>) -> Operation {
         self.sign_any(key, Body { before, content: Catalog::new(entries).expect("a catalog").into() })
     }
 
-    /// The same with anything in it.
+    /// Like `sign`, with any body.
     pub fn sign_any(&self, key: &SigningKey, body: Body) -> Operation {
         Operation::sign(key, self.descriptor.id(), self.head, 1_700_000_000_000_000, body)
     }
 
-    /// Goes on with these.
+    /// Appends an operation with these entries.
     pub fn add(&mut self, entries: Vec<CatalogEntry>) {
         let operation = self.next(entries);
         self.head = Some(operation.head());
@@ -73,7 +73,7 @@ impl CatalogLog {
         self.operations.push(operation);
     }
 
-    /// How far it is.
+    /// The log's current state.
     pub fn state(&self) -> LogState {
         let mut settled = Progress::default();
         (0..self.total.items).for_each(|entry| settled.insert(entry));
@@ -89,23 +89,23 @@ impl CatalogLog {
         }
     }
 
-    /// That as a frame.
+    /// The log's state as a frame.
     pub fn told(&self) -> Bytes {
         Frame::Logs(vec![self.state()]).encode()
     }
 
-    /// What its author lets others do, as a frame: they may forward it to anybody, for long.
-    pub fn charter(&self) -> Bytes {
+    /// A long-lived grant that allows forwarding to any node, as a frame.
+    pub fn grant(&self) -> Bytes {
         let terms =
             LogTerms { epoch: self.descriptor.epoch, created: 0, closed: None, trimmed: RetainedRange::default() };
         let (offer, admission) = (Offer::of(&self.descriptor), Admission::Anyone);
-        let charter = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
-        Frame::Charter(SignedGrant::sign(&self.key, charter).raw().clone()).encode()
+        let grant = Grant { offer, version: 1, until: 9_000_000_000_000, admission, logs: vec![terms] };
+        Frame::Charter(SignedGrant::sign(&self.key, grant).raw().clone()).encode()
     }
 
-    /// What an honest holder answers.
+    /// The responses of an honest replica.
     pub fn held(self) -> Answer {
-        Answer { watch: vec![self.charter(), self.told()], pull: Box::new(move |pull| self.sent(pull)) }
+        Answer { watch: vec![self.grant(), self.told()], pull: Box::new(move |pull| self.sent(pull)) }
     }
 
     /// What an honest author sends for a pull.
@@ -113,7 +113,7 @@ impl CatalogLog {
         self.operations.iter().filter(|operation| operation.seq() >= pull.next).map(frame).collect()
     }
 
-    /// What an honest author answers.
+    /// The responses of an honest author.
     pub fn answers(self) -> Answer {
         Answer { watch: vec![self.told()], pull: Box::new(move |pull| self.sent(pull)) }
     }
@@ -150,7 +150,7 @@ impl Blob {
         Self { data, hash: hashed.hash, source, _folder: folder }
     }
 
-    /// An entry that says that it is there.
+    /// A catalog entry that puts this blob under `key`.
     pub fn put(&self, key: &str) -> CatalogEntry {
         CatalogEntry::Put(Put {
             key: ObjectKey::new(key).expect("a key"),
@@ -172,35 +172,35 @@ impl Blob {
 /// What follows the bytes of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Then {
-    /// The end, as it should.
+    /// A normal end of stream.
     End,
-    /// Nothing, and no end.
+    /// The stream stays open without data.
     Silence,
     /// The stream is reset with this code.
     Reset(u32),
 }
 
-/// Spoils a response: the bytes that are asked for, the honest response, and what follows it.
+/// Corrupts a response. It gets the requested range and the correct response, and returns how the stream ends.
 pub type Manner = Box<dyn Fn(Range<u64>, &mut Vec<u8>) -> Then + Send + Sync>;
 /// What is sent for a pull.
 pub type Pulled = Box<dyn Fn(&Pull) -> Vec<Bytes> + Send + Sync>;
 
-/// Answers with frames.
+/// Scripted response frames.
 pub struct Answer {
-    /// To a watch.
+    /// The response to a watch.
     pub watch: Vec<Bytes>,
-    /// To a pull.
+    /// The response to a pull.
     pub pull: Pulled,
 }
 
 impl Answer {
-    /// The same to every pull.
+    /// Responds to every pull with the same frames.
     pub fn new(watch: Vec<Bytes>, pull: Vec<Bytes>) -> Self {
         Self { watch, pull: Box::new(move |_| pull.clone()) }
     }
 }
 
-/// What an author does that a test plays.
+/// A scripted author.
 pub struct Author {
     answer: Mutex<Answer>,
     blobs: HashMap<BlobHash, (Blob, Manner)>,
@@ -214,18 +214,18 @@ impl Author {
         Arc::new(Self { answer: Mutex::new(answer), blobs, honest: AtomicBool::new(false), asked: Mutex::default() })
     }
 
-    /// From now on pulls are answered so.
+    /// Sets the responses to later requests.
     pub fn set_answer(&self, answer: Answer) {
         *self.answer.lock() = answer;
     }
 
-    /// From now on content is sent as it is. What was asked for before is forgotten.
+    /// Stops corrupting content, and clears the recorded requests.
     pub fn reform(&self) {
         self.asked.lock().clear();
         self.honest.store(true, Ordering::SeqCst);
     }
 
-    /// Bytes of a blob that were asked for, in this order.
+    /// The requested byte ranges of a blob, in order.
     pub fn asked_for(&self, hash: BlobHash) -> Vec<Range<u64>> {
         let asked = self.asked.lock();
         asked.iter().filter(|(of, _)| *of == hash).map(|(_, range)| range.clone()).collect()
@@ -288,12 +288,12 @@ impl Author {
             Then::Silence => {}
             Then::Reset(code) => drop(send.reset(VarInt::from_u32(code))),
         }
-        // Whoever drops a stream ends it.
+        // Dropping the stream would finish it.
         let _ = send.stopped().await;
     }
 }
 
-/// A request for chunks of a blob, as the protocol writes it: widths of spans, the first of which is not wanted.
+/// Encodes a request for chunks of a blob, as span widths. The first span is skipped.
 pub fn request(hash: BlobHash, spans: &[u64]) -> Vec<u8> {
     let mut bytes = vec![0];
     bytes.extend_from_slice(hash.as_bytes());
@@ -308,22 +308,22 @@ pub fn request(hash: BlobHash, spans: &[u64]) -> Vec<u8> {
     bytes
 }
 
-/// Asks for content with any bytes.
+/// Sends raw bytes as a content request.
 pub async fn ask(connection: &Connection, request: &[u8]) -> (SendStream, RecvStream) {
     let (mut send, recv) = connection.open_bi().await.expect("a stream");
     send.write_all(&Frame::Blob.encode()).await.expect("it is sent");
-    // A peer that has read enough of it may have gone.
+    // The peer may close the stream before it has read everything.
     let _ = send.write_all(request).await;
     let _ = send.finish();
     (send, recv)
 }
 
-/// Everything that comes, or why not.
+/// Reads the stream to its end.
 pub async fn all(recv: &mut RecvStream) -> Result<Vec<u8>, iroh::endpoint::ReadToEndError> {
     tokio::time::timeout(SOON, recv.read_to_end(64 << 20)).await.expect("in time")
 }
 
-/// Keeps what is sent.
+/// Records the bytes that are sent.
 #[derive(Clone, Debug, Default)]
 struct Kept(Arc<Mutex<Vec<u8>>>);
 

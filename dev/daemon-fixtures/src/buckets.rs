@@ -11,14 +11,14 @@ use testkit::{Cluster, LogEvent, ObjectServer, eventually};
 
 use super::{SOON, expect_departures};
 
-/// What a test's cluster keeps its buckets in.
+/// The storage backend of a cluster's buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A real S3 server: SeaweedFS.
     S3,
-    /// Another one: versitygw.
+    /// versitygw.
     Versity,
-    /// And another one: MinIO.
+    /// MinIO.
     Minio,
     /// Plain folders.
     Folder,
@@ -39,7 +39,7 @@ pub async fn bucket_pair(kind: Kind) -> (Cluster, Cluster) {
     pair_of(kind, kind, None).await
 }
 
-/// The same with other kinds on both sides, and with what becomes of deletes.
+/// Like `bucket_pair`, with a backend for each side and a `deletes` policy.
 pub async fn pair_of(source: Kind, destination: Kind, deletes: Option<&str>) -> (Cluster, Cluster) {
     let (mut a, mut b) = linked(source, destination).await;
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
@@ -69,7 +69,7 @@ pub async fn put(cluster: &Cluster, bucket: &str, key: &str, content: impl Into<
             static NEXT: AtomicU64 = AtomicU64::new(0);
             let path = path(cluster, bucket, key);
             std::fs::create_dir_all(path.parent().expect("a folder")).expect("the folder can be made");
-            // Whole at once, as a careful program writes it.
+            // Write atomically, by rename.
             let beside = cluster.folder().join(format!(".test-{}", NEXT.fetch_add(1, Ordering::Relaxed)));
             std::fs::write(&beside, content).expect("it can be written");
             std::fs::rename(&beside, &path).expect("it can be moved");
@@ -118,7 +118,7 @@ pub async fn keys(cluster: &Cluster, bucket: &str) -> Vec<String> {
 }
 
 fn walk(root: &Path, folder: &Path, keys: &mut Vec<String>) {
-    // What goes while it is looked at is not there.
+    // Ignore entries that vanish during the walk.
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
         match path.is_dir() {
@@ -136,14 +136,14 @@ pub async fn wait_for_keys(cluster: &Cluster, bucket: &str, wanted: &[&str]) {
     });
 }
 
-/// Waits until an object is not there any more.
+/// Waits until an object is deleted.
 pub async fn wait_until_gone(cluster: &Cluster, bucket: &str, key: &str) {
     let what = format!("'{key}' to go from bucket {bucket} of {}", cluster.rhio.name());
     eventually!(SOON, what, get(cluster, bucket, key).await.is_none());
 }
 
-/// Puts objects into `out` of `a` until everything that was done there before has been heard of in `b`: deletes are said
-/// at the end of a listing, so after the first object the next listing's is waited for, too.
+/// Puts marker objects into `out` of `a` until `b` has every earlier change. Deletes are logged at the end of a
+/// listing, so this also waits for a marker from the next listing.
 pub async fn sync(a: &Cluster, b: &Cluster, name: &str) {
     for round in ["1", "2"] {
         let key = format!("sync-{name}-{round}");
@@ -152,22 +152,22 @@ pub async fn sync(a: &Cluster, b: &Cluster, name: &str) {
     }
 }
 
-/// Has a stream keep every arrival that this cluster's rhio tells of, each message id once.
+/// Creates a stream that stores this cluster's arrival events, deduplicated by message id.
 pub async fn keep_arrivals(cluster: &Cluster) {
     cluster.create_stream("ARRIVALS", &["rhio.events.object"]).await;
 }
 
-/// What that stream holds.
+/// The events in that stream.
 pub async fn arrivals(cluster: &Cluster) -> Vec<Value> {
     let records = super::records(cluster, "ARRIVALS").await;
     records.iter().map(|record| serde_json::from_slice(&record.payload).expect("JSON")).collect()
 }
 
-/// Every arrival that was said since it began to listen, also what was said again.
+/// Every arrival event since it subscribed, including duplicates.
 pub struct Heard(Arc<Mutex<Vec<Value>>>);
 
 impl Heard {
-    /// Begins to listen.
+    /// Subscribes to a cluster's arrival events.
     pub async fn at(cluster: &Cluster) -> Self {
         let client = cluster.client().await;
         let mut messages = client.subscribe("rhio.events.object").await.expect("a subscription");
@@ -209,11 +209,11 @@ impl Heard {
     }
 }
 
-/// Asks the NATS service: its answer, or the code and the sentence of its refusal.
+/// Sends a request to the NATS service. Returns the response, or the error code and message.
 pub async fn ask(cluster: &Cluster, subject: &str, payload: &str) -> Result<String, (u16, String)> {
     let client = cluster.client().await;
     let answer = eventually!(SOON, format!("an answer on {subject}"), {
-        // Until the service is registered nobody answers.
+        // There are no responders until the service is registered.
         let request = async_nats::Request::new().payload(payload.to_owned().into()).timeout(Some(SOON));
         client.send_request(subject.to_owned(), request).await
     });
@@ -235,7 +235,7 @@ pub fn lines_with<'a>(cluster: &Cluster, event: impl Into<LogEvent<'a>>) -> usiz
     cluster.rhio.logs().iter().filter(|line| event.matches(line)).count()
 }
 
-/// Content that no two numbers have in common.
+/// Distinct content for each `number`.
 pub fn content(number: u64, len: usize) -> Vec<u8> {
     let mut out = vec![0; len];
     let mut hasher = blake3::Hasher::new();

@@ -88,7 +88,7 @@ impl Collector {
         self.received.lock().bytes.windows(bytes.len()).any(|window| window == bytes)
     }
 
-    /// Waits until as many spans are there.
+    /// Waits for `count` spans.
     pub async fn wait_for(&self, count: usize, deadline: Duration) -> Vec<Seen> {
         testkit::eventually!(deadline, format!("{count} spans"), {
             let spans = self.spans();

@@ -15,7 +15,7 @@ use async_nats::jetstream;
 use futures_util::StreamExt;
 use testkit::Cluster;
 
-/// What a node says that finds one.
+/// The error text for an unknown format.
 pub const SAYS_SO: &str = "written by another version of rhio";
 
 /// The checked-in state of a released commit.

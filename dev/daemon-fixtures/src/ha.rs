@@ -212,7 +212,8 @@ pub async fn site(cluster: Cluster, count: usize, peer: &mut Cluster) -> Site {
 }
 
 /// Turns two configured clusters into sites that list each other's replicas.
-pub async fn sites((a, b): (Cluster, Cluster), count: usize) -> (Site, Site) {
+pub async fn sites(pair: (Cluster, Cluster), count: usize) -> (Site, Site) {
+    let (a, b) = pair;
     let (mut a, mut b) = tokio::join!(Site::new(a, count), Site::new(b, count));
     a.configure(|config| b.list_in(config));
     b.configure(|config| a.list_in(config));

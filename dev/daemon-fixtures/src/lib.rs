@@ -20,7 +20,7 @@ use async_nats::jetstream;
 use testkit::checker::Record;
 use testkit::{Cluster, LogEvent, Node, eventually};
 
-/// How long anything may take that should happen soon.
+/// The default timeout for waits.
 pub const SOON: Duration = Duration::from_secs(30);
 
 /// Two clusters that know each other and do not run yet. `a` is the author, `b` the subscriber in most tests; each
@@ -33,7 +33,7 @@ pub async fn pair() -> (Cluster, Cluster) {
     (a, b)
 }
 
-/// The same, and what `a` publishes under `s.>` goes to `b`.
+/// Like `pair`, with `s.>` replicated from `a` to `b`.
 pub async fn replicating_pair() -> (Cluster, Cluster) {
     let (mut a, mut b) = pair().await;
     a.publish("s.>", "S");
@@ -51,12 +51,12 @@ pub async fn start(a: &mut Cluster, b: &mut Cluster) {
     tokio::join!(a.start(), b.start());
 }
 
-/// Ends both in order, and fails the test when a log is not quiet.
+/// Stops both gracefully, and fails the test on unexpected log lines.
 pub async fn finish(a: Cluster, b: Cluster) {
     tokio::join!(a.rhio.finish(), b.rhio.finish());
 }
 
-/// Stops what the author's going away first makes a subscriber say from counting.
+/// Allows the events that a subscriber logs when its author stops first.
 pub fn expect_departures(cluster: &mut Cluster) {
     cluster.rhio.allow_events([
         LogEvent::code("peer_connect_failed").or_released("can't reach node"),
@@ -67,7 +67,7 @@ pub fn expect_departures(cluster: &mut Cluster) {
     ]);
 }
 
-/// Stops what a rhio says while its NATS is away from counting: whatever it was asking may time out.
+/// Allows the events that a rhio logs during a NATS outage, when any request may time out.
 pub fn expect_outages(cluster: &mut Cluster) {
     expect_departures(cluster);
     cluster.rhio.allow_events([
@@ -92,7 +92,7 @@ pub async fn publish(cluster: &Cluster, subject: &str, headers: &[(&str, &str)],
     let mut map = async_nats::HeaderMap::new();
     headers.iter().for_each(|(name, value)| map.append(*name, *value));
     let mut context = jetstream::new(cluster.client().await);
-    // A busy machine takes its time, which is no failure.
+    // A busy machine may be slow to acknowledge.
     context.set_timeout(SOON);
     let sent = context.publish_with_headers(subject.to_owned(), map, payload.into()).await;
     sent.expect("it is sent").await.expect("it is stored");
@@ -103,7 +103,7 @@ pub async fn records(cluster: &Cluster, stream: &str) -> Vec<Record> {
     testkit::checker::read_stream(&cluster.client().await, stream, ">").await.unwrap_or_else(|e| panic!("{e:#}"))
 }
 
-/// Waits until a stream holds so many messages, and gives them.
+/// Waits until a stream holds the given number of messages, and returns them.
 pub async fn wait_for_records(cluster: &Cluster, stream: &str, count: usize) -> Vec<Record> {
     let what = format!("{count} messages in {stream} of {}", cluster.rhio.name());
     eventually!(SOON, what, {
@@ -119,7 +119,7 @@ pub async fn counted(cluster: &Cluster, name: &str) -> f64 {
     body.lines().filter(of_this).filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
-/// Waits until so many messages or objects are not only stored here, but committed, too.
+/// Waits until `count` messages or objects are stored and committed.
 pub async fn wait_for_commits(cluster: &Cluster, count: u32) {
     eventually!(SOON, format!("{count} to be committed"), {
         let applied = counted(cluster, "rhio_applied_messages_total").await;
@@ -127,8 +127,8 @@ pub async fn wait_for_commits(cluster: &Cluster, count: u32) {
     });
 }
 
-/// Has `a`, which does not run, sign so many messages, and `b` die when all of them are written there and the last operation is
-/// not committed.
+/// Starts `a` to sign the given number of messages, and crashes `b` after it has written them all but before it commits
+/// the last operation.
 pub async fn die_before_the_commit(a: &mut Cluster, b: &mut Cluster, messages: u32) {
     a.start().await;
     eventually!(SOON, "all to be signed", counted(a, "rhio_sealed_messages_total").await >= f64::from(messages));
@@ -139,7 +139,7 @@ pub async fn die_before_the_commit(a: &mut Cluster, b: &mut Cluster, messages: u
     b.rhio.remove_env("RHIO_FAILPOINTS");
 }
 
-/// Waits until the status lists an entry that waits for a reason with this code, and sees that it says what to do.
+/// Waits until the status lists an entry that is waiting with this code, and asserts its remedy.
 pub async fn waits_with(cluster: &Cluster, code: &str, remedy: &str) -> serde_json::Value {
     let entry = eventually!(SOON, format!("an entry that waits with '{code}'"), {
         let status = cluster.rhio.get("/api/v1/status").await.json();

@@ -1,4 +1,4 @@
-//! What it takes to log in at a NATS server: JWTs and certificates, and the settings that name them.
+//! NATS credentials: JWTs, certificates, and the settings that name them.
 
 use rhio_config::Tls;
 

@@ -1,4 +1,4 @@
-//! A node that a test plays itself, on rhio's own network code, so that it can misbehave.
+//! A scripted peer on rhio's own network code, which can violate the protocol.
 
 use bytes::Bytes;
 use p2panda_core::SigningKey;
@@ -29,12 +29,13 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// One on the network of a cluster.
+    /// A peer on a cluster's network.
     pub async fn beside(cluster: &Cluster) -> Self {
         Self::up_to(Version::LATEST, cluster).await
     }
 
-    /// One that offers no protocol version after `latest`. On any version it sends capabilities only when a test does.
+    /// A peer that offers no protocol version after `latest`. On any version it sends capabilities only when a test
+    /// does.
     pub async fn up_to(latest: Version, cluster: &Cluster) -> Self {
         let key = SigningKey::generate();
         let bound = Network::bind_up_to(&key, &cluster.rhio.config.network_id, 0, latest).await;
@@ -60,7 +61,7 @@ impl Peer {
         eventually!(SOON, "a connection", self.network.dial(target, std::slice::from_ref(&endpoint)).await)
     }
 
-    /// The next connection that somebody makes.
+    /// Accepts the next connection.
     pub async fn accept(&mut self) -> Connection {
         tokio::time::timeout(SOON, self.incoming.recv()).await.expect("in time").expect("a connection")
     }
@@ -74,8 +75,7 @@ pub async fn closed_with(connection: &Connection) -> CloseCode {
     }
 }
 
-/// Waits for the next stream on which the other side asks for something, and its first frame. This node takes no part in
-/// what nodes tell each other.
+/// Waits for the next request stream, and returns it with its first frame. Gossip streams are ignored.
 pub async fn next_request(connection: &Connection) -> Option<(FrameWriter, FrameReader, Frame)> {
     loop {
         let (send, recv) = connection.accept_bi().await.ok()?;
@@ -89,7 +89,7 @@ pub async fn next_request(connection: &Connection) -> Option<(FrameWriter, Frame
     }
 }
 
-/// Asks for the logs under a filter.
+/// Requests the logs under a filter.
 pub async fn watch(connection: &Connection, filter: &str) -> (FrameWriter, FrameReader, Vec<LogState>) {
     let (mut writer, mut reader) = stream::open(connection).await.expect("a stream");
     let filter = Filter::parse(filter).expect("a filter");
@@ -104,7 +104,7 @@ pub async fn watch(connection: &Connection, filter: &str) -> (FrameWriter, Frame
     }
 }
 
-/// Asks for a log from its beginning.
+/// A pull of a log from its start.
 pub fn pull(state: &LogState) -> Frame {
     let filter = state.descriptor.filter().expect("messages").clone();
     let want = Want::Messages { filter, floors: Vec::new() };
@@ -127,7 +127,7 @@ impl Log {
         Self { key: key.clone(), descriptor, tail: Tail::default() }
     }
 
-    /// What a node that holds this log says of it.
+    /// The log's state, as a node announces it.
     pub fn state(&self) -> LogState {
         LogState {
             descriptor: self.descriptor.clone(),
@@ -156,7 +156,7 @@ impl Log {
         operation
     }
 
-    /// The same with any key, and without going on.
+    /// Like `sign`, with any key and without appending.
     pub fn sign_as(&self, key: &SigningKey, record: &SourceRecord) -> Operation {
         let entry = ManifestEntry { position: record.position, digest: record.record.digest() };
         let len = record.record.as_bytes().len() as u64;

@@ -1,5 +1,5 @@
-//! A way to a real S3 server that can fail or lie: it refuses, delays or breaks off some requests, keeps something else
-//! than it was sent, confirms what it has not done, and passes on all others.
+//! A fault-injecting proxy for a real S3 server. It can reject, delay or abort requests, store wrong content, and
+//! acknowledge writes that it dropped.
 
 mod archive;
 mod provider;
@@ -20,16 +20,16 @@ pub use archive::encrypted_archive;
 pub use provider::Provider;
 pub use response::Response;
 
-/// A request, as far as it decides about its fate.
+/// The parts of a request that rules match on.
 #[derive(Clone, Debug)]
 pub struct Asked {
     pub method: String,
     /// Bucket and key.
     pub path: String,
     pub query: String,
-    /// It wants a range of bytes, as what reads an object does.
+    /// Whether it has a `Range` header, as object reads do.
     pub ranged: bool,
-    /// It says what its content is before that comes.
+    /// Whether it declares a checksum of its body up front.
     pub summed: bool,
     /// Names are in lower case.
     pub headers: Headers,
@@ -113,61 +113,61 @@ impl std::fmt::Debug for Edit {
     }
 }
 
-/// What becomes of a request.
+/// The proxy's action for a request.
 #[derive(Clone, Debug)]
 pub enum Fate {
-    /// The server answers it.
+    /// Forwards it.
     Pass,
-    /// The server answers it, but later.
+    /// Forwards it after a delay.
     Delay(Duration),
-    /// Nothing happens to it until the rule says something else. Then the server gets it, edited if the rule says so.
+    /// Holds it until the rule returns another action. Then forwards it, with the rule's edit if any.
     Hold,
-    /// It is answered here with this status and document.
+    /// Responds with this status and body.
     Answer(u16, String),
-    /// The connection breaks when half of its content has been passed on.
+    /// Drops the connection after half of the request body.
     Cut,
-    /// The server answers it, and the connection breaks when half of that has been passed on.
+    /// Drops the connection after half of the response.
     Half,
-    /// The server answers it, and the last byte of that is changed on its way.
+    /// Corrupts the last byte of the response.
     Damaged,
-    /// Half of its content has come, and no more comes until whoever asks is gone. Then the server does this with it.
+    /// Stalls after half of the request body until the client disconnects. Then applies this outcome.
     Stuck(Rest),
-    /// The server keeps something else than it was sent, and confirms that.
+    /// Stores wrong content, and acknowledges the write.
     Keep(Other),
-    /// It is confirmed as if it were kept, and is not.
+    /// Acknowledges the write without storing it.
     Lose,
-    /// The server does it, and nobody hears of that.
+    /// Forwards it, and drops the response.
     Mute,
-    /// The server is asked twice, one after the other; its second answer is passed on.
+    /// Forwards it twice in sequence, and returns the second response.
     Twice,
     /// The proxy sends this response; the server is not asked.
     Respond(Response),
-    /// The request or the server's response is changed on its way.
+    /// Edits the request or the response.
     Edit(Edit),
 }
 
-/// What is kept of a request that broke off.
+/// What is stored of an aborted request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rest {
-    /// What a real server does: its connection breaks, too.
+    /// As with a real server: the upstream connection is dropped too.
     Real,
-    /// As much as was announced, with something else in place of what did not come.
+    /// The announced length, with wrong content in place of the missing part.
     Other(Other),
 }
 
-/// What is kept in place of content.
+/// The wrong content that is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Other {
     /// Its second half is zeros.
     Zeros,
     /// Its second half is missing.
     Short,
-    /// Something that was written before.
+    /// Previously written content.
     Old,
 }
 
 impl Other {
-    /// What is kept of content that was announced with this length, and of which so much has come.
+    /// The content to store, given the bytes received and the announced length.
     fn of(self, mut came: Vec<u8>, len: usize) -> Vec<u8> {
         came.truncate(len / 2);
         match self {
@@ -180,7 +180,7 @@ impl Other {
 }
 
 impl Fate {
-    /// A refusal as S3 words it.
+    /// An S3 error response.
     pub fn refusal(status: u16, code: &str) -> Self {
         Self::Answer(status, Response::error(status, code).text())
     }
@@ -223,7 +223,7 @@ pub struct S3Proxy {
 }
 
 impl S3Proxy {
-    /// One that passes everything on to the server at this endpoint.
+    /// A pass-through proxy for the server at this endpoint.
     pub async fn before(server: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = format!("http://{}", listener.local_addr().expect("an address"));
@@ -241,7 +241,7 @@ impl S3Proxy {
             while let Ok((stream, _)) = listener.accept().await {
                 let state = Arc::clone(&shared);
                 connections.spawn(async move {
-                    // A request that breaks off is the concern of whoever made it.
+                    // An aborted request is the client's concern.
                     let _ = serve(&state, stream).await;
                 });
             }
@@ -249,14 +249,13 @@ impl S3Proxy {
         Self { endpoint, state, _tasks: tasks }
     }
 
-    /// One that a cluster's rhio reaches its S3 server by, from its next start on.
+    /// Puts a proxy between a cluster's rhio and its S3 server, from the next start.
     pub async fn of(cluster: &mut Cluster) -> Self {
         let server = cluster.s3().endpoint();
         Self::between(cluster, &server).await
     }
 
-    /// One that a cluster's rhio reaches another S3 server by, from its next start on. It must take the same
-    /// credentials.
+    /// Like `of`, for another S3 server with the same credentials.
     pub async fn between(cluster: &mut Cluster, server: &str) -> Self {
         let proxy = Self::before(server).await;
         let endpoint = proxy.endpoint.clone();
@@ -274,7 +273,7 @@ impl S3Proxy {
         self.state.seen.lock().clone()
     }
 
-    /// From now on this decides.
+    /// Sets the rule for later requests.
     pub fn set(&self, rule: impl Fn(&Asked) -> Fate + Send + 'static) {
         *self.state.rule.lock() = Box::new(rule);
     }
@@ -284,7 +283,7 @@ impl S3Proxy {
         self.set(provider.rule());
     }
 
-    /// From now on everything is passed on.
+    /// Forwards all later requests unchanged.
     pub fn heal(&self) {
         self.set(|_| Fate::Pass);
     }
@@ -294,18 +293,18 @@ impl S3Proxy {
         self.state.unanswered.load(Ordering::SeqCst)
     }
 
-    /// How many requests are [stuck](Fate::Stuck), or what they leave is being kept.
+    /// How many requests are [stuck](Fate::Stuck) or still storing their remains.
     pub fn stuck(&self) -> usize {
         self.state.stuck.load(Ordering::SeqCst)
     }
 
-    /// How many such requests there were.
+    /// The number of matching requests so far.
     pub fn count(&self, which: impl Fn(&Asked) -> bool) -> usize {
         self.state.seen.lock().iter().filter(|asked| which(asked)).count()
     }
 }
 
-/// A request as it came, but for the rest of its content.
+/// A received request, possibly with part of its body unread.
 struct Request {
     asked: Asked,
     first: String,
@@ -315,7 +314,7 @@ struct Request {
 }
 
 impl Request {
-    /// Reads one; `None` when there is none.
+    /// Reads a request; `None` at the end of the connection.
     async fn read(client: &mut TcpStream) -> std::io::Result<Option<Self>> {
         let mut bytes = Vec::new();
         let end = loop {
@@ -351,7 +350,7 @@ impl Request {
         Ok(Some(request))
     }
 
-    /// Applies a change to a request that is here as a whole. The client's signature does not survive one.
+    /// Edits a fully buffered request. This invalidates the client's signature.
     fn edit(&mut self, target: &str, change: &dyn Fn(&mut Asked)) {
         let mut new = self.asked.clone();
         change(&mut new);
@@ -381,20 +380,20 @@ impl Request {
         self.body.len() + usize::try_from(self.missing).expect("it fits into memory")
     }
 
-    /// What is sent on before the rest of the content.
+    /// The bytes to forward before the unread part of the body.
     fn head(&self) -> Vec<u8> {
         let head = format!("{}\r\n{}\r\nConnection: close\r\n\r\n", self.first, self.headers.join("\r\n"));
         [head.as_bytes(), &self.body].concat()
     }
 
-    /// Takes more of the content, and what is missing then.
+    /// Reads more of the body, and updates the missing length.
     async fn take(&mut self, client: &mut TcpStream, bytes: u64) -> std::io::Result<()> {
         let came = client.take(bytes).read_to_end(&mut self.body).await?;
         self.missing -= came as u64;
         Ok(())
     }
 
-    /// Stores something else under its name, by a request of our own. The version that the server gives it.
+    /// Stores other content under its key with a separate request. Returns the ETag.
     async fn store(&self, state: &State, content: Vec<u8>) -> String {
         let (bucket, key) = self.asked.path.trim_start_matches('/').split_once('/').expect("a bucket and a key");
         let bucket = Bucket::new(&format!("http://{}", state.target), bucket);
@@ -430,7 +429,7 @@ async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
     let missing = request.missing;
     match fate {
         Fate::Answer(status, document) => {
-            // Whoever answers before the end of the content may not be heard.
+            // Drain the body first, or the client may miss the response.
             tokio::io::copy(&mut (&mut client).take(missing), &mut tokio::io::sink()).await?;
             let length = document.len();
             let body = if request.asked.method == "HEAD" { String::new() } else { document };
@@ -510,7 +509,7 @@ async fn answer(client: &mut TcpStream, status: &str, headers: &str, body: &str)
     client.shutdown().await
 }
 
-/// Passes a request on, and its answer back.
+/// Forwards a request and its response.
 async fn pass(state: &State, request: &mut Request, client: &mut TcpStream) -> std::io::Result<()> {
     let mut server = TcpStream::connect(&state.target).await?;
     server.write_all(&request.head()).await?;
@@ -525,7 +524,7 @@ async fn pass(state: &State, request: &mut Request, client: &mut TcpStream) -> s
     client.shutdown().await
 }
 
-/// Passes on a request that is here as a whole; the whole answer.
+/// Forwards a fully buffered request, and returns the whole response.
 async fn ask(state: &State, request: &Request) -> std::io::Result<Vec<u8>> {
     let mut server = TcpStream::connect(&state.target).await?;
     server.write_all(&request.head()).await?;
@@ -534,7 +533,7 @@ async fn ask(state: &State, request: &Request) -> std::io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// Takes half of the content, and waits until whoever asks is gone.
+/// Reads half of the body, and waits until the client disconnects.
 async fn stuck(state: &State, request: &mut Request, client: &mut TcpStream, rest: Rest) -> std::io::Result<()> {
     let len = request.len();
     let mut server = match rest {
@@ -548,7 +547,7 @@ async fn stuck(state: &State, request: &mut Request, client: &mut TcpStream, res
         request.take(client, request.missing / 2).await?;
     }
     state.stuck.fetch_add(1, Ordering::SeqCst);
-    // The rest reaches nobody. That the connection breaks is what is waited for.
+    // Discard the rest until the connection closes.
     let _ = tokio::io::copy(client, &mut tokio::io::sink()).await;
     if let Rest::Other(other) = rest {
         let kept = other.of(std::mem::take(&mut request.body), len);

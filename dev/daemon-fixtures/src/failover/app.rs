@@ -45,13 +45,13 @@ impl App {
         Self::start_named(site, CONSUMER).await
     }
 
-    /// The same with another consumer.
+    /// Like `start`, with another consumer.
     pub async fn start_named(site: &Cluster, name: &str) -> Self {
         let shared = Arc::<Shared>::default();
         Self { task: tokio::spawn(consume(declare_named(site, name).await, shared.clone())), shared }
     }
 
-    /// Waits until it has processed at least so many messages.
+    /// Waits until it has processed at least `count` messages.
     pub async fn wait_for_count(&self, count: usize) {
         eventually!(FAILOVER, format!("the application to process {count} messages"), {
             self.shared.processed.lock().len() >= count

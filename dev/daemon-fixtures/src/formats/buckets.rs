@@ -99,7 +99,7 @@ pub async fn record(binary: &Path, fixture: &Path) {
     }
 }
 
-/// How many catalog entries the subscriber's state stream calls settled.
+/// How many catalog entries the subscriber's state stream records as settled.
 async fn settled(cluster: &Cluster) -> Option<u64> {
     let notes = format!("$RHIO.{}.landed.>", cluster.rhio.public_key());
     let note = crate::stream(cluster, "RHIO").await.get_last_raw_message_by_subject(&notes).await.ok()?;
