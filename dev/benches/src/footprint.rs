@@ -1,4 +1,4 @@
-//! What rhio takes when little happens.
+//! rhio's resource use under little load.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 const IDLE_FOR: Duration = Duration::from_secs(5);
 const ARRIVED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Memory of two linked rhios after some idle seconds, then messages that wait for each other, so that each becomes an
-/// operation of its own, as at one message a second.
+/// Measures the memory of two idle linked rhios. Then publishes messages one at a time, so that each becomes its own
+/// operation, as at one message a second.
 pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let mut pair = Pair::new(Side::Rhio).await?;
     pair.link().await?;

@@ -11,7 +11,7 @@ use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
 const LARGEST_DATAGRAM: usize = 65_536;
-/// Most datagrams that a record keeps.
+/// The most datagrams that are recorded.
 const MAX_RECORD: usize = 100_000;
 
 /// One datagram that went through.
@@ -29,7 +29,7 @@ struct Record {
     datagrams: Vec<Datagram>,
 }
 
-/// Whoever sends to it reaches the target, and gets its answers back. Ends when dropped.
+/// A recording UDP proxy. It stops on drop.
 #[derive(Debug)]
 pub struct Forwarder {
     address: SocketAddr,
@@ -48,28 +48,28 @@ impl Forwarder {
         Ok(Self { address, record, _tasks: tasks })
     }
 
-    /// Where to send what should reach the node.
+    /// The proxy's address.
     pub fn endpoint(&self) -> String {
         self.address.to_string()
     }
 
-    /// Drops everything, in both directions, or no longer.
+    /// Cuts or restores both directions.
     pub fn cut(&self, cut: bool) {
         lock(&self.record).cut = cut;
     }
 
-    /// Begins a new record.
+    /// Clears the record.
     pub fn forget(&self) {
         lock(&self.record).datagrams.clear();
     }
 
-    /// What went through since then.
+    /// The datagrams since the record was cleared.
     pub fn seen(&self) -> Vec<Datagram> {
         lock(&self.record).datagrams.clone()
     }
 }
 
-/// Bytes of some datagrams, without what IP and UDP put before them.
+/// Payload bytes, without IP and UDP headers.
 pub fn bytes(datagrams: &[Datagram]) -> u64 {
     datagrams.iter().map(|datagram| datagram.bytes as u64).sum()
 }
@@ -82,7 +82,7 @@ async fn any_port() -> anyhow::Result<UdpSocket> {
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.context("cannot bind a UDP port")
 }
 
-/// Notes a datagram; `false` when it must not go on.
+/// Records a datagram; `false` if it must be dropped.
 fn pass(record: &Mutex<Record>, inward: bool, bytes: usize) -> bool {
     let mut record = lock(record);
     if !record.cut && record.datagrams.len() < MAX_RECORD {
@@ -96,7 +96,7 @@ async fn serve(front: Arc<UdpSocket>, target: SocketAddr, record: Arc<Mutex<Reco
     let mut answers = JoinSet::new();
     let mut buffer = vec![0; LARGEST_DATAGRAM];
     loop {
-        // An error on a UDP socket is an echo of an earlier datagram that nobody took.
+        // A UDP receive error only reports that an earlier datagram was undeliverable.
         let Ok((length, caller)) = front.recv_from(&mut buffer).await else { continue };
         let back = match callers.get(&caller) {
             Some(back) => Arc::clone(back),
@@ -129,7 +129,7 @@ async fn answer(back: Arc<UdpSocket>, front: Arc<UdpSocket>, caller: SocketAddr,
     }
 }
 
-/// Datagrams that anybody on this machine has sent so far, by the kernel's count.
+/// The kernel's count of datagrams sent on this machine.
 pub fn sent_by_anybody() -> u64 {
     let v4 = std::fs::read_to_string("/proc/net/snmp").unwrap_or_default();
     let mut lines = v4.lines().filter_map(|line| line.strip_prefix("Udp: "));

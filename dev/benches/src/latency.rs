@@ -24,18 +24,18 @@ use crate::usage::{Meter, settle};
 pub struct Pace {
     /// Between one message and the next.
     pub every: Duration,
-    /// Messages at the beginning that are not counted.
+    /// Initial messages that are not measured.
     pub warm_up: u64,
-    /// Messages that are.
+    /// Messages that are measured.
     pub count: u64,
 }
 
 const ARRIVED_WITHIN: Duration = Duration::from_secs(20);
 
-/// What the times in payloads count from. Publisher and consumer are this one process, with one clock.
+/// The epoch of the timestamps in payloads. Publisher and consumer share this process's clock.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// One turn of one side: publishing in B itself, then in A. The link runs both times.
+/// One round of one side: publishing in B itself, then in A. The link runs both times.
 pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::Result<()> {
     let mut pair = Pair::new(side).await?;
     Load::new(pair.client_a.clone(), Shape::default()).publish(1).await?;
@@ -109,7 +109,7 @@ pub async fn measure(
     Ok(times)
 }
 
-/// What comes into a stream from now on.
+/// Subscribes to a stream's new messages.
 async fn watch(client: &Client, stream: &str) -> anyhow::Result<push::Ordered> {
     let context = jetstream::new(client.clone());
     let stream = context.get_stream(stream).await.context("cannot find the stream")?;

@@ -8,28 +8,28 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use serde_json::Value;
 
-/// Bytes of each payload, unless something else is asked for.
+/// The default payload size in bytes.
 pub const SIZE: usize = 256;
 /// What the measured streams capture.
 pub const FILTER: &str = "bench.>";
-/// Different payloads: fewer of large ones, which would not fit into memory.
+/// The number of distinct payloads. Large sizes use fewer, to fit in memory.
 const PAYLOADS: usize = 1024;
 const PAYLOAD_BYTES: usize = 64 * 1024 * 1024;
-/// Messages and bytes that may be under way; JetStream drops what waits beyond its ingest queue.
+/// Messages and bytes in flight. JetStream drops what exceeds its ingest queue.
 const WINDOW: u64 = 4_000;
 const WINDOW_BYTES: u64 = 16 * 1024 * 1024;
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(30);
-/// How often a stream is asked what it holds.
+/// Polling interval for a stream's message count.
 const POLL: Duration = Duration::from_millis(5);
 
-/// What is published.
+/// The shape of the load.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// Bytes of each payload.
     pub size: usize,
-    /// Subjects that take turns.
+    /// Subjects, used round-robin.
     pub subjects: usize,
-    /// Publications that share them: the first token behind [`FILTER`]'s, see [`publication`].
+    /// Publications that share them: the first token after [`FILTER`]'s, see [`publication`].
     pub publications: usize,
 }
 
@@ -39,15 +39,15 @@ impl Default for Shape {
     }
 }
 
-/// The subjects of one publication of so many.
+/// The filter of publication `number` out of `of`.
 pub fn publication(number: usize, of: usize) -> String {
     if of == 1 { FILTER.to_owned() } else { format!("bench.p{number}.>") }
 }
 
-/// What payloads are like.
+/// The kind of payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Payload {
-    /// Random bytes, which nothing makes smaller
+    /// Incompressible random bytes
     Random,
     /// JSON as sensors send it
     Json,
@@ -83,9 +83,9 @@ pub struct Load {
     client: Client,
     subjects: Vec<Subject>,
     payloads: Vec<Bytes>,
-    /// Every so many messages one asks for an acknowledgement, which then stands for all before it.
+    /// One message in this many requests an ack, which covers all earlier ones.
     chunk: u64,
-    /// Messages that may be under way.
+    /// Messages in flight.
     window: u64,
 }
 
@@ -96,7 +96,7 @@ impl Load {
         Self::of(client, shape, Payload::Random, different as u64)
     }
 
-    /// The same with so many different payloads of a kind, taken in turns.
+    /// Like `new`, with a number of distinct payloads of one kind, used round-robin.
     pub fn of(client: Client, shape: Shape, payload: Payload, different: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(7);
         let payloads = (0..different).map(|number| payload.make(number, shape.size, &mut random)).collect();
@@ -106,7 +106,7 @@ impl Load {
         Self { client, subjects, payloads, chunk: window / 8, window }
     }
 
-    /// Publishes so many messages, and returns when all of them are acknowledged.
+    /// Publishes `count` messages, and returns when all of them are acknowledged.
     pub async fn publish(&self, count: u64) -> anyhow::Result<()> {
         let inbox = self.client.new_inbox();
         let mut answers = self.client.subscribe(inbox.clone()).await.context("cannot subscribe to acknowledgements")?;
@@ -133,7 +133,7 @@ impl Load {
     }
 }
 
-/// What a stream says about itself.
+/// A stream's info.
 pub async fn stream_info(client: &Client, stream: &str) -> anyhow::Result<Value> {
     let request = client.request(format!("$JS.API.STREAM.INFO.{stream}"), Bytes::new());
     let answer = tokio::time::timeout(Duration::from_secs(20), request).await;
@@ -150,7 +150,7 @@ pub async fn stream_size(client: &Client, stream: &str) -> anyhow::Result<(u64, 
     Ok((number("messages")?, number("bytes")?))
 }
 
-/// How something arrived.
+/// The timing of an arrival.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival {
     /// When a poll first saw some of it, and how much that was.
@@ -161,7 +161,7 @@ pub struct Arrival {
 }
 
 impl Arrival {
-    /// Messages a second from the first that were seen to the last, without what it took to get going.
+    /// Messages per second from the first arrival to the last, excluding startup.
     pub fn flow(&self) -> f64 {
         (self.count - self.first.1) as f64 / (self.last - self.first.0).as_secs_f64()
     }
@@ -205,7 +205,7 @@ pub async fn wait_until_quiet(client: &Client, stream: &str, deadline: Duration)
     Ok(())
 }
 
-/// How long so many messages may take before it counts as a stall.
+/// The stall timeout for `count` messages.
 pub fn time_for(count: u64) -> Duration {
     Duration::from_secs(30 + count / 5_000)
 }

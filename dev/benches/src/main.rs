@@ -1,9 +1,9 @@
 //! The benchmark: `make bench`.
 //!
 //! Messages of 256 bytes go from cluster A to cluster B, both on this machine with file storage: once over NATS's own
-//! leaf-node source, once over rhio, in turns. Each turn begins with new servers. Objects go from an S3 server A to an S3
-//! server B: once by `rclone copy`, once over rhio, in turns, each time into a new bucket. Messages also go over links that
-//! are long, narrow and lose packets. Nothing is asserted about time; what was measured is printed and written to
+//! leaf-node source, once over rhio, in turns. Each turn begins with new servers. Objects go from an S3 server A to an
+//! S3 server B: once by `rclone copy`, once over rhio, in turns, each time into a new bucket. Messages also go over
+//! slow, lossy, high-latency links. Nothing is asserted about time; what was measured is printed and written to
 //! `target/bench.json`, and plotted with `--plots`.
 
 #![forbid(unsafe_code)]
@@ -85,7 +85,7 @@ fn plots(options: &Options, files: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures until the end or a signal. Servers and rhios end with what owns them, whatever happens.
+/// Measures until the end or a signal. Servers and rhios are always stopped on drop.
 async fn watched(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -145,7 +145,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("; ")) }
 }
 
-/// One measurement that fails leaves the others standing.
+/// Records a failed measurement, so that the others still run.
 pub fn keep(failed: &mut Vec<String>, what: &str, result: anyhow::Result<()>) {
     if let Err(e) = result {
         eprintln!("{what}: {e:#}");

@@ -14,7 +14,7 @@ use crate::load::{Payload, Shape};
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench", version)]
 pub struct Options {
-    /// Small numbers: a look at everything in under a minute
+    /// Small workloads: everything in under a minute
     #[arg(long)]
     pub quick: bool,
     /// Measure only this (may be given several times)
@@ -214,7 +214,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// What it is a part of.
+    /// The group that includes this part.
     fn group(self) -> Option<Self> {
         match self {
             Self::CatchUp | Self::Live | Self::Latency | Self::Reconnect | Self::Footprint | Self::Signing => {
@@ -256,7 +256,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// As the table says it.
+    /// The name in the table.
     pub fn name(self) -> &'static str {
         match self {
             Self::Source => "NATS source",
@@ -294,7 +294,7 @@ impl Options {
         self.messages.unwrap_or(if self.quick { 50_000 } else { 500_000 }).max(1)
     }
 
-    /// What the messages of catch-up and live are like.
+    /// The shape of the catch-up and live load.
     pub fn shape(&self) -> Shape {
         let usual = Shape::default();
         Shape {
@@ -304,17 +304,17 @@ impl Options {
         }
     }
 
-    /// Turns of each side.
+    /// Rounds of each side.
     pub fn repetitions(&self) -> usize {
         self.repetitions.unwrap_or(if self.quick { 1 } else { 5 }).max(1)
     }
 
-    /// Turns of each link: there are many of them.
+    /// Rounds of each link: there are many of them.
     pub fn link_repetitions(&self) -> usize {
         self.repetitions.unwrap_or(1).max(1)
     }
 
-    /// Turns of the S3 gateway's queries.
+    /// Rounds of the S3 gateway's queries.
     pub fn gateway_repetitions(&self) -> usize {
         self.repetitions.unwrap_or(if self.quick { 1 } else { 3 }).max(1)
     }
@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_measured_can_be_chosen_one_by_one_or_by_group() {
+    fn parts_are_selected_singly_or_by_group() {
         let wanted = |arguments: &[&str], part| {
             Options::parse_from(std::iter::once("bench").chain(arguments.iter().copied())).wants(part)
         };

@@ -1,4 +1,4 @@
-//! Two clusters, and one of the two ways to link them.
+//! Two clusters, linked by a leaf-node source or by rhio.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::options::Side;
 
 /// The stream that is replicated, in both clusters.
 pub const STREAM: &str = "BENCH";
-/// A stream of B alone, and what it captures: not what A's stream does, which the leaf node would bring there.
+/// A stream that only B has, and its subjects. They differ from those of A's stream, which the leaf node would deliver.
 pub const PLAIN: (&str, &str) = ("PLAIN", "plain.>");
 /// A stream with few messages that is replicated as well, at sites of an emulated internet.
 pub const FEW: (&str, &str) = ("FEW", "few.>");
@@ -69,7 +69,7 @@ impl Topology {
 
 /// Two NATS sites with file storage, and what links them once it is started.
 pub struct Pair {
-    /// rhio beside A and B. First, so that they go before their servers.
+    /// rhio beside A and B. First, so that they are dropped before their servers.
     pub rhios: Option<[Rhio; 2]>,
     /// Where messages are published.
     pub a: NatsServer,
@@ -90,13 +90,13 @@ impl Pair {
         Self::at(side, None, 1).await
     }
 
-    /// The same at the first two sites of an emulated internet, and with so many publications that share the stream's
-    /// subjects. NATS has one source for all of them.
+    /// Like `new`, at the first two sites of an emulated internet, and with several publications that share the
+    /// stream's subjects. NATS has one source for all of them.
     pub async fn at(side: Side, wan: Option<&Wan>, publications: usize) -> anyhow::Result<Self> {
         Self::with(side, wan, publications, Topology::Single).await
     }
 
-    /// The same with any topology. Clusters run only on loopback.
+    /// Like `at`, with any topology. Clusters run only on loopback.
     pub async fn with(side: Side, wan: Option<&Wan>, publications: usize, topology: Topology) -> anyhow::Result<Self> {
         let options = |site: usize| wan.map_or_else(NatsOptions::new, |wan| NatsOptions::new().at(wan.site(site)));
         let ((a, others_a), (b, others_b)) = match side {
@@ -134,7 +134,7 @@ impl Pair {
         Ok(Self { rhios, a, b, others: [others_a, others_b], topology, client_a, client_b, streams })
     }
 
-    /// Links the two: from now on B gets what A's stream holds and what comes into it.
+    /// Starts replication from A's stream to B.
     pub async fn link(&mut self) -> anyhow::Result<()> {
         let Some([of_a, of_b]) = &mut self.rhios else {
             for (stream, _) in &self.streams {
@@ -150,7 +150,7 @@ impl Pair {
         a.and(b)
     }
 
-    /// Starts A's half of rhio alone; NATS needs nothing of the kind.
+    /// Starts only A's rhio. The NATS side needs no preparation.
     pub async fn prepare(&mut self) -> anyhow::Result<()> {
         match &mut self.rhios {
             Some([of_a, _]) => start(of_a).await,
@@ -170,13 +170,13 @@ impl Pair {
         ["rhio A", "rhio B"].into_iter().zip(self.rhios.iter().flatten().map(Rhio::process_id)).collect()
     }
 
-    /// All of them.
+    /// The server and rhio processes.
     pub fn processes(&self) -> Vec<(&'static str, u32)> {
         [self.servers(), self.helpers()].concat()
     }
 
     /// Warnings and errors that rhio logged.
-    pub fn complaints(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let rhios = self.rhios.iter().flatten();
         let loud = |rhio: &Rhio| rhio.logs().into_iter().filter(LogLine::is_loud).collect::<Vec<_>>();
         rhios
@@ -184,7 +184,7 @@ impl Pair {
             .collect()
     }
 
-    /// Ends everything in order.
+    /// Stops everything gracefully.
     pub async fn finish(mut self) -> anyhow::Result<()> {
         let mut codes = Vec::new();
         for rhio in self.rhios.iter_mut().flatten() {
@@ -222,7 +222,7 @@ async fn wait_for_leaf(client: &Client) -> anyhow::Result<()> {
     tokio::time::timeout(JOINED_WITHIN, ask).await.context("the leaf node does not join")
 }
 
-/// Two configured rhios. Only B knows where to find the other, so that whatever is said goes the way that B was told.
+/// Two configured rhios. Only B has the other's address, so all traffic uses the path that B was given.
 fn rhios(
     a: &NatsServer,
     b: &NatsServer,

@@ -1,9 +1,9 @@
-//! What it costs B to come back when both clusters hold the same messages.
+//! The cost of a reconnect when both clusters hold the same messages.
 //!
-//! B's rhio is ended, one message is published in A, and B's rhio is started again. It reaches A through a forwarder
+//! B's rhio is stopped, one message is published in A, and B's rhio is started again. It reaches A through a forwarder
 //! that counts the bytes of all datagrams, in both directions, handshake included. The clock runs from the first
-//! datagram to the moment at which a subscriber of B's NATS has the new message; how long the process took to send that
-//! first datagram is told apart.
+//! datagram until a subscriber of B's NATS has the new message. The time from the process start to that datagram is
+//! reported separately.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use crate::usage::{Meter, settle};
 const MIB: f64 = 1024.0 * 1024.0;
 const ARRIVED_WITHIN: Duration = Duration::from_secs(60);
 const SETTLED_AFTER: Duration = Duration::from_secs(1);
-/// Messages that must be seen on their way through the forwarder.
+/// Messages that must be seen passing through the forwarder.
 const WITNESSES: u64 = 2_000;
 
 /// The whole measurement, of rhio alone.
@@ -40,7 +40,7 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let link = Forwarder::to(rhios[0].port()).await?;
     let node = Node { public_key: rhios[0].public_key(), endpoints: vec![link.endpoint()] };
     rhios[1].rewrite_config(|config| config.nodes = vec![node]);
-    // Once without being measured, so that every measured start finds the same.
+    // A warm-up start, so that every measured start finds the same state.
     rhios[1].try_start().await?;
     load.publish(1).await?;
     wait_for(&pair.client_b, STREAM, held, 1).await?;
@@ -58,7 +58,7 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     report.add("others", Side::Rhio, meter.read(&[]).others);
     note_peaks(&pair, report);
 
-    // The nodes might know a way around the forwarder.
+    // The nodes might know a path that bypasses the forwarder.
     link.forget();
     tokio::try_join!(load.publish(WITNESSES), wait_for(&pair.client_b, STREAM, held, WITNESSES))?;
     let seen = bytes(&link.seen());
@@ -68,7 +68,7 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     finish(pair, report).await
 }
 
-/// Ends B's rhio in order or not, and starts it again.
+/// Stops or kills B's rhio, and starts it again.
 async fn once(
     pair: &mut Pair,
     link: &Forwarder,
@@ -84,7 +84,7 @@ async fn once(
         of_b.terminate().await;
     }
     load.publish(1).await?;
-    // After a crash A goes on asking for a while whether B is still there. That is not part of coming back.
+    // After a crash A keeps probing B for a while, which is not part of the reconnect.
     link.cut(true);
     tokio::time::sleep(Duration::from_millis(200)).await;
     link.forget();
@@ -99,7 +99,7 @@ async fn once(
     tokio::time::sleep(SETTLED_AFTER).await;
     let by_anybody = sent_by_anybody() - by_anybody;
 
-    // What A still sends to the B that is gone is no part of this.
+    // Exclude what A still sends to B's old process.
     let all = link.seen();
     let seen: Vec<Datagram> = all.iter().copied().skip_while(|datagram| !datagram.inward).collect();
     let connecting = seen.first().context("the new message came another way than through the forwarder")?.at;

@@ -69,7 +69,7 @@ fn data_set(options: &Options) -> Vec<Object> {
     sizes.enumerate().map(object).collect()
 }
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     if !options.wants(Part::Regions) {
         return;

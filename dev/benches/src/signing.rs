@@ -16,7 +16,7 @@ use crate::report::Report;
 use crate::usage::settle;
 
 const SUBJECT: &str = "bench.p0.signed";
-/// Messages that are sent together, which have one acknowledgement each.
+/// Messages per batch. Each has its own acknowledgement.
 const TOGETHER: usize = 256;
 const MESSAGES: usize = 50_000;
 

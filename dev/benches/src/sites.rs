@@ -10,7 +10,7 @@ const SEED: u64 = 1;
 /// Mbit/s.
 const UPLINKS: [u64; 2] = [1000, 100];
 
-/// Simulates what is wanted of it.
+/// Runs the selected simulations.
 pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     if !options.wants(Part::Sites) {
         return Ok(());

@@ -1,6 +1,6 @@
-//! Sorting numbers.
+//! Order statistics.
 
-/// The middle one; of two middle ones, their mean.
+/// The median. For an even count, the mean of the two middle samples.
 pub fn median(samples: &[f64]) -> f64 {
     let sorted = sorted(samples);
     match sorted.len() {
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_middle_and_the_ends() {
+    fn median_and_extremes() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
         assert!(median(&[]).is_nan());

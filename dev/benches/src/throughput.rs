@@ -1,4 +1,4 @@
-//! How many messages a second get from A to B.
+//! Message throughput from A to B.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ struct Work {
     live: bool,
 }
 
-/// One turn of one side: messages that wait for the link, then messages while it runs.
+/// One round of one side: a backlog, then live messages.
 pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::Result<()> {
     let (catch_up, live) = (options.wants(Part::CatchUp), options.wants(Part::Live));
     let work = Work { topology: Topology::Single, shape: options.shape(), count: options.messages(), catch_up, live };
@@ -124,7 +124,7 @@ async fn turn(work: Work, side: Side, report: &mut Report) -> anyhow::Result<()>
     finish(pair, report).await
 }
 
-/// The same messages waiting, but A has signed them before B comes.
+/// The same backlog, but signed by A before B connects.
 pub async fn run_sealed(options: &Options, side: Side, report: &mut Report) -> anyhow::Result<()> {
     let shape = options.shape();
     let mut pair = Pair::at(side, None, shape.publications).await?;
@@ -195,11 +195,11 @@ fn per_second(count: u64, from: Instant, to: Instant) -> f64 {
     count as f64 / (to - from).as_secs_f64()
 }
 
-/// Ends a pair, and keeps what its rhios complained about.
+/// Stops a pair, and records its rhios' warnings and errors.
 pub async fn finish(pair: Pair, report: &mut Report) -> anyhow::Result<()> {
-    let complaints = pair.complaints();
-    if let Some(first) = complaints.first() {
-        report.note(format!("{} warnings and errors in rhio's logs, such as {first}", complaints.len()));
+    let warnings = pair.warnings();
+    if let Some(first) = warnings.first() {
+        report.note(format!("{} warnings and errors in rhio's logs, such as {first}", warnings.len()));
     }
     pair.finish().await
 }

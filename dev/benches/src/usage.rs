@@ -1,4 +1,4 @@
-//! What processes used, and what the rest of the machine did meanwhile.
+//! CPU use of the measured processes and of the rest of the machine.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 /// The unit of processor time in `/proc` on every Linux that Rust supports.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Processor seconds of one process, by the names of its threads.
+/// CPU seconds of one process, by the names of its threads.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Threads(pub Vec<(String, f64)>);
 
 impl Threads {
-    /// What a process used so far, by thread; threads that have ended are in none of them.
+    /// A process's CPU time by thread, excluding threads that have exited.
     fn of(pid: u32) -> Self {
         let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let mut sums = Self::default();
@@ -40,7 +40,7 @@ impl Threads {
     }
 }
 
-/// With more processors busy without us, numbers are worth little.
+/// Results are unreliable if other programs keep more processors than this busy.
 pub const QUIET: f64 = 0.1;
 
 /// What one process used.
@@ -48,13 +48,13 @@ pub const QUIET: f64 = 0.1;
 pub struct Used {
     /// Its name in the report.
     pub who: &'static str,
-    /// Processor seconds, user and system together.
+    /// CPU seconds, user and system together.
     pub seconds: f64,
     /// The same by thread.
     pub threads: Threads,
 }
 
-/// A moment to count from.
+/// The starting point of a measurement.
 #[derive(Clone, Debug)]
 pub struct Meter {
     at: Instant,
@@ -68,15 +68,14 @@ pub struct Meter {
 pub struct Usage {
     /// By process.
     pub processes: Vec<Used>,
-    /// Processor seconds of this program, which publishes and watches.
+    /// CPU seconds of this program, which publishes and watches.
     pub own: f64,
-    /// Processors that others kept busy, on average. What the kernel does for our own IO in threads of its own counts
-    /// as others, too.
+    /// Processors that other programs kept busy, on average. This includes kernel threads that do the benchmark's IO.
     pub others: f64,
 }
 
 impl Meter {
-    /// Begins.
+    /// Starts measuring these processes.
     pub fn start(processes: &[(&'static str, u32)]) -> Self {
         Self {
             at: Instant::now(),
@@ -86,7 +85,7 @@ impl Meter {
         }
     }
 
-    /// Reads. `born` are processes that did not exist when this began: all that they used counts.
+    /// Returns the usage so far. `born` are processes started since, whose whole usage counts.
     pub fn read(&self, born: &[(&'static str, u32)]) -> Usage {
         let of = |who: &'static str, pid: u32, before: f64, threads: &Threads| Used {
             who,
@@ -103,42 +102,42 @@ impl Meter {
     }
 }
 
-/// Processor seconds of one process.
+/// CPU seconds of one process.
 pub fn seconds(pid: u32) -> f64 {
     read_stat(&format!("/proc/{pid}/stat")).map_or(0.0, |(_, seconds)| seconds)
 }
 
-/// Name and processor seconds of a process or thread.
+/// Name and CPU seconds of a process or thread.
 fn read_stat(path: &str) -> Option<(String, f64)> {
     let text = fs::read_to_string(path).ok()?;
-    // The name in brackets may hold spaces and brackets; what follows it is regular, beginning with field 3.
+    // The name in parentheses may contain spaces and parentheses. Field 3 follows it.
     let (front, rest) = text.rsplit_once(") ")?;
     let name = front.split_once('(')?.1;
     let ticks: f64 = rest.split(' ').skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
     Some((name.to_owned(), ticks / TICKS_PER_SECOND))
 }
 
-/// Processor seconds that anybody used since the machine started, without the handling of interrupts.
+/// The machine's CPU seconds since boot, excluding interrupt handling.
 fn machine() -> f64 {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let fields = text.lines().next().unwrap_or_default().split_whitespace().skip(1);
     fields.take(3).filter_map(|field| field.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
 }
 
-/// Processors that are busy although we do nothing.
+/// Processors that are busy while the benchmark is idle.
 pub async fn noise() -> f64 {
     let meter = Meter::start(&[]);
     tokio::time::sleep(Duration::from_secs(1)).await;
     meter.read(&[]).others
 }
 
-/// Waits until others leave the machine alone for a second, but not longer than this.
+/// Waits, up to `longest`, until the machine has been idle for a second.
 pub async fn quiet(longest: Duration) {
     let end = Instant::now() + longest;
     while Instant::now() < end && noise().await > QUIET {}
 }
 
-/// Lets the kernel write out what earlier measurements left behind, so that it does not do so during the next one.
+/// Flushes dirty pages, so that writeback does not disturb the next measurement.
 pub async fn settle() {
     let _ = tokio::task::spawn_blocking(rustix::fs::sync).await;
 }
@@ -148,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_is_counted_where_it_is_done() {
+    fn cpu_time_is_attributed_to_its_process() {
         let meter = Meter::start(&[("me", std::process::id())]);
         let end = Instant::now() + Duration::from_secs(20);
         while meter.read(&[]).own <= 0.1 {

@@ -1,4 +1,4 @@
-//! A file into a bucket, and how much of that is hashing.
+//! Importing a file into a bucket, and the share of hashing in that.
 
 use std::num::NonZero;
 use std::process::Command;
@@ -9,7 +9,7 @@ use testkit::{LogEvent, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section}
 
 use super::rclone::Rclone;
 use super::servers::{Place, Servers, hash_file};
-use super::{MIB, note_complaints, program, time_for};
+use super::{MIB, note_warnings, program, time_for};
 use crate::options::{Options, Side};
 use crate::report::Report;
 use crate::report::blobs::Who;
@@ -17,7 +17,7 @@ use crate::usage::{quiet, settle};
 
 const NO_B3SUM: &str = "b3sum is missing, so hashing is measured beside nothing: apt-get install b3sum";
 
-/// One turn. The file is in the kernel's cache.
+/// One round. The file is in the page cache.
 pub async fn run(
     options: &Options,
     servers: &mut Servers,
@@ -42,7 +42,7 @@ pub async fn run(
         if let Some(b3sum) = program::find("b3sum") {
             for (who, key, threads) in [(Who::Plain, "hash", "1"), (Who::Tuned, "hash_threads", "0")] {
                 let mut command = Command::new(&b3sum);
-                // Its own default is every processor.
+                // Its default is all processors.
                 command.args((threads != "0").then(|| format!("--num-threads={threads}"))).arg(&path);
                 let took = program::run(command).await?;
                 report.blobs.add(key, who, turn, rate(took.time.as_secs_f64()));
@@ -83,7 +83,7 @@ pub async fn run(
     report.blobs.add("import_peak", Who::Rhio, turn, rhio.rss_peak_bytes() as f64 / MIB);
     ensure!(rhio.terminate().await.code() == Some(0), "rhio ends badly");
     let loud = rhio.logs().into_iter().filter(testkit::LogLine::is_loud);
-    note_complaints(report, loud.map(|line| line.raw).collect());
+    note_warnings(report, loud.map(|line| line.raw).collect());
     servers.remove(Place::A, &bucket).await;
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! Objects from bucket to bucket, beside `rclone copy` between the same two servers.
+//! Bucket-to-bucket replication, compared with `rclone copy` between the same two servers.
 //!
-//! Both get the same: two S3 servers that run, what is to be copied in a bucket of A's, a new bucket in B. The clock runs
-//! from the start of rclone, or of rhio, until everything is whole in B. Then all of it is compared byte for byte.
+//! Both get two running S3 servers, the source bucket in A and a new bucket in B. The clock runs from the start of
+//! rclone or rhio until every object is complete in B. Then all are compared byte for byte.
 
 mod import;
 mod nodes;
@@ -29,10 +29,10 @@ pub use store::Store;
 const MIB: f64 = 1024.0 * 1024.0;
 /// Bytes of the huge object.
 const HUGE: u64 = 20 << 30;
-/// Small objects, where there are very many.
+/// The number of small objects in the `many` benchmark.
 const MANY: u64 = 100_000;
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     if [Part::Large, Part::Medium, Part::Photos, Part::Small, Part::Import, Part::Resume, Part::Huge, Part::Many]
         .iter()
@@ -98,7 +98,7 @@ async fn measure(options: &Options, report: &mut Report, failed: &mut Vec<String
     Ok(())
 }
 
-/// One turn of everybody, every other turn in reverse order.
+/// One round of every contender. Alternate rounds run in reverse order.
 async fn compare(
     options: &Options,
     servers: &mut Servers,
@@ -108,7 +108,7 @@ async fn compare(
     report: &mut Report,
     failed: &mut Vec<String>,
 ) {
-    // What A knows before, where it matters.
+    // The flag selects a prepared catalog at A, where that matters.
     let mut runs = vec![(Who::Plain, false), (Who::Tuned, false), (Who::Rhio, false), (Who::Rhio, true)];
     if servers.b.tls_endpoint().is_some() && source.key != "huge" {
         runs.insert(2, (Who::Tls, false));
@@ -131,7 +131,7 @@ async fn compare(
             }
             (Who::Plain | Who::Tuned | Who::Tls, Some(rclone)) => {
                 eprintln!("{what}");
-                by_rclone(servers, source, &bucket, (rclone, who), turn, report).await
+                by_rclone(servers, source, &bucket, rclone, who, turn, report).await
             }
             _ => Ok(()),
         };
@@ -152,7 +152,8 @@ async fn by_rclone(
     servers: &Servers,
     source: &Source,
     bucket: &str,
-    (rclone, who): (&Rclone, Who),
+    rclone: &Rclone,
+    who: Who,
     turn: usize,
     report: &mut Report,
 ) -> anyhow::Result<()> {
@@ -160,7 +161,7 @@ async fn by_rclone(
     let took = rclone.copy(who, (&servers.a, &source.bucket), (&servers.b, bucket)).await?;
     let usage = meter.read(&[]);
     servers.check(source, bucket).await?;
-    // It has no preparation: what it does is beside both of what rhio does.
+    // rclone has no preparation step, so its result is the baseline for both rhio runs.
     let keys = [source.key.to_owned(), format!("{}_ready", source.key)];
     for key in &keys[..if is_brief(source) { 1 } else { 2 }] {
         note_time(report, key, who, turn, source, took.time);
@@ -222,18 +223,18 @@ async fn by_rhio(
         report.threads(&phase, used.who, &used.threads.0);
     }
     report.blobs.add("others", rhio, turn, usage.others);
-    note_complaints(report, nodes.finish().await?);
+    note_warnings(report, nodes.finish().await?);
     Ok(())
 }
 
-/// Whether it is not measured what A gains by knowing it before.
+/// Whether the run with a prepared catalog is skipped.
 fn is_brief(source: &Source) -> bool {
     matches!(source.key, "photos" | "medium" | "huge" | "many")
 }
 
-fn note_complaints(report: &mut Report, complaints: Vec<String>) {
-    if let Some(first) = complaints.first() {
-        report.note(format!("{} warnings and errors in rhio's logs, such as {first}", complaints.len()));
+fn note_warnings(report: &mut Report, warnings: Vec<String>) {
+    if let Some(first) = warnings.first() {
+        report.note(format!("{} warnings and errors in rhio's logs, such as {first}", warnings.len()));
     }
 }
 
@@ -249,7 +250,7 @@ fn note_servers(report: &mut Report, key: &str, who: Who, turn: usize, usage: &U
     report.blobs.add(&format!("{key}_cpu_s3_b"), who, turn, of(usage, "s3 B"));
 }
 
-/// Processor seconds of one process.
+/// CPU seconds of one process.
 fn of(usage: &Usage, who: &str) -> f64 {
     usage.processes.iter().filter(|used| used.who == who).map(|used| used.seconds).sum()
 }
@@ -258,7 +259,7 @@ fn s3(servers: &Servers) -> [(&'static str, u32); 2] {
     [("s3 A", servers.a.process_id()), ("s3 B", servers.b.process_id())]
 }
 
-/// How long so many bytes may take before it counts as a stall.
+/// The stall timeout for this many bytes.
 fn time_for(bytes: u64) -> Duration {
     Duration::from_secs(60 + bytes / 1_000_000)
 }

@@ -12,7 +12,7 @@ use testkit::{LogEvent, LogLine, NatsOptions, NatsServer, PublishBucket, Rhio, S
 
 use super::store::Store;
 
-/// As in the configuration's default: the bench does not wait for a listing but for the first one.
+/// The configuration's default. The benchmark waits only for the first listing.
 const POLL: &str = "5s";
 const KNOWN_WITHIN: Duration = Duration::from_secs(300);
 
@@ -25,7 +25,7 @@ pub struct Nodes {
     arrivals: Subscriber,
 }
 
-/// A bucket on a server, which may be reached another way.
+/// A bucket on a server, which may be reached through a proxy.
 pub struct Bucket<'a> {
     pub server: &'a Store,
     pub endpoint: Option<String>,
@@ -44,12 +44,12 @@ impl<'a> Bucket<'a> {
 }
 
 impl Nodes {
-    /// What is in the bucket of A's is to be brought into the one of B's.
+    /// Configures replication from A's bucket to B's.
     pub async fn new(from: &Bucket<'_>, to: &Bucket<'_>) -> anyhow::Result<Self> {
         Self::at(None, from, to).await
     }
 
-    /// The same at the first two sites of an emulated internet.
+    /// Like `new`, at the first two sites of an emulated internet.
     pub async fn at(wan: Option<&Wan>, from: &Bucket<'_>, to: &Bucket<'_>) -> anyhow::Result<Self> {
         let nats = async |name: &str, site: usize| {
             let options = NatsOptions::new().name(name);
@@ -83,7 +83,7 @@ impl Nodes {
         Ok(Self { of_a, of_b, a, b, arrivals })
     }
 
-    /// Starts A's half, and waits until its catalog tells of everything.
+    /// Starts A's rhio, and waits until its catalog lists every object.
     pub async fn prepare(&mut self) -> anyhow::Result<()> {
         self.of_a.try_start().await?;
         self.of_a
@@ -102,7 +102,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Waits until so many objects are told to have landed. Returns when the last one was.
+    /// Waits for `count` arrival events. Returns the time of the last one.
     pub async fn arrived(&mut self, count: usize, within: Duration) -> anyhow::Result<Instant> {
         let deadline = Instant::now() + within;
         let mut keys = HashSet::new();
@@ -129,20 +129,20 @@ impl Nodes {
         [("nats A", self.a.process_id()), ("nats B", self.b.process_id())]
     }
 
-    /// Ends everything in order. Returns what rhio complained about.
+    /// Stops everything gracefully. Returns rhio's warnings and errors.
     pub async fn finish(mut self) -> anyhow::Result<Vec<String>> {
         let mut codes = Vec::new();
-        let mut complaints = Vec::new();
+        let mut warnings = Vec::new();
         for rhio in [&mut self.of_b, &mut self.of_a] {
             if rhio.is_running() {
                 codes.push(rhio.terminate().await.code());
             }
             let loud = rhio.logs().into_iter().filter(LogLine::is_loud);
-            complaints.extend(loud.map(|line| format!("rhio {}: {}", rhio.name(), line.raw)));
+            warnings.extend(loud.map(|line| format!("rhio {}: {}", rhio.name(), line.raw)));
         }
         self.a.stop().await;
         self.b.stop().await;
         ensure!(codes.iter().all(|code| *code == Some(0)), "a rhio ended with status {codes:?}");
-        Ok(complaints)
+        Ok(warnings)
     }
 }

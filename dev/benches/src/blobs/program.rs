@@ -1,4 +1,4 @@
-//! A program that runs once, with what it took.
+//! Runs a program once and measures its resource use.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,17 +10,17 @@ use testkit::wan::Site;
 
 use crate::usage::seconds;
 
-/// How exactly the end of a program is seen.
+/// Polling interval for the program's exit.
 const POLL: Duration = Duration::from_millis(2);
 
-/// What a program took.
+/// A program's resource use.
 #[derive(Clone, Copy, Debug)]
 pub struct Took {
-    /// From its start to its end.
+    /// Wall-clock time.
     pub time: Duration,
-    /// Processor seconds.
+    /// CPU seconds.
     pub cpu: f64,
-    /// The most memory that it had, in bytes, as seen every few milliseconds.
+    /// Peak RSS in bytes, sampled every few milliseconds.
     pub peak: u64,
 }
 
@@ -29,7 +29,7 @@ pub fn find(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
-/// Ends the child when the measurement is broken off.
+/// Kills the child if the measurement is aborted.
 struct Guard(Child);
 
 impl Drop for Guard {
@@ -44,7 +44,7 @@ pub async fn run(command: Command) -> anyhow::Result<Took> {
     run_at(None, command).await
 }
 
-/// The same at a site of an emulated internet.
+/// Like `run`, at a site of an emulated internet.
 pub async fn run_at(site: Option<&Site>, mut command: Command) -> anyhow::Result<Took> {
     let name = command.get_program().to_string_lossy().into_owned();
     let errors = tempfile::NamedTempFile::new().context("cannot create a temporary file")?;
@@ -73,7 +73,7 @@ fn has_ended(pid: u32) -> bool {
     !matches!(stat.rsplit(") ").next().and_then(|rest| rest.chars().next()), Some(state) if state != 'Z' && state != 'X')
 }
 
-/// The most memory so far.
+/// Peak RSS so far.
 fn memory(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn time_processor_and_memory_are_seen() {
+    async fn time_cpu_and_memory_are_measured() {
         let mut command = Command::new("sh");
         command.args(["-c", "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; sleep 0.05"]);
         let took = run(command).await.expect("it ends well");
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_is_told() {
+    async fn a_failure_is_reported() {
         let mut command = Command::new("sh");
         command.args(["-c", "echo no such bucket >&2; exit 3"]);
         let error = run(command).await.expect_err("it fails").to_string();

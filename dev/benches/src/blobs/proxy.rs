@@ -1,4 +1,4 @@
-//! Counts what goes to and from a server over TCP.
+//! A TCP proxy that counts bytes and requests.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use tokio::task::JoinSet;
 
 const BUFFER: usize = 64 * 1024;
 
-/// What went one way.
+/// The counters of one direction.
 #[derive(Debug, Default)]
 struct Count {
     bytes: AtomicU64,
     requests: AtomicU64,
 }
 
-/// Whoever connects to it reaches the server. Ends when dropped.
+/// A counting proxy for one server. It stops on drop.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -74,12 +74,12 @@ async fn serve(listener: TcpListener, target: SocketAddr, to_server: Arc<Count>,
     }
 }
 
-/// Until one of the two is gone.
+/// Copies until either side closes.
 async fn copy(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, count: Arc<Count>) {
     let mut buffer = vec![0; BUFFER];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
         count.bytes.fetch_add(read as u64, Ordering::Relaxed);
-        // A request waits for the answer to the one before, so it is the first thing that is read.
+        // Requests are not pipelined, so each starts at the beginning of a read.
         let begins = |method: &str| buffer[..read].starts_with(method.as_bytes());
         let is_request = ["GET /", "HEAD /", "PUT /", "POST /", "DELETE /"].into_iter().any(begins);
         count.requests.fetch_add(is_request.into(), Ordering::Relaxed);

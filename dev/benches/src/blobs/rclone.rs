@@ -1,4 +1,4 @@
-//! `rclone copy`, as somebody would run it who knows it well. Configured by its environment alone.
+//! `rclone copy`, with default or tuned settings. It is configured only through the environment.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,10 +10,10 @@ use super::program::{self, Took};
 use super::store::Store;
 use crate::report::blobs::Who;
 
-/// What is said when it is missing.
+/// The note for a missing rclone.
 pub const MISSING: &str = "rclone is missing, so buckets are measured without a baseline: scripts/servers rclone";
 
-/// What helps on a short way to servers like these: more at once, larger parts, and nothing asked that is known.
+/// Tuning for nearby servers: more concurrency, larger parts, and no redundant checks.
 const TUNED: [&str; 8] = [
     "--transfers=16",
     "--checkers=16",
@@ -72,7 +72,7 @@ impl Rclone {
 
     fn command(&self, who: Who, remotes: &[(&str, &Store)]) -> Command {
         let mut command = Command::new(&self.0);
-        // No configuration file: everything is in the environment, and nothing of what the caller has there for others.
+        // No configuration file, and none of the caller's own settings.
         command.arg("--config=");
         for (name, _) in std::env::vars_os() {
             if ["AWS_", "RCLONE_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {

@@ -1,8 +1,8 @@
-//! What a crash of B's rhio in the middle of a large object costs.
+//! The cost of a crash of B's rhio in the middle of a large object.
 //!
-//! Both rhios reach their S3 servers through proxies that count. B writes verified content as it comes, so what it wrote
-//! is what it had received, but for what was in its own buffers; what A read is what it sent at most, with what it read
-//! ahead for a peer that was gone.
+//! Both rhios reach their S3 servers through counting proxies. B writes verified content as it arrives, so its writes
+//! equal what it received, less its buffers. A's reads are an upper bound on what it sent, since they include
+//! read-ahead for the crashed peer.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,13 @@ use testkit::LogEvent;
 use super::nodes::{Bucket, Nodes};
 use super::proxy::Proxy;
 use super::servers::{Place, Servers, Source};
-use super::{MIB, note_complaints, time_for};
+use super::{MIB, note_warnings, time_for};
 use crate::report::Report;
 use crate::report::blobs::Who;
 use crate::usage::settle;
 
 const POLL: Duration = Duration::from_millis(1);
-/// A proxy that has counted nothing for so long has got all that was on its way.
+/// After this long without traffic, nothing is in flight through a proxy.
 const QUIET: Duration = Duration::from_millis(300);
 
 /// One crash.
@@ -33,7 +33,7 @@ pub async fn run(servers: &mut Servers, source: &Source, turn: usize, report: &m
     let read_before = at_a.sent_by_server();
     nodes.start().await?;
     let deadline = Instant::now() + time_for(source.bytes);
-    // Somewhere in the middle, another place each time.
+    // A random point near the middle.
     let share = 0.3 + 0.4 * fastrand::f64();
     while (at_b.to_server() as f64) < source.bytes as f64 * share {
         ensure!(Instant::now() < deadline, "the transfer does not get to its middle");
@@ -62,7 +62,7 @@ pub async fn run(servers: &mut Servers, source: &Source, turn: usize, report: &m
     ] {
         report.blobs.add(key, Who::Rhio, turn, value);
     }
-    note_complaints(report, nodes.finish().await?);
+    note_warnings(report, nodes.finish().await?);
     servers.remove(Place::B, &bucket).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Two S3 servers, what one of them holds, and whether the other one has got it.
+//! Two S3 servers: creates source buckets in one, and verifies the copies in the other.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -21,15 +21,15 @@ use crate::options::Make;
 
 /// Bytes of a small object.
 pub const SMALL: usize = 10 << 10;
-/// Bytes of one as large as a photo.
+/// Bytes of a photo-sized object.
 pub const PHOTO: usize = 1 << 20;
-/// Bytes of one that comes in several parts.
+/// Bytes of a multipart object.
 pub const MEDIUM: usize = 20 << 20;
-/// Objects that are put or looked at side by side.
+/// Concurrency of uploads and checks.
 const AT_ONCE: usize = 8;
 const PIECE: usize = 4 << 20;
 
-/// Where objects come from, and where they go. Both run all the time; every measurement has a bucket of its own in B.
+/// The source and destination servers. Both run throughout; each measurement has its own bucket in B.
 pub struct Servers {
     pub a: Store,
     pub b: Store,
@@ -41,9 +41,9 @@ pub struct Servers {
 /// A bucket of A's.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// What the keys of its measurements begin with.
+    /// The prefix of its metric keys.
     pub key: &'static str,
-    /// Whether bytes say how fast it goes, and not objects.
+    /// Whether its rate is in bytes rather than objects.
     pub in_bytes: bool,
     pub bucket: String,
     pub bytes: u64,
@@ -51,7 +51,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Objects.
+    /// The number of objects.
     pub fn len(&self) -> usize {
         self.hashes.len()
     }
@@ -92,7 +92,7 @@ impl Servers {
         Ok(Source { key, in_bytes: true, bucket: bucket.name().to_owned(), bytes, hashes })
     }
 
-    /// Puts many there.
+    /// Puts many objects into a bucket of A's.
     pub async fn many(&self, key: &'static str, count: u64, size: usize) -> anyhow::Result<Source> {
         let random = |_| {
             let mut content = vec![0; size];
@@ -102,7 +102,7 @@ impl Servers {
         self.generated(key, count, size, random).await
     }
 
-    /// The same, with `size` bytes of content for each object's number.
+    /// Like `many`, with `size` bytes of content generated from each object's number.
     pub async fn generated(
         &self,
         key: &'static str,
@@ -156,7 +156,7 @@ impl Servers {
         stream::iter(keys).map(compare).buffer_unordered(AT_ONCE).try_collect().await
     }
 
-    /// The same for one object that was imported into A.
+    /// Like `check`, for one object that was imported into A.
     pub async fn check_import(&self, bucket: &str, key: &str, hash: BlobHash) -> anyhow::Result<()> {
         let found = content_hash(&client(&self.a, bucket)?, key).await?;
         ensure!(found == hash, "'{key}' was imported wrong");
@@ -169,7 +169,7 @@ impl Servers {
     }
 }
 
-/// One of the two.
+/// Server A or B.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     A,

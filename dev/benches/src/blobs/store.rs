@@ -1,4 +1,4 @@
-//! An S3 server of either make.
+//! A SeaweedFS or MinIO server.
 
 use testkit::{Bucket, ObjectServer, WeedServer};
 
@@ -41,7 +41,7 @@ impl Store {
         }
     }
 
-    /// What rclone calls its make.
+    /// rclone's provider name for it.
     pub fn provider(&self) -> &'static str {
         match self {
             Self::Seaweed(_) => "SeaweedFS",
@@ -54,7 +54,7 @@ impl Store {
         Bucket::new(&self.endpoint(), name)
     }
 
-    /// The same for one that is created now.
+    /// Creates a bucket and returns a client for it.
     pub async fn create_bucket(&self, name: &str) -> Bucket {
         let bucket = self.bucket(name);
         bucket.create().await;

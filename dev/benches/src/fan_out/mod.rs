@@ -1,5 +1,5 @@
-//! What leaves an author, and how long it takes until the last one has it, with ever more readers: each of them served by
-//! the author alone, or by each other as well.
+//! An author's egress and the time until the last subscriber has everything, for growing numbers of subscribers, with
+//! and without forwarding.
 
 use std::time::{Duration, Instant};
 
@@ -16,10 +16,10 @@ use crate::usage::settle;
 const READERS: [usize; 4] = [1, 5, 10, 20];
 const STREAM: &str = "BENCH";
 const ALONE: &str = "network: { gossip: false }\nforwarding: { enabled: false }";
-/// The slowest rate that is waited for, in bytes per second and reader.
+/// The rate that sets the timeout, in bytes per second and subscriber.
 const SLOWEST: u64 = 1_000_000;
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     let most = if options.quick { 5 } else { usize::MAX };
     for readers in READERS {
@@ -30,7 +30,7 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
             }
             let what = format!("{readers} readers, {}", served_by(together));
             eprintln!("{what}");
-            let result = measure(options, (readers, together), report).await;
+            let result = measure(options, readers, together, report).await;
             crate::keep(failed, &what, result);
         }
     }
@@ -69,11 +69,11 @@ async fn sent(cluster: &Cluster) -> anyhow::Result<u64> {
     Ok(peers.iter().filter_map(|peer| peer["sent_bytes"].as_u64()).sum())
 }
 
-async fn measure(options: &Options, (count, together): (usize, bool), report: &mut Report) -> anyhow::Result<()> {
+async fn measure(options: &Options, count: usize, together: bool, report: &mut Report) -> anyhow::Result<()> {
     let mut all = crowd(count, together).await?;
     let load = Load::new(all.first().context("an author")?.client().await, Shape::default());
     let messages = options.messages() / 10;
-    // They come one after the other, as clusters do, and each finds what there is.
+    // Subscribers join one after the other, and each catches up on the backlog.
     load.publish(messages).await?;
     for cluster in &mut all {
         cluster.rhio.try_start().await?;
@@ -107,7 +107,7 @@ async fn measure(options: &Options, (count, together): (usize, bool), report: &m
     Ok(())
 }
 
-/// Puts an object into the author's bucket, whole at once.
+/// Puts an object into the author's bucket atomically.
 fn put(author: &Cluster, size: u64) -> anyhow::Result<()> {
     let (beside, path) = (author.folder().join(".new"), author.folder().join("bucket/object"));
     let mut random = fastrand::Rng::with_seed(size);

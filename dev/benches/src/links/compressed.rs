@@ -37,7 +37,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
             let (mut rhio_seconds, mut rclone_seconds) = (f64::NAN, f64::NAN);
             for side in options.sides(turn) {
                 let bucket = servers.bucket(Place::B).await;
-                let result = transfer(link, side, (&servers, &source, &bucket), rclone.as_ref()).await;
+                let result = transfer(link, side, &servers, &source, &bucket, rclone.as_ref()).await;
                 servers.remove(Place::B, &bucket).await;
                 let Some((time, wire_bytes)) = result? else { continue };
                 let (seconds, share) = (time.as_secs_f64(), wire_bytes as f64 / source.bytes as f64);

@@ -23,7 +23,7 @@ const HEAD_START: Duration = Duration::from_secs(6);
 /// The default points of the loss grid: milliseconds one way, and percent.
 const SUBSET: [(u64, f64); 4] = [(25, 0.0), (25, 1.0), (50, 0.1), (100, 2.0)];
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     if !options.wants(Part::Congestion) {
         return;

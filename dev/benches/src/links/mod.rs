@@ -1,5 +1,5 @@
-//! Messages and [`objects`] over links that are long, narrow, and lose packets: rhio beside NATS's leaf-node source, and
-//! beside rclone, on the same emulated link in the same run. And objects that [several nodes](providers) have.
+//! Messages and [`objects`] over slow, lossy, high-latency links. rhio is compared with NATS's leaf-node source and
+//! with rclone, on the same emulated link in the same run. Also objects from [several providers](providers).
 
 mod compressed;
 mod congestion;
@@ -24,9 +24,9 @@ use crate::stats::quantile;
 use crate::throughput::{finish, link};
 use crate::usage::{Meter, settle};
 
-/// Messages that wait for a link of 100 Mbit/s: what it carries in 1.2 s. With NATS each takes several times that.
+/// The backlog for a link of 100 Mbit/s: 1.2 s at line rate. NATS takes several times that.
 const CATCH_UP: u64 = 60_000;
-/// A hundred messages a second, beside as many as the link takes.
+/// A hundred messages a second, alongside bulk traffic that saturates the link.
 const LIVE: Pace = Pace { every: Duration::from_millis(10), warm_up: 20, count: 300 };
 
 /// How the link is emulated.
@@ -34,12 +34,12 @@ fn line(point: &Point) -> Line {
     Line::new(point.delay, point.rate * 1_000_000).losing(point.loss / 100.0)
 }
 
-/// As many messages as take the same time, whatever the link's rate.
+/// The backlog, scaled to the link's rate.
 fn count(point: &Point) -> u64 {
     CATCH_UP * point.rate / 100
 }
 
-/// Every point that is wanted.
+/// The selected grid points.
 fn points(options: &Options) -> Vec<Point> {
     let (delays, losses): (&[u64], &[f64]) =
         if options.quick { (&[50], &[0.0, 1.0]) } else { (&[1, 25, 50, 100], &[0.0, 0.1, 1.0, 2.0]) };
@@ -63,7 +63,7 @@ fn points(options: &Options) -> Vec<Point> {
         .collect()
 }
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     if options.wants(Part::LinkMessages) {
         messages(options, report, failed).await;
@@ -109,7 +109,7 @@ async fn measure(point: Point, side: Side, report: &mut Report) -> anyhow::Resul
     report.links.add("used", point, side, carried / (arrival.last - begun).as_secs_f64() / point.rate as f64);
     report.links.add("others", point, side, usage.others);
 
-    // As much again, while somebody else's few messages are to arrive at once.
+    // The same volume again, while measuring the latency of a second, light stream.
     let first = Instant::now();
     let bulk = async {
         load.publish(count).await?;

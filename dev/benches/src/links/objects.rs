@@ -1,6 +1,6 @@
-//! Objects over the same links, beside `rclone copy`. Both S3 servers run outside of the emulated internet, each with a window
-//! at its site. rhio reads and writes at its own site; rclone runs where the objects go, and reads over the link, which is the
-//! better end for it.
+//! Objects over the same links, compared with `rclone copy`. Both S3 servers run outside the emulated internet, each
+//! with a forwarded port at its site. rhio reads and writes at its own site. rclone runs at the destination and reads
+//! over the link, which is its faster direction.
 
 use std::time::{Duration, Instant};
 
@@ -17,10 +17,10 @@ use super::{line, points};
 /// Bytes of the large object, and how many small ones there are.
 const LARGE: u64 = 256 << 20;
 const SMALL: u64 = 2000;
-/// The slowest rate that is waited for, in bytes per second.
+/// The rate that sets the timeout, in bytes per second.
 const SLOWEST: u64 = 200_000;
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     if options.wants(Part::LinkObjects) {
         let result = all(options, report, failed).await;
@@ -36,7 +36,7 @@ async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -
     let mut servers = Servers::start(options.server).await?;
     let (large, small) = if options.quick { (LARGE / 16, SMALL / 10) } else { (LARGE, SMALL) };
     let sources = [servers.one("large", large).await?, servers.many("small", small, crate::blobs::SMALL).await?];
-    // What the objects hold is random, so one kind of payload is all of them.
+    // Object content is always random, so one payload kind is enough.
     let mut links: Vec<Point> = points(options);
     links.dedup_by(|a, b| (a.delay, a.loss, a.rate) == (b.delay, b.loss, b.rate));
     for turn in 0..options.link_repetitions() {
@@ -47,7 +47,7 @@ async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -
                     let what = format!("turn {}, {point:?}, {}, {who}", turn + 1, source.key);
                     eprintln!("{what}");
                     let bucket = servers.bucket(Place::B).await;
-                    let result = transfer(*point, side, (&servers, source, &bucket), rclone.as_ref()).await;
+                    let result = transfer(*point, side, &servers, source, &bucket, rclone.as_ref()).await;
                     if let Ok(Some((took, _))) = result {
                         report.links.add(
                             source.key,
@@ -78,7 +78,9 @@ async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -
 pub(super) async fn transfer(
     point: Point,
     side: Side,
-    (servers, source, bucket): (&Servers, &Source, &str),
+    servers: &Servers,
+    source: &Source,
+    bucket: &str,
     rclone: Option<&Rclone>,
 ) -> anyhow::Result<Option<(Duration, u64)>> {
     let wan = Wan::try_new(2)?;
@@ -106,7 +108,7 @@ pub(super) async fn transfer(
     Ok(Some((took, wan.carried(0, 1).bytes)))
 }
 
-/// A port of a site that leads to a server outside.
+/// Forwards a port of a site to a server outside.
 pub(super) fn window(site: &Site, server: &Store) -> anyhow::Result<u16> {
     let port = server.endpoint().rsplit(':').next().unwrap_or_default().parse()?;
     site.open_window(port)?;

@@ -1,5 +1,5 @@
-//! Objects from their author alone, and from a node that holds them as well. Each of the two has a link of its own to the
-//! reader, so that two should take half as long as one.
+//! Objects from the author alone, and from the author and a replica. Each provider has its own link to the subscriber,
+//! so two should take half as long as one.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,13 +19,13 @@ const LINK: (u64, u64) = (25, 100_000_000);
 /// Objects, and bytes of each.
 const LARGE: (u64, u64) = (1, 256 << 20);
 const SMALL: (u64, u64) = (4_000, 10 << 10);
-/// The slowest rate that is waited for, in bytes per second.
+/// The rate that sets the timeout, in bytes per second.
 const SLOWEST: u64 = 500_000;
-/// How long a holder may take to have everything.
+/// Timeout for a replica to have everything.
 const KNOWN_WITHIN: Duration = Duration::from_secs(300);
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Measures what is wanted of it.
+/// Runs the selected measurements.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     if !options.wants(Part::Providers) {
         return;
@@ -35,7 +35,7 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
         for providers in [1, 2] {
             let words = format!("{what} from {providers} over a link each");
             eprintln!("{words}");
-            let result = measure((what, count, size), providers, report).await;
+            let result = measure(what, count, size, providers, report).await;
             crate::keep(failed, &words, result);
         }
     }
@@ -95,7 +95,9 @@ fn fill(bucket: &Path, count: u64, size: u64) -> anyhow::Result<()> {
 }
 
 async fn measure(
-    (what, count, size): (&'static str, u64, u64),
+    what: &'static str,
+    count: u64,
+    size: u64,
     providers: usize,
     report: &mut Report,
 ) -> anyhow::Result<()> {
@@ -105,13 +107,13 @@ async fn measure(
     author.cluster.publish_bucket("bucket");
     testkit::link(&mut reader.cluster, &mut author.cluster);
     reader.cluster.subscribe_bucket("bucket", "bucket", &author.cluster);
-    let mut holders = Vec::new();
+    let mut replicas = Vec::new();
     for number in 2..=providers {
-        let mut holder = Place::new(&wan, number).await?;
-        testkit::link(&mut author.cluster, &mut holder.cluster);
-        testkit::link(&mut reader.cluster, &mut holder.cluster);
-        holder.cluster.subscribe_bucket("bucket", "bucket", &author.cluster);
-        holders.push(holder);
+        let mut replica = Place::new(&wan, number).await?;
+        testkit::link(&mut author.cluster, &mut replica.cluster);
+        testkit::link(&mut reader.cluster, &mut replica.cluster);
+        replica.cluster.subscribe_bucket("bucket", "bucket", &author.cluster);
+        replicas.push(replica);
     }
     author.cluster.rhio.try_start().await?;
     author
@@ -119,9 +121,9 @@ async fn measure(
         .rhio
         .wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), KNOWN_WITHIN)
         .await;
-    for holder in &mut holders {
-        holder.cluster.rhio.try_start().await?;
-        holder.filled(bytes, KNOWN_WITHIN).await?;
+    for replica in &mut replicas {
+        replica.cluster.rhio.try_start().await?;
+        replica.filled(bytes, KNOWN_WITHIN).await?;
     }
     for number in 1..=providers {
         wan.set(0, number, Line::new(LINK.0, LINK.1));
@@ -133,7 +135,7 @@ async fn measure(
     let seconds = begun.elapsed().as_secs_f64();
     let carried = (1..=providers).map(|number| wan.carried(number, 0).bytes).collect();
     report.providers.push(Row { what, payload: bytes, seconds, carried });
-    for place in holders.iter_mut().chain([&mut reader, &mut author]) {
+    for place in replicas.iter_mut().chain([&mut reader, &mut author]) {
         place.cluster.rhio.terminate().await;
     }
     Ok(())

@@ -32,7 +32,7 @@ pub fn draw(runs: &[Value]) -> Option<String> {
         };
         let corner = (MARGIN + (at % 2) as f64 * PANEL.0, TOP + 32.0 + (at / 2) as f64 * PANEL.1);
         svg.text(corner, Style::Heading, heading);
-        panel(&mut svg, (corner.0 + 44.0, corner.1 + 20.0), &sizes, &topologies.iter().map(line).collect::<Vec<_>>());
+        panel(&mut svg, corner.0 + 44.0, corner.1 + 20.0, &sizes, &topologies.iter().map(line).collect::<Vec<_>>());
     }
     Some(svg.finish(TOP + 24.0 + 2.0 * PANEL.1))
 }
@@ -44,7 +44,7 @@ fn extent(values: impl Iterator<Item = f64>) -> Point {
     (low, logarithms.into_iter().fold(low + 1.0, f64::max))
 }
 
-fn panel(svg: &mut Svg, (left, top): Point, sizes: &[f64], lines: &[Vec<Point>]) {
+fn panel(svg: &mut Svg, left: f64, top: f64, sizes: &[f64], lines: &[Vec<Point>]) {
     let (first, last) = extent(sizes.iter().copied());
     let (low, high) = extent(lines.iter().flatten().map(|(_, value)| *value));
     // A value just above a power of ten does not need another decade.

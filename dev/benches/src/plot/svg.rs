@@ -46,8 +46,9 @@ impl Svg {
         svg
     }
 
-    /// One line of text, vertically centred on `y`.
-    pub fn text(&mut self, (x, y): Point, style: Style, text: &str) {
+    /// One line of text, vertically centred on `at`.
+    pub fn text(&mut self, at: Point, style: Style, text: &str) {
+        let (x, y) = at;
         let style = match style {
             Style::Left => "",
             Style::Centre => r#" text-anchor="middle""#,
@@ -57,7 +58,9 @@ impl Svg {
         let _ = writeln!(self.body, r#"<text x="{x:.0}" y="{:.0}"{style}>{}</text>"#, y + 4.0, escape(text));
     }
 
-    pub fn rect(&mut self, (x, y): Point, (width, height): Point, fill: &str) {
+    pub fn rect(&mut self, corner: Point, size: Point, fill: &str) {
+        let (x, y) = corner;
+        let (width, height) = size;
         let _ = writeln!(
             self.body,
             r#"<rect x="{x:.0}" y="{y:.0}" width="{width:.0}" height="{height:.0}" fill="{fill}"/>"#
@@ -73,7 +76,8 @@ impl Svg {
         );
     }
 
-    pub fn dot(&mut self, (x, y): Point, radius: f64, fill: &str) {
+    pub fn dot(&mut self, centre: Point, radius: f64, fill: &str) {
+        let (x, y) = centre;
         let _ = writeln!(self.body, r#"<circle cx="{x:.0}" cy="{y:.0}" r="{radius}" fill="{fill}"/>"#);
     }
 

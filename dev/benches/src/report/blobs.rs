@@ -1,4 +1,4 @@
-//! What was measured of buckets.
+//! The results for buckets.
 
 use std::fmt::Write as _;
 
@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use crate::report::{spread, summary};
 
-/// Who did it.
+/// The contender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// `rclone copy` as it is; for hashing alone, `b3sum`.
+    /// Default `rclone copy`; for hashing alone, `b3sum`.
     Plain,
-    /// rclone with what helps here; for hashing alone, `b3sum` with all processors.
+    /// Tuned rclone; for hashing alone, `b3sum` with all processors.
     Tuned,
     /// Tuned rclone that reaches the destination over TLS, as it would across a WAN.
     Tls,
@@ -20,7 +20,7 @@ pub enum Who {
 }
 
 impl Who {
-    /// As the log of a run says it.
+    /// The name in a run's log.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "rclone",
@@ -31,12 +31,11 @@ impl Who {
     }
 }
 
-/// Something that is measured: its name in the JSON, what it is, its unit, digits behind the point, and whether it is a
-/// rate of which the table shows the ratios.
+/// A metric: its JSON name, description, unit, decimal places, and whether it is a rate whose ratios the table shows.
 #[derive(Clone, Copy, Debug)]
 struct Metric(&'static str, &'static str, &'static str, usize, bool);
 
-/// What is copied: what the keys of its measurements begin with, what it is, and the unit of its rate.
+/// The workloads: metric key prefix, description, and unit of the rate.
 const SOURCES: [(&str, &str, &str); 6] = [
     ("large", "large object, A knows nothing of it", "MiB/s"),
     ("medium", "objects of 20 MiB, A knows nothing of them", "MiB/s"),
@@ -46,7 +45,7 @@ const SOURCES: [(&str, &str, &str); 6] = [
     ("many", "very many small objects, A knows nothing of them", "1/s"),
 ];
 
-/// Everything with its whole key, in the order of the table.
+/// All metrics with their full keys, in table order.
 fn metrics() -> impl Iterator<Item = (String, Metric)> {
     let of_source = |(source, what, unit)| {
         [
@@ -69,7 +68,7 @@ fn metrics() -> impl Iterator<Item = (String, Metric)> {
     SOURCES.into_iter().flat_map(of_source).chain(OTHERS.map(|metric| (metric.0.to_owned(), metric)))
 }
 
-/// What is measured beside copying.
+/// The metrics other than copying.
 const OTHERS: [Metric; 10] = [
     Metric("import", "a file into a bucket (rhio.import)", "MiB/s", 0, true),
     Metric("import_peak", "  memory, peak", "MiB", 0, false),
@@ -91,7 +90,7 @@ struct Sample {
     value: f64,
 }
 
-/// What has been measured so far.
+/// The samples so far.
 #[derive(Debug, Default)]
 pub struct BlobReport {
     samples: Vec<Sample>,
@@ -127,7 +126,7 @@ impl BlobReport {
         self.of(key, Who::Rhio).filter_map(|rhio| self.ratio(key, baseline, rhio.turn)).collect()
     }
 
-    /// For the terminal.
+    /// The results as a text table.
     pub fn table(&self) -> String {
         let mut out = String::new();
         let mut line = |text: String| writeln!(out, "{}", text.trim_end()).expect("writing to a string");
@@ -147,7 +146,7 @@ impl BlobReport {
         out
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self) -> Value {
         let mut all = serde_json::Map::new();
         for (ref key, Metric(_, what, unit, _, ratio)) in metrics() {

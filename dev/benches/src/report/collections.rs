@@ -59,7 +59,7 @@ impl CollectionReport {
         self.writes.is_empty() && self.sizes.is_empty() && self.import.is_none()
     }
 
-    /// For the terminal, and for Markdown.
+    /// The results as a Markdown table.
     pub fn table(&self) -> String {
         let mut out = "Collections, in writes per second\n\n".to_owned();
         out += "| work | in flight | plain KV | over NATS | over HTTP | in batches |\n| --- | --- | --- | --- | --- | --- |\n";
@@ -91,7 +91,7 @@ impl CollectionReport {
         out
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self) -> Value {
         let writes = self.writes.iter().map(|row| {
             let [kv, nats, http, batch] = [0, 1, 2, 3].map(|writer| row.result(writer));

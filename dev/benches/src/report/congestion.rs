@@ -1,4 +1,4 @@
-//! What was measured of congestion control.
+//! The results for congestion control.
 
 use std::fmt::Write as _;
 
@@ -52,7 +52,7 @@ impl CongestionReport {
         Some(own.mbits / library.map(|row| row.mbits).reduce(f64::max)?)
     }
 
-    /// For the terminal, and for Markdown.
+    /// The results as a Markdown table.
     pub fn table(&self) -> String {
         let ms =
             |latency: &Option<[f64; 2]>| latency.map_or("-".to_owned(), |[p50, p99]| format!("{p50:.0}, {p99:.0}"));
@@ -73,7 +73,7 @@ impl CongestionReport {
         out
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self) -> Value {
         let alone = |row: &Alone| {
             json!({

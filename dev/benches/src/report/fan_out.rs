@@ -1,4 +1,4 @@
-//! What was measured of an author with many readers.
+//! The results for an author with many readers.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ pub struct Row {
     pub seconds: f64,
 }
 
-/// Who serves them.
+/// The label for who serves the subscribers.
 pub fn served_by(together: bool) -> &'static str {
     if together { "each other too" } else { "the author" }
 }
@@ -34,7 +34,7 @@ fn ratio(rows: &[Row], row: &Row) -> Option<f64> {
     (row.readers == many && !row.together).then(|| row.seconds / base.seconds)
 }
 
-/// For the terminal, and for Markdown.
+/// The results as a Markdown table.
 pub fn table(rows: &[Row]) -> String {
     let mut out = "What leaves an author\n\n".to_owned();
     out += "| | readers | served by | leaves the author | copies | until the last has it |\n";
@@ -51,7 +51,7 @@ pub fn table(rows: &[Row]) -> String {
     out
 }
 
-/// For programs.
+/// The results as JSON.
 pub fn json(rows: &[Row]) -> Value {
     let row = |row: &Row| {
         json!({

@@ -38,7 +38,7 @@ impl Row {
     }
 }
 
-/// For the terminal, and for Markdown.
+/// The results as a Markdown table.
 pub fn table(rows: &[Row]) -> String {
     let mut out = String::new();
     for row in rows {
@@ -60,7 +60,7 @@ pub fn table(rows: &[Row]) -> String {
     out
 }
 
-/// For programs.
+/// The results as JSON.
 pub fn json(rows: &[Row]) -> Value {
     let queries = |[direct, cold, repeated]: [f64; 3]| json!({"direct": direct, "cold": cold, "repeated": repeated});
     let row = |row: &Row| {

@@ -1,4 +1,4 @@
-//! What was measured over links.
+//! The results over links.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use crate::options::Side;
 use crate::report::spread;
 use crate::stats::median;
 
-/// One link, and what goes over it.
+/// One link and its payload kind.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Point {
     /// Milliseconds one way.
@@ -30,11 +30,11 @@ struct Sample {
     value: f64,
 }
 
-/// What has been measured so far.
+/// The samples so far.
 #[derive(Debug, Default)]
 pub struct LinkReport {
     samples: Vec<Sample>,
-    /// The congestion control of the kernel's TCP, which NATS goes over.
+    /// The congestion control of the kernel's TCP, which NATS uses.
     pub control: String,
 }
 
@@ -57,7 +57,7 @@ impl LinkReport {
         wanted.map(|sample| sample.value).collect()
     }
 
-    /// Where this was measured.
+    /// The points at which this metric was measured.
     fn points(&self, key: &str) -> Vec<Point> {
         let mut points: Vec<Point> = Vec::new();
         for sample in self.samples.iter().filter(|sample| sample.key == key) {
@@ -68,7 +68,7 @@ impl LinkReport {
         points
     }
 
-    /// For the terminal, and for Markdown.
+    /// The results as a Markdown table.
     pub fn table(&self) -> String {
         let mut out = format!("Messages over links, in Mbit/s of payload; TCP with {}\n\n", self.control.trim());
         out += "| one way | loss | link | payload | NATS | rhio | ratio | of the link | live: NATS | live: rhio | ratio \
@@ -123,7 +123,7 @@ impl LinkReport {
         [spread(&source, digits), spread(&rhio, digits), ratio]
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self) -> Value {
         let sample = |sample: &Sample| {
             json!({

@@ -1,4 +1,4 @@
-//! What was measured, as a table and as JSON.
+//! The results, as a table and as JSON.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -27,15 +27,15 @@ use blobs::BlobReport;
 use links::LinkReport;
 pub use ratios::Target;
 
-/// Something that is measured.
+/// A measured quantity.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
     /// Its name in the JSON.
     pub key: &'static str,
-    /// What it is, for the table.
+    /// Its description in the table.
     pub what: &'static str,
     pub unit: &'static str,
-    /// Digits behind the point.
+    /// Decimal places.
     pub digits: usize,
     /// Whether the table compares the two sides.
     pub ratio: bool,
@@ -45,7 +45,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
     Metric { key, what, unit, digits, ratio }
 }
 
-/// Everything, in the order of the table.
+/// All metrics, in table order.
 const METRICS: [Metric; 63] = [
     metric("catch_up", "catch-up, nothing sealed before", "msg/s", 0, true),
     metric("catch_up_flow", "  from first to last arrival", "msg/s", 0, true),
@@ -120,34 +120,34 @@ struct Sample {
     value: f64,
 }
 
-/// What has been measured so far.
+/// The samples so far.
 #[derive(Debug, Default)]
 pub struct Report {
     samples: Vec<Sample>,
-    /// The turn under way, so that what is compared was measured in one.
+    /// The current round. Ratios compare samples of one round.
     pub turn: usize,
     notes: Vec<String>,
-    /// Processor seconds per thread, by phase and process.
+    /// CPU seconds per thread, by phase and process.
     threads: Vec<Value>,
     /// Every datagram of each reconnect.
     datagrams: Vec<Value>,
-    /// What was measured of buckets.
+    /// The results for buckets.
     pub blobs: BlobReport,
-    /// What was measured of collections.
+    /// The results for collections.
     pub collections: collections::CollectionReport,
-    /// What was measured of congestion control.
+    /// The results for congestion control.
     pub congestion: congestion::CongestionReport,
-    /// What was measured over links.
+    /// The results over links.
     pub links: LinkReport,
-    /// What was measured of an author with many readers.
+    /// The results for an author with many readers.
     pub fan_out: Vec<fan_out::Row>,
-    /// What was measured of objects that several nodes have.
+    /// The results for objects that several nodes have.
     pub providers: Vec<providers::Row>,
     /// Ranged reads through a light node.
     pub on_demand: Vec<on_demand::Row>,
     /// A Parquet query through the S3 gateway.
     pub gateway: Vec<gateway::Row>,
-    /// What was measured of buckets with very many objects.
+    /// The results for buckets with very many objects.
     pub scale: Vec<scale::Row>,
     /// Five sites on an emulated WAN.
     pub regions: Vec<regions::Row>,
@@ -169,7 +169,7 @@ impl Report {
         self.targets.add(name.into(), baseline.into(), value, target);
     }
 
-    /// Adds a sentence that a reader must know.
+    /// Adds a note to the report.
     pub fn note(&mut self, text: String) {
         if !self.notes.contains(&text) {
             self.notes.push(text);
@@ -182,7 +182,7 @@ impl Report {
         self.threads.push(json!({"phase": phase, "process": who, "seconds": threads}));
     }
 
-    /// Adds what was said at a reconnect: milliseconds since the first datagram, whether to A, bytes.
+    /// Adds the datagrams of a reconnect: milliseconds since the first, whether to A, and bytes.
     pub fn datagrams(&mut self, crash: bool, datagrams: impl Iterator<Item = (Duration, bool, usize)>) {
         let one = |(at, to_a, bytes): (Duration, bool, usize)| json!([at.as_secs_f64() * 1e3, to_a, bytes]);
         self.datagrams.push(json!({"crash": crash, "ms_to_a_bytes": datagrams.map(one).collect::<Vec<_>>()}));
@@ -207,13 +207,13 @@ impl Report {
         self.samples.is_empty() && self.blobs.is_empty() && self.collections.is_empty() && of_links && of_many
     }
 
-    /// Turn by turn, what rhio made of what NATS did.
+    /// rhio's result divided by NATS's, per round.
     pub fn ratios(&self, key: &str) -> Vec<f64> {
         let twin = |rhio: &Sample| self.of(key, Side::Source).find(|source| source.turn == rhio.turn);
         self.of(key, Side::Rhio).filter_map(|rhio| Some(rhio.value / twin(rhio)?.value)).collect()
     }
 
-    /// For the terminal.
+    /// The results as a text table.
     pub fn table(&self) -> String {
         let mut out = String::new();
         let mut line = |text: String| writeln!(out, "{}", text.trim_end()).expect("writing to a string");
@@ -287,7 +287,7 @@ impl Report {
         out
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self, options: &Options, noise: f64) -> Value {
         let mut metrics = serde_json::Map::new();
         for metric in METRICS {
@@ -335,7 +335,7 @@ impl Report {
         })
     }
 
-    /// Writes the JSON, by default into cargo's target folder, and says where.
+    /// Writes the JSON, by default into cargo's target folder, and reports the path.
     pub fn write(&self, options: &Options, noise: f64) -> anyhow::Result<PathBuf> {
         let this = std::env::current_exe().context("cannot tell where this program lies")?;
         // It lies in target/<profile>.
@@ -368,7 +368,7 @@ pub fn spread(samples: &[f64], digits: usize) -> String {
     }
 }
 
-/// A number with thousands set apart.
+/// Formats a number with thousands separators.
 fn number(value: f64, digits: usize) -> String {
     let text = format!("{value:.digits$}");
     let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
@@ -399,7 +399,7 @@ mod tests {
     fn ratios_are_of_one_turn() {
         let mut report = Report::default();
         let samples = [(0, Side::Source, 10.0), (0, Side::Rhio, 20.0), (1, Side::Rhio, 30.0), (1, Side::Source, 10.0)];
-        // One that failed on the other side is compared with nothing.
+        // A sample whose counterpart failed yields no ratio.
         for (turn, side, value) in samples.into_iter().chain([(2, Side::Rhio, 99.0)]) {
             report.turn = turn;
             report.add("live", side, value);

@@ -21,7 +21,7 @@ pub struct Row {
     pub peak_bytes: [u64; 2],
 }
 
-/// For the terminal, and for Markdown.
+/// The results as a Markdown table.
 pub fn table(rows: &[Row]) -> String {
     let mut out =
         "Reads of 1 MiB through a light node at 100 Mbit/s; times are the median and the longest\n\n".to_owned();
@@ -39,7 +39,7 @@ pub fn table(rows: &[Row]) -> String {
     out
 }
 
-/// For programs.
+/// The results as JSON.
 pub fn json(rows: &[Row]) -> Value {
     let times = |[median, max]: [f64; 2]| json!({"median": median, "max": max});
     let row = |row: &Row| {

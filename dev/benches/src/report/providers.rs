@@ -1,4 +1,4 @@
-//! What was measured of objects that one node or several have.
+//! The results for objects that one node or several have.
 
 use std::fmt::Write as _;
 
@@ -16,7 +16,7 @@ pub struct Row {
     pub carried: Vec<u64>,
 }
 
-/// For the terminal, and for Markdown.
+/// The results as a Markdown table.
 pub fn table(rows: &[Row]) -> String {
     let mut out = "Objects from several nodes, over a link each\n\n".to_owned();
     out += "| | nodes | until all is there | Mbit/s | came from each |\n";
@@ -30,7 +30,7 @@ pub fn table(rows: &[Row]) -> String {
     out
 }
 
-/// For programs.
+/// The results as JSON.
 pub fn json(rows: &[Row]) -> Value {
     let row = |row: &Row| {
         json!({

@@ -65,7 +65,7 @@ impl Ratios {
         self.0.is_empty()
     }
 
-    /// For the terminal, and for Markdown.
+    /// The results as a Markdown table.
     pub fn table(&self) -> String {
         let mut out = "Ratios and their targets\n\n| work | baseline | ratio | target | met |\n".to_owned();
         out += "| --- | --- | --- | --- | --- |\n";
@@ -76,7 +76,7 @@ impl Ratios {
         out
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self) -> Value {
         let one = |Ratio { name, baseline, target, samples }: &Ratio| {
             let value = median(samples);

@@ -29,7 +29,7 @@ pub struct Row {
     pub cores: f64,
 }
 
-/// For the terminal, and for Markdown.
+/// The results as a Markdown table.
 pub fn table(rows: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
     let sites: Vec<_> = first.spread.seconds.iter().map(|(site, _)| *site).collect();
@@ -56,7 +56,7 @@ pub fn table(rows: &[Row]) -> String {
     out
 }
 
-/// For programs.
+/// The results as JSON.
 pub fn json(rows: &[Row]) -> Value {
     let phase = |phase: &Phase| {
         let sites: Value = phase.seconds.iter().map(|(site, s)| json!({"site": site, "seconds": s})).collect();

@@ -28,7 +28,7 @@ impl Row {
     }
 }
 
-/// For the terminal, and for Markdown.
+/// The results as a Markdown table.
 pub fn table(rows: &[Row]) -> String {
     let mut out = "Folder buckets with objects of 1 KiB\n\n".to_owned();
     out += "| objects | first replication | per object | peak RSS, A / B | restart | its peak RSS | content read again | all file reads |\n";
@@ -45,7 +45,7 @@ pub fn table(rows: &[Row]) -> String {
     out
 }
 
-/// For programs.
+/// The results as JSON.
 pub fn json(rows: &[Row]) -> Value {
     let row = |row: &Row| {
         json!({

@@ -61,7 +61,7 @@ impl SitesReport {
         self.rows.is_empty()
     }
 
-    /// For the terminal, and for Markdown.
+    /// The results as a Markdown table.
     pub fn table(&self) -> String {
         let mut out = "Simulated sites; gossip is what the busiest site sends, egress is in copies of a stream\n\n\
              | topology | sites | simulated | connections: median | most | unconnected subscriptions | converged, s \
@@ -90,7 +90,7 @@ impl SitesReport {
         out
     }
 
-    /// For programs.
+    /// The results as JSON.
     pub fn json(&self) -> Value {
         let row = |row: &Row| {
             let of = row.outcome.replication.as_ref();
