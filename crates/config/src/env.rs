@@ -101,8 +101,8 @@ fn is_foreign(rest: &str, text: &str) -> bool {
     link || is_url && rest.ends_with("PORT") || rest.starts_with("TEST_") || rest == "FAILPOINTS"
 }
 
-/// A name with `__` in it can only be meant for us, and one that nearly is a key is a typing mistake: both are errors.
-/// Anything else may belong to somebody else's script: a warning.
+/// A name with `__` must be meant for rhio, and a near match of a key is a typo: both are errors. Any other name may
+/// belong to another program, and is a warning.
 fn unknown(notes: &Notes, name: &str, key: &str) {
     // A mistyped assignment can leave the value in the name.
     if names::shown(name, names::Context::default(), &notes.keys) == REDACTED {

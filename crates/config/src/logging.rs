@@ -4,13 +4,13 @@ use std::fmt;
 
 use thiserror::Error;
 
-/// What other crates may say unless asked for more: warnings, but nothing at all where rhio speaks for them.
+/// Default log levels of other crates: warnings, or off where rhio logs on their behalf.
 ///
 /// The NATS client and the network stack know neither which node or server a line is about nor whether it matters. Both
-/// call it an error when a process that was frozen, or a machine that was suspended, finds its timers long past, and
-/// settle it by themselves a moment later. What becomes of a connection is logged by rhio, once and with the peer or
-/// the server's address: in `peer` and `nats::connect`. The same holds for what works for them: the sockets that tell
-/// of the machine's addresses, and TLS, whose failures end the connection that they are about.
+/// log an error when timers expire late after a freeze or a suspend, and recover by themselves a moment later. rhio
+/// logs connection events once, with the peer or the server's address, in `peer` and `nats::connect`. The same holds
+/// for their dependencies: the sockets that report the machine's addresses, and TLS, whose failures close the affected
+/// connection.
 const OTHERS: &[(&str, &str)] = &[
     ("", "warn"),
     ("async_nats", "off"),

@@ -75,7 +75,7 @@ impl At {
     }
 }
 
-/// A section: keys and values. [`Table::done`] reports the keys that nobody asked for.
+/// A section: keys and values. [`Table::done`] reports the keys that were never read.
 pub(super) struct Table<'a> {
     notes: &'a Notes,
     at: At,
@@ -394,7 +394,7 @@ fn cause(swallowed: Swallowed) -> &'static str {
     }
 }
 
-/// The candidate that a mistyped word most likely means: at most two edits away, or one for short words.
+/// The candidate that a mistyped word most likely means: at most two edits away, or one for short ones.
 pub(super) fn nearest<'c>(word: &str, candidates: &[&'c str]) -> Option<&'c str> {
     let limit = if word.len() <= 4 { 1 } else { 2 };
     let close = candidates.iter().map(|candidate| (distance(word, candidate), *candidate));

@@ -181,7 +181,7 @@ fn places(environment: &Environment, folder: &Path) -> impl Iterator<Item = Path
     std::iter::once(folder.join(FILE_NAME)).chain(folders.map(|folder| folder.join("rhio").join(FILE_NAME)))
 }
 
-/// The content of a configuration file; of one that is too large, only enough to tell that it is.
+/// The content of a configuration file; of one that is too large, only enough to detect that.
 ///
 /// # Errors
 /// When it cannot be read.

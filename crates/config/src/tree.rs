@@ -2,7 +2,7 @@
 //!
 //! A configuration is put together from a file, environment variables and options, and an error must name the one that
 //! is at fault. So this keeps the parser's positions and the scalars' exact text, which deserialising straight into
-//! structs would lose, and leaves types to whoever reads the tree.
+//! structs would lose, and leaves types to the tree's reader.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;

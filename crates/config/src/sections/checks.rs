@@ -138,8 +138,7 @@ pub(super) fn published_buckets(notes: &Notes, entries: Located<PublishBucket>) 
     values(entries)
 }
 
-/// One filter inside of another is fine: two logs, each complete. With two that overlap in part nobody could tell which
-/// one a message belongs to.
+/// Nested filters are fine: two logs, each complete. With a partial overlap, a message's log would be ambiguous.
 pub(super) fn published_subjects(notes: &Notes, entries: Located<PublishSubject>) -> Vec<PublishSubject> {
     each_pair(
         notes,

@@ -69,7 +69,7 @@ impl<'a> Context<'a> {
         Some(name)
     }
 
-    /// Whether both refer to one node, as far as `nodes` tells.
+    /// Whether both refer to one node, according to `nodes`.
     pub fn is_same(&self, one: &PeerRef, other: &PeerRef) -> bool {
         let key = |peer: &PeerRef| match peer {
             PeerRef::Name(name) => self.keys.get(name.as_str()).map_or(peer.clone(), |key| PeerRef::Key(*key)),

@@ -174,7 +174,7 @@ fn the_originals_configuration_loads_unchanged() {
 }
 
 #[test]
-fn what_its_operator_generates_loads_too() {
+fn the_operators_generated_config_loads() {
     let text = format!(
         r#"{{"s3":null,"nats":{{"endpoint":"nats://n:4222","credentials":{{"nkey":null,"username":"u","password":"p","token":null}}}},
         "bind_port":9102,"http_bind_port":8080,"nodes":[{{"public_key":"{KEY_A}","endpoints":[]}}],
@@ -460,7 +460,7 @@ fn errors_of_the_environment_and_of_options_name_the_variable_and_the_option() {
 }
 
 #[test]
-fn what_kubernetes_and_others_put_into_the_environment_does_no_harm() {
+fn unrelated_environment_variables_are_harmless() {
     let variables = [
         ("RHIO_SERVICE_HOST", "10.0.0.1"),
         ("RHIO_SERVICE_PORT_P2P", "9102"),
