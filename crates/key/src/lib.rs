@@ -39,7 +39,7 @@ pub enum IdentityError {
     Content {
         /// The file.
         path: PathBuf,
-        /// What is in it, in words.
+        /// A description of the contents.
         found: String,
     },
     /// The file cannot be read.
@@ -115,7 +115,7 @@ pub fn load(path: &Path) -> Result<Identity, IdentityError> {
 pub fn load_or_generate(path: &Path) -> Result<Identity, IdentityError> {
     match load(path) {
         Err(IdentityError::Missing(_)) => match generate(path) {
-            // Somebody else was faster: theirs counts.
+            // Another process created the key first: use that one.
             Err(IdentityError::Exists(_)) => load(path),
             generated => generated,
         },
@@ -201,7 +201,7 @@ fn others_can_read(file: &File, path: &Path) -> io::Result<Option<String>> {
     use std::os::unix::fs::MetadataExt;
     let metadata = file.metadata()?;
     let mode = metadata.mode() & 0o777;
-    // The owner of what the kernel tells of this process is who it runs as.
+    // The owner of `/proc/self` is the user that this process runs as.
     let own = std::fs::metadata("/proc/self").is_ok_and(|me| me.uid() == metadata.uid());
     let warning = || {
         let path = path.display();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_said_without_showing_it() {
+    fn an_invalid_key_is_reported_without_its_contents() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.txt");
         let too_long = "a".repeat(5000);

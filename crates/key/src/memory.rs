@@ -1,6 +1,6 @@
-//! Where a publisher's logs end. Each subject has a small file, which is locked while somebody publishes there: programs
-//! with one key on one machine take turns, and their log stays one. Without a folder the ends are known to this process
-//! alone, and found again in streams.
+//! The heads of a publisher's logs. Each subject has a small file that is locked while publishing, so programs with one
+//! key on one machine take turns and do not fork the log. Without a folder the heads are kept in memory, and recovered
+//! from streams.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -56,7 +56,7 @@ pub struct Memory {
 pub struct Ends {
     /// The last message that was signed, if there is any.
     pub head: Option<Head>,
-    /// The last one that NATS has certainly taken. Those behind it were under way when a program ended, or lost its
+    /// The last head that NATS has acknowledged. Later ones were in flight when a program exited or lost its
     /// connection.
     pub taken: Option<Head>,
 }
@@ -73,7 +73,7 @@ impl Ends {
     }
 }
 
-/// The end of one log, which nobody else changes meanwhile.
+/// The head of one log, held exclusively.
 #[derive(Debug)]
 pub struct Page {
     /// Where the log ends.
@@ -93,10 +93,10 @@ impl Memory {
         Ok(Self { folder, ends: HashMap::new() })
     }
 
-    /// The end of a subject's log.
+    /// The head of a subject's log.
     ///
     /// # Errors
-    /// When the file can't be used, or somebody else has it now.
+    /// When the file is unusable or locked.
     pub fn page(&self, subject: &str) -> Result<Page, MemoryError> {
         let Some(folder) = &self.folder else {
             return Ok(Page { ends: self.ends.get(subject).copied().unwrap_or_default(), file: None });

@@ -13,7 +13,7 @@ pub const REDACTED: &str = "[redacted]";
 
 /// Characters of a value that an error quotes.
 const MAX_QUOTED: usize = 80;
-/// Words that label a secret, in lower case.
+/// Terms that label a secret, in lower case.
 const LABELS: [&str; 10] = ["pass", "passwd", "password", "secret", "token", "key", "seed", "jwt", "bearer", "basic"];
 
 /// A rejected value as an error may quote it: shortened, or `None` when it may hold a secret.
