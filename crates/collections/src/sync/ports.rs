@@ -31,9 +31,9 @@ pub trait Local: Send + Sync {
     fn note_compared(&self, member: PublicKey);
     /// Records the newest delta format that a member reads. It is stored before the next [`seen`](Self::seen) returns.
     fn note_format(&self, member: PublicKey, format: u64);
-    /// Tells a recovery that deltas are on their way.
+    /// Notifies a recovery that deltas are in flight.
     fn note_refill(&self);
-    /// Tells a recovery that the fold of this generation has all that a member can supply.
+    /// Notifies a recovery that the fold of this generation has all that a member can supply.
     fn note_caught_up(&self, generation: u64, member: PublicKey, source: Source);
     /// The ids of all deltas that were stored before the call.
     fn seen(&self) -> impl Future<Output = Result<Seen, String>> + Send;

@@ -27,7 +27,7 @@ pub async fn serve<L: Local>(
     let Some((Request { collection, query }, data)) = wire::decode(&request) else {
         return wire::encode(&Response::Unavailable, &[]);
     };
-    // A non-member cannot tell whether the collection exists.
+    // A non-member cannot learn whether the collection exists.
     let Some((local, state)) = find(&collection) else { return wire::encode(&Response::Refused, &[]) };
     if !local.is_member(&peer) {
         state.note_unlisted(peer);

@@ -152,7 +152,7 @@ impl Session {
     }
 
     /// Writes the changed states, then the checkpoint. The old checkpoint first gets a horizon, so that a session after
-    /// a crash can tell whether the stream still has the deltas in those states.
+    /// a crash can determine whether the stream still has the deltas in those states.
     async fn write_changes(&mut self) -> Result<(), Fault> {
         self.retry_view().await?;
         self.progress.formats = self.collection.status().formats;

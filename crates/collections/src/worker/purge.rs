@@ -137,7 +137,7 @@ impl Session {
         Ok(erased)
     }
 
-    /// A fault in between makes the next session rebuild the index, since it cannot tell which messages were counted.
+    /// A fault in between makes the next session rebuild the index, since it does not know which messages were counted.
     async fn delete(&mut self, erased: Erased) -> Step {
         failpoint::hit("purge-listed");
         self.check_deltas().await?;
