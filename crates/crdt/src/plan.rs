@@ -187,7 +187,7 @@ fn plan_sets(definition: &Definition, state: &EntityState, write: &Write, delta:
             }
             continue;
         }
-        // A missing entity can hold values of partly invalid deltas, which nobody has read.
+        // A missing entity can hold values of partly invalid deltas, which no client has read.
         let current = || single_valued(resolver).resolve(live(cells)).filter(|_| exists).unwrap_or_default();
         let merged = (write.merge && value.is_object()).then(|| merge(current(), value));
         let value = merged.as_ref().unwrap_or(value);
