@@ -18,7 +18,7 @@ pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 pub const VALIDITY: Duration = Duration::from_secs(7);
 /// How long a standby waits for the next renewal. The margin covers clock drift, and the leader's time to stop.
 pub const EXPIRY: Duration = Duration::from_secs(8);
-/// The holder's head start after an outage of the state stream, during which it could not renew.
+/// The leader's head start after an outage of the state stream, during which it could not renew.
 const OUTAGE_GRACE: Duration = Duration::from_secs(2);
 /// How long a renewal may be missing before standbys start fencing, which takes NATS ten seconds.
 const SUSPICION: Duration = Duration::from_secs(2);
@@ -29,26 +29,26 @@ const LISTEN: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
-    /// The random id of the holder's process.
+    /// The random id of the leader's process.
     pub replica_id: String,
-    /// The holder's name, for operators.
+    /// The leader's name, for operators.
     pub replica: String,
-    /// Identifies the holder's UDP port among all machines and network namespaces. Empty where that is not possible.
+    /// Identifies the leader's UDP port among all machines and network namespaces. Empty where that is not possible.
     pub socket_id: String,
     /// Grows with each change of leader.
     pub term: u64,
     /// Where standbys forward peers' packets.
     pub addresses: Vec<SocketAddr>,
-    /// A digest of what the holder replicates, so that standbys notice a different configuration.
+    /// A digest of what the leader replicates, so that standbys notice a different configuration.
     pub config_digest: String,
-    /// The holder has stopped.
+    /// The leader has stopped.
     pub released: bool,
     /// It stopped with no request in flight.
     pub drained: bool,
 }
 
 impl Record {
-    /// Whether the holder is known to have another configuration than the one with this digest.
+    /// Whether the leader is known to have another configuration than the one with this digest.
     pub fn differs_from(&self, config_digest: &str) -> bool {
         !self.config_digest.is_empty() && self.config_digest != config_digest
     }
@@ -58,8 +58,8 @@ impl Record {
         (self.term, &self.replica_id) > (other.term, &other.replica_id)
     }
 
-    /// Whether this record's holder has lost the lease to the `stored` one. A missing or older record is the state stream's loss,
-    /// not the leader's.
+    /// Whether this record's owner has lost the lease to the `stored` one. A missing or older record is the state
+    /// stream's loss, not the leader's.
     pub fn is_superseded_by(&self, stored: Option<&Self>) -> bool {
         stored.is_some_and(|stored| stored.replica_id != self.replica_id && stored.term >= self.term)
     }
@@ -95,7 +95,7 @@ pub struct Standby {
     is_unavailable: bool,
     /// When the last [`OUTAGE_GRACE`] ends.
     grace_end: Duration,
-    /// A holder has been seen to renew or release. Any other process with the key is then fenced, not awaited.
+    /// A leader has been seen to renew or release. Any other process with the key is then fenced, not awaited.
     has_seen_activity: bool,
     /// Whether a probe for a process without a lease has ended, and when such a process last responded.
     is_probed: bool,
@@ -127,7 +127,7 @@ impl Standby {
     pub fn stored(&mut self, now: Duration, seq: u64, record: Option<Record>) {
         match self.seq.replace(seq) {
             Some(known) if known == seq => {}
-            // The stream was deleted or lost its end. The holder may be alive and about to write again.
+            // The stream was deleted or lost its end. The leader may be alive and about to write again.
             Some(known) if seq < known => self.renewed = now,
             Some(_) => self.renew(now, record),
             None if self.has_seen_activity => {}
@@ -144,7 +144,7 @@ impl Standby {
         self.is_unavailable = true;
     }
 
-    /// A holder that cannot write to the state stream has broadcast this record.
+    /// A leader that cannot write to the state stream has broadcast this record.
     pub fn broadcast(&mut self, now: Duration, record: Record) {
         self.renew(now, Some(record));
     }
@@ -168,14 +168,14 @@ impl Standby {
 
     /// The replica that holds an unexpired lease, unless it is known to have stopped.
     pub fn leader(&self, now: Duration) -> Option<&Record> {
-        // This process has bound that socket, so the holder has lost it.
+        // This process has bound that socket, so the leader has lost it.
         let is_replaced = |holder: &Record| !holder.socket_id.is_empty() && holder.socket_id == self.me.socket_id;
         let is_other = |holder: &&Record| holder.replica_id != self.me.replica_id && !is_replaced(holder);
         let expiry = self.grace_end.max(self.renewed + EXPIRY);
         self.holder.as_ref().filter(is_other).filter(|holder| !holder.released && now < expiry)
     }
 
-    /// The holder whose connections are to be fenced.
+    /// The leader whose connections are to be fenced.
     pub fn suspect(&self, now: Duration) -> Option<&Record> {
         let is_other = |holder: &&Record| !holder.released && holder.replica_id != self.me.replica_id;
         self.holder.as_ref().filter(is_other).filter(|_| now >= self.renewed + SUSPICION)

@@ -148,8 +148,8 @@ impl<A> Ledger<A> {
         }
     }
 
-    /// Messages up to `through` that no known operation lists, in order. Once the log has passed them, only a lookup in the log
-    /// can tell whether they were signed.
+    /// Messages up to `through` that no known operation lists, in order. Once the log has passed them, only a lookup in
+    /// the log can show whether they were signed.
     pub fn unsigned(&self, through: SourceSeq) -> impl Iterator<Item = Position> {
         self.unsigned.range(..=through).map(|(seq, entry)| Position { seq: *seq, time: entry.time })
     }

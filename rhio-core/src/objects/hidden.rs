@@ -1,4 +1,4 @@
-//! Tracks the folders that an author cannot inspect. Its catalog does not tell what is in them.
+//! Tracks the folders that an author cannot inspect. Its catalog does not list their contents.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

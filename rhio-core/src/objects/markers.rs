@@ -1,4 +1,4 @@
-//! Commit markers: objects whose presence tells readers that the data written before them is complete.
+//! Commit markers: objects whose presence signals to readers that the data written before them is complete.
 //!
 //! The author's [scheduler](super::publisher::scan::ScanScheduler) logs a marker only after that data, and a
 //! subscriber's [plan](super::subscriber::transfer_plan::TransferPlan) stores it only after the entries before it. Both

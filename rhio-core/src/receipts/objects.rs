@@ -113,7 +113,8 @@ impl ObjectBarrier {
     /// Takes a required key's state from the inventory, in place of the entries before `start`. That is the inventory's
     /// position at the call, and the entries after it must still be [applied](Self::apply).
     ///
-    /// Returns `false` if the inventory cannot tell. The caller must then [restart](Self::restart) and apply all entries.
+    /// Returns `false` if the inventory is inconclusive. The caller must then [restart](Self::restart) and apply all
+    /// entries.
     #[must_use]
     pub fn seed(&mut self, key: &ObjectKey, inventory: &Inventory, start: CatalogPosition) -> bool {
         if inventory.position().is_none_or(|now| now.log != start.log || now.entries < start.entries) {

@@ -132,7 +132,7 @@ impl Index {
         if self.entries.len() > self.max_entries
             && let Some(((time, _), evicted)) = self.entries.pop_last()
         {
-            // Never the current timestamp, or the same lookup would load the block for ever.
+            // Never the current timestamp, or the same lookup would load the block indefinitely.
             let time = time.max(self.time.saturating_add(1));
             let at = self.blocks.partition_point(|block| block.last < evicted.local);
             if let Some(block) = self.blocks.get_mut(at) {

@@ -106,7 +106,7 @@ pub struct Sent {
     last: u64,
     /// The ranges span the sequences of other subjects, so they stay few.
     sequences: Ranges,
-    /// The lowest and highest timestamp, which tell reused sequences apart.
+    /// The lowest and highest timestamp, which distinguish reused sequences.
     times: (u64, u64),
     /// Operations that were sent without a record, except for their messages up to `inferred_after`.
     inferred: Ranges,

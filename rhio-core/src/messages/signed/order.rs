@@ -22,7 +22,7 @@ pub enum Place {
     Next,
     /// This many messages are missing before it.
     Gap(u64),
-    /// Out of order: it fills a gap, or is too old to be told from a duplicate.
+    /// Out of order: it fills a gap, or is too old to be distinguished from a duplicate.
     Late,
     /// A duplicate of a message already received.
     Repeated,

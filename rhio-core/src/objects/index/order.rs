@@ -4,7 +4,7 @@ const LEAF_CAPACITY: usize = 512;
 
 /// A two-level B-tree of slot numbers. It takes 4 to 8 bytes per key, and more only after deletes.
 ///
-/// Each method takes `is_before`, which tells whether a slot's key sorts before the key in question.
+/// Each method takes `is_before`, which returns whether a slot's key sorts before the key in question.
 #[derive(Debug, Default)]
 pub(super) struct KeyOrder {
     /// No leaf is empty. A slot fits in 32 bits, since a larger table would take a terabyte.

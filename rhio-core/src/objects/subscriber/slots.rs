@@ -8,8 +8,8 @@ pub fn overlap(one: &str, other: &str) -> bool {
     one.starts_with(other) || other.starts_with(one)
 }
 
-/// The slot for a subscription with `prefix`, given each slot's last prefix; `slots.len()` for a new one. `is_used` tells
-/// whether a prefix overlaps that of a configured subscription.
+/// The slot for a subscription with `prefix`, given each slot's last prefix; `slots.len()` for a new one. `is_used`
+/// returns whether a prefix overlaps that of a configured subscription.
 pub fn choose(slots: &[String], prefix: &str, is_used: impl Fn(&str) -> bool) -> usize {
     let find = |matches: &dyn Fn(&str) -> bool| slots.iter().position(|slot| matches(slot));
     find(&|slot| slot == prefix)

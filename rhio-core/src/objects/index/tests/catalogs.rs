@@ -76,7 +76,7 @@ fn barrier() -> ObjectBarrier {
     barrier
 }
 
-/// Applies the log from entry `from` on, and tells what is missing with a receipt for the entry `signed`.
+/// Applies the log from entry `from` on, and returns what is missing with a receipt for the entry `signed`.
 fn verdict(mut barrier: ObjectBarrier, log: &[CatalogEntry], from: u64, first_new: u64, signed: u64) -> Option<Reason> {
     for (number, entry) in (0_u64..).zip(log).skip(from as usize) {
         barrier.apply((number, 0), entry, number >= first_new);

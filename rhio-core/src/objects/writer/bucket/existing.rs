@@ -1,6 +1,6 @@
 //! Decides whether an object that exists at the destination is kept, adopted, overwritten or deleted.
 //!
-//! - A replica, which rhio wrote and nobody has overwritten since, follows the source.
+//! - A replica, which rhio wrote and which is unchanged since, follows the source.
 //! - So does one that the original rhio fetched from the same source. It has a side file in place of metadata.
 //! - An application's object with other content is never touched.
 //! - One with the same content is adopted and becomes a replica, except in a bucket that this node publishes. There, two nodes
@@ -141,7 +141,7 @@ impl Existing {
                 || evidence.get(Check::MatchesOrigin)?))
     }
 
-    /// Whether the original rhio fetched it from this source, and nobody has changed it since.
+    /// Whether the original rhio fetched it from this source, and it is unchanged since.
     fn is_inherited(&self, evidence: &Evidence) -> Result<bool, Check> {
         Ok(self.origin == Origin::None && evidence.get(Check::MatchesSideFile)?)
     }
@@ -186,7 +186,7 @@ impl Existing {
         self.on_put(size, before, evidence)
     }
 
-    /// The source has put a folder marker under the key. An empty object has nothing to lose, whoever wrote it.
+    /// The source has put a folder marker under the key. An empty object has nothing to lose, regardless of its writer.
     pub fn on_folder_marker(&self, before: PriorState) -> PutAction {
         if self.size > 0 {
             PutAction::Conflict

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::id::{BlobHash, PublicKey};
 use crate::object::{ObjectKey, SIDE_FILE_FOLDER};
 
-/// A side file's content. Its signature is ignored: whoever can write a side file can write the object too.
+/// A side file's content. Its signature is ignored: write access to a side file implies write access to the object.
 #[derive(Clone, Debug, Deserialize)]
 pub struct SideFile {
     /// The BLAKE3 hash, in base32. The original rhio also reads hex.
