@@ -1,5 +1,6 @@
 //! Buckets: S3-compatible servers and plain folders behind one trait.
 
+#[deprecated(note = "a test helper that rhio no longer uses; implement `Bucket` for a wrapper of your own")]
 pub mod faulty;
 pub mod folder;
 pub mod s3;

@@ -1,5 +1,7 @@
 //! Faults happen when they are planned, and only then.
 
+#![allow(deprecated, reason = "the module is released, so it must keep working")]
+
 use rhio_blobs::bucket::faulty::{Fault, Faulty, Operation};
 use rhio_blobs::bucket::{Bucket as _, BucketError, Condition, Labels};
 
