@@ -1,6 +1,6 @@
 //! MD5, for ETags and `Content-MD5`. It costs several times as much as BLAKE3, so it uses an assembly block function.
 //!
-//! The library's own hasher cannot be cloned, which a sum in progress needs.
+//! The library's own hasher cannot be cloned, which is needed to read the digest of an unfinished stream.
 
 #![expect(clippy::indexing_slicing, reason = "offsets are less than a block")]
 

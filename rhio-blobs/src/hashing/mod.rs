@@ -1,77 +1,80 @@
-//! One pass over an object's content gives its hash and its outboard.
+//! Computes an object's hash and its outboard in one pass.
 //!
-//! The hash is plain BLAKE3. The outboard holds the chaining values of every parent above the groups of 16 KiB, in
-//! post-order, so it can be written while the content goes by and its length need not be known before.
+//! The hash is plain BLAKE3. The outboard holds the chaining values of every parent node above the 16 KiB groups. It is
+//! in post-order, so it can be written while the content is streamed, without knowing the length in advance.
 
 use std::io;
 use std::num::NonZero;
 
 use rhio_core::id::BlobHash;
 
+pub mod etag;
 pub(crate) mod md5;
-pub mod named;
 pub(crate) mod tree;
 
 use tree::{Cv, GROUP_CHUNKS};
 
-/// Bytes that one leaf of the hash tree covers: the smallest piece that can be verified.
+/// The former name of [`etag`].
+pub mod named {
+    pub use super::etag::EtagVerifier as Named;
+}
+
+/// The bytes in one leaf of the hash tree, which is the smallest unit of verification.
 pub const GROUP: usize = 16 * 1024;
 
-/// Largest content that is hashed, served or fetched: far above what any S3 server takes, and far below where arithmetic
-/// on offsets could overflow.
+/// The maximum size of a blob, in bytes: far above what any S3 server accepts, and far below where offsets could
+/// overflow.
 pub const MAX_SIZE: u64 = 1 << 50;
 
-/// Starting a thread costs about as much as hashing 256 KiB, so each must have more to do than that.
+/// The minimum bytes per thread. Starting a thread costs about as much as hashing 256 KiB.
 const MIN_PER_THREAD: usize = 1024 * 1024;
 
-/// Content's hash, its length, and the sink that took its outboard.
+/// The result of hashing.
 #[derive(Debug)]
 pub struct Hashed<W> {
     /// The BLAKE3 hash.
     pub hash: BlobHash,
-    /// Bytes of content.
+    /// The content's size in bytes.
     pub size: u64,
-    /// What the outboard was written to; not flushed.
+    /// The sink with the outboard. It has not been flushed.
     pub sink: W,
 }
 
-/// Hashes content that comes in pieces. It does no IO but what its sink does, and keeps at most one group and one hash
-/// per level of the tree in memory.
+/// An incremental hasher. Its only IO is writing to the sink. It buffers at most one group, and one hash per tree
+/// level.
 #[derive(Debug)]
 pub struct Hasher<W> {
     sink: W,
-    /// Roots of the finished subtrees, the largest first. Merging is put off until more content comes, because only then
-    /// it is known that a subtree is not the whole.
+    /// The roots of the finished subtrees, largest first. They are merged only when more content arrives, because the
+    /// root of the whole tree is hashed differently.
     stack: Vec<Cv>,
-    /// The last group, whole or not: it is not hashed before it is known whether it is the only one.
+    /// The last group, possibly partial. It is not hashed until it is known whether it is the root.
     group: Vec<u8>,
-    /// Groups on the stack.
+    /// The number of groups on the stack.
     groups: u64,
 }
 
 impl<W: io::Write> Hasher<W> {
-    /// Begins. `sink` takes the outboard: 64 bytes for each group but the first. [`io::sink`] when only the hash is
-    /// wanted.
+    /// `sink` receives the outboard: 64 bytes for each group but the first. Pass [`io::sink`] to compute only the hash.
     pub fn new(sink: W) -> Self {
         Self { sink, stack: Vec::new(), group: Vec::new(), groups: 0 }
     }
 
-    /// Bytes taken so far.
+    /// The number of bytes hashed so far.
     pub fn size(&self) -> u64 {
         self.groups * GROUP as u64 + self.group.len() as u64
     }
 
-    /// Takes the next bytes. Fastest with many groups at once, because whole groups are hashed where they are.
+    /// Hashes the next bytes. Large inputs are fastest, because whole groups are hashed without a copy.
     ///
     /// # Errors
-    /// When the sink fails, or the content is longer than [`MAX_SIZE`]. The hasher is of no use afterwards.
+    /// If the sink fails, or the content exceeds [`MAX_SIZE`]. The hasher is unusable afterwards.
     pub fn update(&mut self, data: &[u8]) -> io::Result<()> {
         self.update_on(NonZero::<usize>::MIN, data)
     }
 
-    /// As [`Hasher::update`], but on several threads, which it starts and waits for. That gains for a local file that is
-    /// read in pieces of 4 MiB and more; where a thread would get less than 1 MiB, none is started. The result is the
-    /// same in any case.
+    /// Like [`Hasher::update`], on up to `threads` scoped threads, each of which gets at least 1 MiB. This pays off for
+    /// a local file that is read in pieces of 4 MiB or more. The result is the same.
     ///
     /// # Errors
     /// As [`Hasher::update`].
@@ -90,7 +93,7 @@ impl<W: io::Write> Hasher<W> {
             self.push(cv)?;
             data = rest;
         }
-        // The last group waits, even if it is whole.
+        // Keep the last group buffered, even if it is full.
         let (whole, last) = data.split_at(data.len().saturating_sub(1) / GROUP * GROUP);
         let threads = threads.get().min(whole.len() / MIN_PER_THREAD);
         if threads > 1 {
@@ -109,7 +112,7 @@ impl<W: io::Write> Hasher<W> {
         Ok(())
     }
 
-    /// Ends the content.
+    /// Returns the hash, and writes the rest of the outboard.
     ///
     /// # Errors
     /// When the sink fails.
@@ -137,8 +140,8 @@ impl<W: io::Write> Hasher<W> {
         Ok(BlobHash::from_bytes(self.stack.pop().unwrap_or_default()))
     }
 
-    /// Puts a group on the stack, after the subtrees before it that are complete have become one. As many are left as
-    /// the number of groups has binary ones.
+    /// Merges the complete subtrees, and pushes a group. The merges leave one subtree for each set bit of the group
+    /// count.
     fn push(&mut self, cv: Cv) -> io::Result<()> {
         while self.stack.len() > self.groups.count_ones() as usize {
             self.merge(false)?;

@@ -1,3 +1,5 @@
+//! Compares the hasher's output with that of `blake3` and `bao-tree`.
+
 use std::io::{Error, Write};
 
 use bao_tree::io::outboard::PostOrderMemOutboard;
@@ -73,7 +75,7 @@ fn a_sink_that_fails_fails_the_update() {
         }
     }
     let mut hasher = Hasher::new(Full);
-    // The first two groups become one subtree only when there is more.
+    // The first two groups are merged only when more content follows.
     hasher.update(&content(2 * GROUP)).unwrap();
     hasher.update(&content(GROUP)).unwrap();
     assert_eq!(hasher.update(&content(1)).unwrap_err().kind(), io::ErrorKind::StorageFull);

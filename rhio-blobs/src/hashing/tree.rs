@@ -1,4 +1,4 @@
-//! The hash tree: its geometry and its two operations.
+//! The geometry of the BLAKE3 hash tree, and the hash functions of its leaves and parents.
 
 use bao_tree::{BaoTree, BlockSize};
 use blake3::hazmat::{self, HasherExt};
@@ -10,11 +10,11 @@ pub(crate) type Cv = [u8; 32];
 
 /// Bytes of one BLAKE3 chunk.
 pub(crate) const CHUNK: usize = blake3::CHUNK_LEN;
-/// Chunks of a group.
+/// The number of chunks in a group.
 pub(crate) const GROUP_CHUNKS: u64 = (GROUP / CHUNK) as u64;
-/// Nodes of at least this level have their pair in the outboard, the others are within one group.
+/// Nodes of at least this level are stored in the outboard. Lower ones are within one group.
 pub(crate) const GROUP_LEVEL: u32 = GROUP_CHUNKS.trailing_zeros();
-/// The group's size as bao-tree wants it.
+/// The group size in bao-tree's representation.
 pub(crate) const BLOCK: BlockSize = BlockSize::from_chunk_log(GROUP_LEVEL as u8);
 
 /// The tree of content of this length.
@@ -33,7 +33,7 @@ pub(crate) fn subtree(start_chunk: u64, data: &[u8], is_root: bool) -> Cv {
     hasher.finalize_non_root()
 }
 
-/// Hashes whole groups, from a chunk on, with the caller's and other threads.
+/// Hashes whole groups that start at `start_chunk`, on `threads` threads including the caller's.
 pub(crate) fn groups(start_chunk: u64, data: &[u8], threads: usize) -> Vec<Cv> {
     let mut cvs = vec![Cv::default(); data.len() / GROUP];
     let share = cvs.len().div_ceil(threads.max(1)).max(1);

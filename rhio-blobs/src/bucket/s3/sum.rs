@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::bucket::{BucketError, Content, Etag, Part, Written};
 use crate::hashing::md5::Md5;
-use crate::hashing::named::sum_in;
+use crate::hashing::etag::md5_in_etag;
 
 /// Bytes of an MD5.
 const LEN: usize = 16;
@@ -134,7 +134,7 @@ pub(super) fn is_one(etag: &Etag) -> bool {
 }
 
 fn decoded(etag: &Etag) -> Option<[u8; LEN]> {
-    sum_in(&etag.0)
+    md5_in_etag(&etag.0)
 }
 
 #[cfg(test)]
