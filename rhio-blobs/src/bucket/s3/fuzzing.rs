@@ -6,7 +6,7 @@ use reqwest::Method;
 use reqwest::header::{CONTENT_RANGE, HeaderMap, HeaderName, HeaderValue};
 
 use super::gateway::{self, Operation, RequestHead};
-use super::{headers, xml};
+use super::protocol::{headers, xml};
 
 /// Reads the input as every kind of response body and header value.
 ///
@@ -19,10 +19,10 @@ pub fn parse_response(input: &[u8]) {
         assert!(range.is_none_or(|(range, _)| range.start < range.end));
     }
     let Ok(text) = std::str::from_utf8(input) else { return };
-    let _ = (xml::upload_id(text), xml::uploads(text), xml::tags(text), xml::etag(text), xml::failure(text));
+    let _ = (xml::upload_id(text), xml::uploads(text), xml::tags(text), xml::etag(text), xml::error_document(text));
     let _ = (xml::retained_until(text), xml::is_on_hold(text), xml::default_retention(text), headers::timestamp(text));
     let _ = (xml::is_versioned(text), xml::object_crc(text));
-    let _ = xml::parts(text).map(|(parts, _)| xml::one_of_each(parts));
+    let _ = xml::parts(text).map(|(parts, _)| xml::latest_parts(parts));
 }
 
 /// Reads the input as a GET to the gateway: the path and query, then one `name:value` header per line.
@@ -55,7 +55,7 @@ pub fn parse_request(input: &[u8]) {
             assert_eq!(gateway::parse(RequestHead { query: &query, ..head }), Ok(operation));
         }
         Err(error) => {
-            assert!(xml::failure(&error.xml(path, "id")).is_some_and(|(code, _)| code == error.code.as_str()))
+            assert!(xml::error_document(&error.xml(path, "id")).is_some_and(|(code, _)| code == error.code.as_str()))
         }
     }
 }

@@ -1,127 +1,180 @@
-//! Buckets on a server that speaks S3.
+//! Buckets on an S3-compatible server.
 //!
-//! Requests are signed in headers (signature version 4), with credentials that may be renewed meanwhile. The content
-//! itself is not hashed for that: it goes with a checksum, which is signed, where that is known before it is sent; and what
-//! the server calls it is compared with the checksum in any case. Transient errors are retried; see `retry`.
+//! Requests are signed with Signature Version 4 in headers, and credentials are refreshed while in use. Object content
+//! is not hashed for the signature. It carries a signed checksum if that is known before the upload, and the returned
+//! ETag is compared with the checksum in any case.
+//!
+//! Each module imports only those above it:
+//!
+//! - `protocol`: requests, signatures, response headers, XML and errors, without IO;
+//! - `gateway`: the server side of the same protocol;
+//! - `client`: connections, credentials, timeouts and retries;
+//! - `read`: HEAD, GET and tags;
+//! - `list`: paginated listings;
+//! - `write`: PUT, copy, multipart upload and delete;
+//! - `probe`: test writes that detect how a server deviates from S3.
 
-mod body;
-mod chain;
-mod copy;
-mod delete;
-mod encoding;
-mod error;
+mod client;
+mod config;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 #[doc(hidden)]
 pub mod gateway;
-mod headers;
-mod keyring;
-mod limits;
 mod list;
-mod list_cache;
-mod listing;
-mod multipart;
-mod negotiation;
-mod object_crc;
-mod offer;
-mod optional;
 mod options;
-mod part_crc;
 mod probe;
+mod protocol;
 mod read;
-mod request;
-mod retention;
-mod retry;
-mod send;
 mod server;
-mod sign;
-mod sum;
-mod words;
 mod write;
-mod xml;
 
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use reqwest::Url;
 use rhio_core::object::ObjectKey;
 
 use super::{
     Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, ServerBehavior,
     Upload, Written,
 };
-pub use keyring::S3Login;
+pub use client::retry::S3Stats;
+use client::{BucketClient, Detected};
+pub use config::{S3Config, S3Credentials, S3Login};
+use list::{ListCaches, Lister};
 pub use options::WriteOptions;
-pub use retry::S3Stats;
-use server::Shared;
-pub use server::{S3Config, S3Credentials, S3Error, S3Server};
+use probe::{ProbeState, Prober};
+use protocol::headers::ADOPTED_ATTRIBUTE;
+use read::{Reader, lookup};
+pub use server::{S3Error, S3Server};
+use write::limits::{self, MAX_PUT};
+use write::{PartCrcs, Uploader, WriteState, Writer, delete};
 
-/// Content of at most so many bytes is in memory before it is sent, because its checksum goes first.
-const HELD: u64 = 16 << 20;
-
-/// A bucket on a server. Made by [`S3Server::bucket`].
+/// A bucket on an S3 server, created by [`S3Server::bucket`]. Clones share their caches.
 #[derive(Clone)]
 pub struct S3Bucket {
-    server: Arc<Shared>,
-    name: String,
-    /// What keys are appended to, with a slash.
-    base: Url,
-    /// Listings, checks and probes stay below it.
-    prefix: String,
-    detected: Arc<probe::Detected>,
-    completions: Arc<list::Completions>,
+    client: BucketClient,
+    list_caches: Arc<ListCaches>,
+    write_state: Arc<WriteState>,
+    part_crcs: Arc<PartCrcs>,
+    probe_state: Arc<ProbeState>,
+}
+
+impl S3Bucket {
+    fn new(client: BucketClient) -> Self {
+        Self {
+            client,
+            list_caches: Arc::default(),
+            write_state: Arc::default(),
+            part_crcs: Arc::default(),
+            probe_state: Arc::default(),
+        }
+    }
+
+    /// Applies these options to every write. Resets the detected server behavior, which depends on them.
+    #[must_use]
+    pub fn with_options(mut self, options: WriteOptions) -> Self {
+        self.client.detected = Arc::new(Detected::new(options.part_size));
+        Self {
+            list_caches: self.list_caches,
+            write_state: Arc::new(WriteState::new(options)),
+            ..Self::new(self.client)
+        }
+    }
+
+    /// Restricts listings, checks and probes to the keys with this prefix, so that a policy for the prefix is enough.
+    /// Keys keep their full names.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: &str) -> Self {
+        prefix.clone_into(&mut self.client.prefix);
+        Self { list_caches: Arc::default(), ..self }
+    }
+
+    fn reader(&self) -> Reader<'_> {
+        Reader::new(&self.client)
+    }
+
+    fn writer(&self) -> Writer<'_> {
+        Writer::new(&self.client, &self.write_state)
+    }
+
+    fn uploader(&self) -> Uploader<'_> {
+        Uploader::new(self.writer(), &self.part_crcs)
+    }
+
+    fn prober(&self) -> Prober<'_> {
+        Prober::new(self.writer(), &self.probe_state)
+    }
+
+    /// `flag` names a metadata entry to set on the copy.
+    async fn copy_object(
+        &self,
+        source: (&ObjectKey, &Etag),
+        key: &ObjectKey,
+        labels: &Labels,
+        condition: &Condition,
+        flag: Option<&'static str>,
+    ) -> Result<Written<Etag>, BucketError> {
+        let size = self.writer().copy_source_size(source.0, source.1).await?;
+        self.prober().reject_normalized(key, size).await?;
+        self.writer().copy(source, key, labels, condition, flag).await
+    }
+
+    async fn create_upload(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
+        self.prober().reject_normalized(key, 1).await?;
+        self.uploader().create(key, labels, part_size).await
+    }
 }
 
 impl fmt::Debug for S3Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("S3Bucket").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("S3Bucket").field("name", &self.client.name).finish_non_exhaustive()
     }
 }
 
 #[async_trait]
 impl Bucket for S3Bucket {
     fn name(&self) -> &str {
-        &self.name
+        &self.client.name
     }
 
     fn limits(&self) -> Limits {
-        self.current_limits()
+        limits::current(&self.behavior(), &self.write_state.options)
     }
 
     fn behavior(&self) -> ServerBehavior {
-        *self.detected.behavior()
+        *self.client.detected.behavior()
     }
 
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
-        self.list_objects(from).await
+        Lister::new(&self.client, &self.list_caches).list(from).await
     }
 
     async fn check(&self) -> Result<(), BucketError> {
-        // HeadBucket has no error document, and no prefix.
-        self.first_entries(&self.prefix, 1).await.map(drop)
+        // Not HeadBucket, which takes no prefix and returns no error document.
+        lookup::first_entries(&self.client, &self.client.prefix, 1).await.map(drop)
     }
 
     async fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
-        self.head_object(key).await
+        self.reader().head(key).await
     }
 
     async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
-        self.describe_object(key).await
+        self.reader().describe(key).await
     }
 
     async fn tags(&self, key: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {
-        self.get_tags(key).await.map(Option::unwrap_or_default)
+        self.reader().get_tags(key).await.map(Option::unwrap_or_default)
     }
 
     async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
-        self.open_object(key).await
+        self.reader().open(key).await
     }
 
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
-        self.read_range(key, version, range).await
+        self.reader().read_range(key, version, range).await
     }
 
     async fn put(
@@ -131,7 +184,9 @@ impl Bucket for S3Bucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.put_object(key, content, labels, condition).await
+        limits::check_size(content.len, "PutObject")?;
+        self.prober().reject_normalized(key, content.len).await?;
+        self.writer().put(key, content, labels, condition).await
     }
 
     async fn copy(
@@ -145,48 +200,48 @@ impl Bucket for S3Bucket {
     }
 
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
-        self.copy_object((key, version), key, labels, &Condition::Is(version.clone()), Some(headers::ADOPTED_ATTRIBUTE))
-            .await
+        self.copy_object((key, version), key, labels, &Condition::Is(version.clone()), Some(ADOPTED_ATTRIBUTE)).await
     }
 
     async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        Ok(self.ask_for(key).await?.is_some_and(|response| response.headers().contains_key(headers::ADOPTED_ATTRIBUTE)))
+        let response = self.reader().head_response(key).await?;
+        Ok(response.is_some_and(|response| response.headers().contains_key(ADOPTED_ATTRIBUTE)))
     }
 
     async fn can_relabel(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        self.is_self_copy_harmless(key).await
+        self.writer().is_self_copy_harmless(key).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), BucketError> {
-        self.delete_object(key).await
+        delete::delete(&self.client, key).await
     }
 
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
-        self.delete_if_match(key, version).await
+        delete::delete_if_match(&self.client, key, version).await
     }
 
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
-        self.reject_normalized(key, size).await
+        self.prober().reject_normalized(key, size).await
     }
 
     async fn check_nested(&self, key: &ObjectKey) -> Result<(), BucketError> {
-        self.reject_hidden(key).await
+        self.prober().reject_hidden(key).await
     }
 
     async fn is_listed(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        Ok(self.list_entry(key).await?.is_some())
+        Ok(lookup::find_entry(&self.client, key).await?.is_some())
     }
 
     async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        Ok(self.keeps_stale_metadata(key).await)
+        Ok(self.prober().keeps_stale_metadata(key).await)
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
-        self.create_upload(key, labels).await
+        self.create_upload(key, labels, MAX_PUT).await
     }
 
     async fn begin_sized(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
-        self.create_sized_upload(key, labels, part_size).await
+        self.create_upload(key, labels, part_size).await
     }
 
     async fn put_part(
@@ -196,11 +251,11 @@ impl Bucket for S3Bucket {
         _offset: u64,
         content: Content,
     ) -> Result<Written<Part>, BucketError> {
-        self.upload_part(upload, number, content).await
+        self.uploader().upload_part(upload, number, content).await
     }
 
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError> {
-        self.list_parts(upload).await
+        self.uploader().list_parts(upload).await
     }
 
     async fn complete(
@@ -209,37 +264,14 @@ impl Bucket for S3Bucket {
         parts: &[Part],
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.complete_upload(upload, parts, condition).await
+        self.uploader().complete(upload, parts, condition).await
     }
 
     async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {
-        self.abort_upload(upload).await
+        self.uploader().abort(upload).await
     }
 
     async fn uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
-        self.list_uploads(key).await
-    }
-}
-
-impl S3Bucket {
-    fn new(server: Arc<Shared>, name: String, base: Url) -> Self {
-        Self { server, name, base, prefix: String::new(), detected: Arc::default(), completions: Arc::default() }
-    }
-
-    /// Writes with these options. What was detected about the server is forgotten, because it depends on them.
-    #[must_use]
-    pub fn with_options(self, options: WriteOptions) -> Self {
-        Self { detected: Arc::new(probe::Detected::new(options)), ..self }
-    }
-
-    /// Restricts listings, checks and probes to the keys with this prefix, so that a policy for the prefix is enough. Keys keep
-    /// their full names.
-    #[must_use]
-    pub fn with_prefix(self, prefix: &str) -> Self {
-        Self { prefix: prefix.to_owned(), completions: Arc::default(), ..self }
-    }
-
-    fn etag_of(&self, answer: &reqwest::Response) -> Result<Etag, BucketError> {
-        headers::etag(answer.headers()).ok_or_else(|| self.unavailable("the server returned no ETag for the write"))
+        self.uploader().list_uploads(key).await
     }
 }

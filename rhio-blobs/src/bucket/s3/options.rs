@@ -32,7 +32,7 @@ impl WriteOptions {
         self.effective_encryption().is_some_and(|encryption| encryption.starts_with("aws:kms"))
     }
 
-    /// Whether what is written cannot be read back.
+    /// Whether written objects are archived, and so cannot be read back.
     pub(super) fn needs_restore(&self) -> bool {
         self.storage_class.as_deref().is_some_and(needs_restore)
     }

@@ -9,8 +9,10 @@ use ring::hmac;
 use super::dates::{parse_amz_date, parse_http_date, utc};
 use super::error::{Code, S3Error};
 use super::head::{Query, RequestHead};
-use crate::bucket::s3::request::{IN_QUERY, encoded};
-use crate::bucket::s3::sign::{ALGORITHM, CanonicalRequest, UNSIGNED, sha256, signing_key, single_spaced, stamps};
+use crate::bucket::s3::protocol::request::{QUERY_ENCODE_SET, encoded};
+use crate::bucket::s3::protocol::sign::{
+    ALGORITHM, CanonicalRequest, UNSIGNED_PAYLOAD, sha256, signing_key, single_spaced, timestamps,
+};
 
 const MAX_SKEW_SECONDS: u64 = 15 * 60;
 const MAX_EXPIRY_SECONDS: u64 = 7 * 24 * 60 * 60;
@@ -23,7 +25,7 @@ const SIGNATURE: &str = "X-Amz-Signature";
 pub fn authenticate(head: RequestHead<'_>, access_key: &str, secret_key: &str, now: SystemTime) -> Result<(), S3Error> {
     let query = head.decoded_query()?;
     let signature = Signature::of(head, &query)?;
-    let (day, time) = stamps(utc(signature.signed_at));
+    let (day, time) = timestamps(utc(signature.signed_at));
     let (signer, scope) = signature.split_credential(&day)?;
     let headers = signature.canonical_headers(head)?;
     // BLAKE3 hashes compare in constant time.
@@ -111,7 +113,7 @@ impl<'a> Signature<'a> {
             credential: field("X-Amz-Credential")?,
             signed_headers: field("X-Amz-SignedHeaders")?,
             mac: field(SIGNATURE)?,
-            payload: query.get("X-Amz-Content-Sha256").map_or(UNSIGNED, String::as_str).to_owned(),
+            payload: query.get("X-Amz-Content-Sha256").map_or(UNSIGNED_PAYLOAD, String::as_str).to_owned(),
             signed_at: parse_amz_date(field("X-Amz-Date")?)
                 .ok_or_else(|| invalid("X-Amz-Date must have the form 20260131T120000Z"))?,
             expires: Some(expires.ok_or_else(|| invalid("X-Amz-Expires must be from 0 to 604800 seconds (7 days)"))?),
@@ -173,7 +175,7 @@ fn unsupported_version() -> S3Error {
 }
 
 fn canonical_query(query: &Query) -> String {
-    let encode = |text: &str| utf8_percent_encode(text, IN_QUERY).to_string();
+    let encode = |text: &str| utf8_percent_encode(text, QUERY_ENCODE_SET).to_string();
     let signed = query.iter().filter(|(name, _)| name.as_str() != SIGNATURE);
     let sorted: BTreeMap<_, _> = signed.map(|(name, value)| (encode(name), encode(value))).collect();
     sorted.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&")

@@ -3,7 +3,7 @@
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 
-use crate::bucket::s3::headers::timestamp;
+use crate::bucket::s3::protocol::headers::timestamp;
 
 /// The end of the year 9999. A peer's catalog may have any time.
 const MAX_SECONDS: u64 = 253_402_300_799;

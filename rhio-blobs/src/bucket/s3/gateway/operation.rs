@@ -8,7 +8,7 @@ use super::error::{Code, S3Error};
 use super::head::{Query, RequestHead, is_amz};
 
 const MAX_KEYS: usize = 1000;
-/// Tells our continuation tokens from other text that happens to be base64.
+/// Distinguishes the gateway's continuation tokens from other base64 text.
 const TOKEN_PREFIX: &str = "r1.";
 /// The headers that a `response-*` parameter can set.
 const OVERRIDES: [&str; 6] =
@@ -89,7 +89,7 @@ pub struct ListRequest {
     pub(super) version: ListVersion,
 }
 
-/// With the parameters that the response repeats.
+/// The version of ListObjects, with the parameters that the response echoes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ListVersion {
     V1,

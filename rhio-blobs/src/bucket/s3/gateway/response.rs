@@ -9,7 +9,7 @@ use rhio_core::object::{Attributes, TAGS_ATTRIBUTE};
 use super::dates::listing_date;
 use super::document::{Document, NAMESPACE};
 use super::operation::{ListRequest, ListVersion, encode_token};
-use crate::bucket::s3::request::encoded;
+use crate::bucket::s3::protocol::request::encoded;
 
 /// The region that every bucket reports.
 pub const REGION: &str = "us-east-1";

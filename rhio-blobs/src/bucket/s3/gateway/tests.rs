@@ -1,3 +1,5 @@
+//! Tests of the gateway's signature check, request parser and responses.
+
 use std::time::{Duration, UNIX_EPOCH};
 
 use reqwest::Method;
@@ -6,7 +8,7 @@ use rhio_core::id::BlobHash;
 use rhio_core::object::Attributes;
 
 use super::*;
-use crate::bucket::s3::xml;
+use crate::bucket::s3::protocol::xml;
 
 /// The keys, time and signatures are the examples of Amazon's description of the algorithm.
 const ACCESS_KEY: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -161,5 +163,5 @@ fn headers_and_errors_have_s3s_form() {
     assert_eq!((headers.len(), headers["x-amz-meta-a"].as_bytes()), (2, "é".as_bytes()));
     assert_eq!(headers["content-type"], "application/octet-stream");
     let text = S3Error::new(Code::InvalidUri, "<a>\0&b").xml("/<", "1");
-    assert_eq!(xml::failure(&text), Some(("InvalidURI".to_owned(), "<a> &b".to_owned())));
+    assert_eq!(xml::error_document(&text), Some(("InvalidURI".to_owned(), "<a> &b".to_owned())));
 }

@@ -8,8 +8,9 @@ use std::time::SystemTime;
 
 use rhio_core::object::{Attributes, ObjectKey};
 
-use super::{MAX_ATTEMPTS, PREFIX, S3Bucket, in_allowed_folder, key_of, remove, write};
-use crate::bucket::{Bucket as _, BucketError, Condition, Labels};
+use super::{MAX_ATTEMPTS, Prober, in_allowed_folder, key_of};
+use crate::bucket::s3::protocol::probe_key::PREFIX;
+use crate::bucket::{BucketError, Condition, Labels};
 
 /// What a server may normalize in a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -56,14 +57,16 @@ fn normalized(key: &str) -> String {
     key.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
 }
 
-impl S3Bucket {
+impl Prober<'_> {
     /// Fails for a key that the server would store under another one.
-    pub(in super::super) async fn reject_normalized(&self, key: &ObjectKey, len: u64) -> Result<(), BucketError> {
+    pub(crate) async fn reject_normalized(&self, key: &ObjectKey, len: u64) -> Result<(), BucketError> {
         let Some(shape) = KeyShape::of(key.as_str(), len) else { return Ok(()) };
-        let mut shapes = self.detected.key_shapes.lock().await;
+        let mut shapes = self.state.key_shapes.lock().await;
         if let Entry::Vacant(unknown) = shapes.entry(shape) {
-            unknown.insert(in_allowed_folder(&self.prefix, key, |folder| is_preserved(self, shape, folder)).await?);
-            self.detected.behavior().normalizes_keys = Some(shapes.values().any(|is_preserved| !is_preserved));
+            unknown.insert(
+                in_allowed_folder(&self.client().prefix, key, |folder| is_preserved(self, shape, folder)).await?,
+            );
+            self.client().detected.behavior().normalizes_keys = Some(shapes.values().any(|is_preserved| !is_preserved));
         }
         if shapes.get(&shape) == Some(&true) {
             return Ok(());
@@ -72,18 +75,18 @@ impl S3Bucket {
     }
 }
 
-async fn is_preserved(bucket: &S3Bucket, shape: KeyShape, folder: String) -> Result<bool, BucketError> {
+async fn is_preserved(prober: &Prober<'_>, shape: KeyShape, folder: String) -> Result<bool, BucketError> {
     let probe = key_of(shape.probe(&folder))?;
     let normalized = key_of(normalized(probe.as_str()))?;
-    // An origin keeps it from being published, and a unique hash tells it from another node's probe.
+    // An origin prevents its publication, and a unique hash distinguishes it from another node's probe.
     let seed = format!("{:?}", (std::process::id(), SystemTime::now()));
     let hash = blake3::hash(seed.as_bytes()).to_hex().to_string();
     let labels = Labels::of_author(Attributes::default(), hash, "0".repeat(64));
     for _ in 0..MAX_ATTEMPTS {
-        write(bucket, &probe, &labels, &Condition::None).await?;
-        let is_normalized = bucket.head(&normalized).await?.is_some();
-        let stored = Box::pin(bucket.look_at(&probe)).await?;
-        remove(bucket, &probe).await;
+        prober.write(&probe, &labels, &Condition::None).await?;
+        let is_normalized = prober.reader().head_boxed(&normalized).await?.is_some();
+        let stored = Box::pin(prober.reader().stat(&probe)).await?;
+        prober.remove(&probe).await;
         match stored {
             _ if is_normalized => return Ok(false),
             // A server may drop the metadata.
@@ -92,13 +95,14 @@ async fn is_preserved(bucket: &S3Bucket, shape: KeyShape, folder: String) -> Res
             _ => {}
         }
     }
-    Err(bucket.unavailable(format!("probe object '{probe}' was not stored as written")))
+    Err(prober.client().unavailable(format!("probe object '{probe}' was not stored as written")))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{MAX_NAME_LEN, is_probe};
+    use super::super::MAX_NAME_LEN;
     use super::*;
+    use crate::bucket::s3::protocol::probe_key::is_probe;
 
     #[test]
     fn only_ambiguous_keys_are_probed() {

@@ -3,45 +3,47 @@
 
 use rhio_core::object::{Attributes, ObjectKey};
 
-use super::{MAX_ATTEMPTS, PREFIX, S3Bucket, in_allowed_folder, key_of, remove, write};
-use crate::bucket::{Bucket as _, BucketError, Condition, Labels};
+use super::{MAX_ATTEMPTS, Prober, in_allowed_folder, key_of};
+use crate::bucket::s3::protocol::probe_key::PREFIX;
+use crate::bucket::{BucketError, Condition, Labels};
 
 /// The metadata that only the first of two writes has.
 const MARK: &str = "x-amz-meta-probe";
 
-impl S3Bucket {
-    /// True while the probe fails, as in a full bucket: the caller then verifies the content, and deletes still work.
-    pub(in super::super) async fn keeps_stale_metadata(&self, key: &ObjectKey) -> bool {
-        let (detected, probe) = (&self.detected, in_allowed_folder(&self.prefix, key, |folder| probe(self, folder)));
-        let result = detected.once(&detected.metadata_probe, |server| &mut server.keeps_stale_metadata, probe).await;
+impl Prober<'_> {
+    /// Returns `true` while the probe fails, as in a full bucket. The caller then verifies the content, so deletes
+    /// still work.
+    pub(crate) async fn keeps_stale_metadata(&self, key: &ObjectKey) -> bool {
+        let probe = in_allowed_folder(&self.client().prefix, key, |folder| probe(self, folder));
+        let result = self.once(&self.state.metadata, |server| &mut server.keeps_stale_metadata, probe).await;
         result.unwrap_or_else(|error| {
-            tracing::debug!(bucket = self.name, %error, "failed to probe whether the bucket preserves metadata");
+            tracing::debug!(bucket = self.client().name, %error, "failed to probe whether the bucket preserves metadata");
             true
         })
     }
 }
 
-async fn probe(bucket: &S3Bucket, folder: String) -> Result<bool, BucketError> {
+async fn probe(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError> {
     let probe = key_of(format!("{folder}{PREFIX}"))?;
     let marked = Labels { attributes: Attributes::keep([(MARK.to_owned(), "1".to_owned())]), ..Labels::default() };
     for _ in 0..MAX_ATTEMPTS {
-        let first = match write(bucket, &probe, &marked, &Condition::None).await {
+        let first = match prober.write(&probe, &marked, &Condition::None).await {
             // Nothing can be overwritten in this bucket.
             Err(BucketError::Retained(_)) => return Ok(false),
             written => written?,
         };
         // No metadata at all: a server may replace all of it as soon as there is any.
-        match write(bucket, &probe, &Labels::default(), &Condition::Is(first)).await {
+        match prober.write(&probe, &Labels::default(), &Condition::Is(first)).await {
             Err(BucketError::Retained(_)) => return Ok(false),
             // Another node's probe has deleted it.
             Err(BucketError::Conflict | BucketError::Changed) => continue,
             written => written?,
         };
-        let stored = bucket.head(&probe).await?;
-        remove(bucket, &probe).await;
+        let stored = prober.reader().head_boxed(&probe).await?;
+        prober.remove(&probe).await;
         if let Some(object) = stored {
             return Ok(object.attributes.get(MARK).is_some());
         }
     }
-    Err(bucket.unavailable(format!("probe object '{probe}' was not stored as written")))
+    Err(prober.client().unavailable(format!("probe object '{probe}' was not stored as written")))
 }

@@ -6,92 +6,84 @@ mod keys;
 mod metadata;
 mod nesting;
 
-use std::collections::{HashMap, HashSet};
-use std::sync::atomic::AtomicBool;
+use std::collections::HashMap;
 
-use parking_lot::{Mutex, MutexGuard};
+use futures_util::FutureExt as _;
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
+use tokio::sync::Mutex;
 
-use super::S3Bucket;
-use super::optional::Support;
-use super::options::WriteOptions;
-use super::part_crc::PartCrcs;
-use crate::bucket::{Bucket as _, BucketError, Condition, Content, Denied, Etag, Labels, ServerBehavior};
+use super::client::BucketClient;
+use super::protocol::error::is_permission_denied;
+use super::read::Reader;
+use super::write::{Writer, delete};
+use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ServerBehavior};
 
-/// The prefix of every probe object's name.
-const PREFIX: &str = ".rhio-probe";
-/// How often a probe is repeated when another node's probe interferes.
+/// How often a probe runs if another node's probe interferes.
 const MAX_ATTEMPTS: usize = 3;
 /// The longest name of a probe object, without its folder.
 const MAX_NAME_LEN: usize = 32;
 /// How many of a key's parent folders are tried.
 const MAX_FOLDERS: usize = 8;
 
-/// What a bucket's server has shown so far.
+/// The locks that let one task at a time run each probe.
 #[derive(Debug, Default)]
-pub(super) struct Detected {
-    /// The options with which it was written to.
-    pub(super) options: WriteOptions,
-    pub(super) part_crcs: PartCrcs,
-    /// It has encrypted a PUT so that the ETag is not an MD5.
-    pub(super) encrypts: AtomicBool,
-    behavior: Mutex<ServerBehavior>,
-    support: Mutex<Support>,
-    /// Whether keys of each shape are stored as given. Locked while a shape is probed.
-    key_shapes: tokio::sync::Mutex<HashMap<keys::KeyShape, bool>>,
-    metadata_probe: tokio::sync::Mutex<()>,
-    nesting_probe: tokio::sync::Mutex<()>,
-    /// The warnings that were logged.
-    warned: Mutex<HashSet<&'static str>>,
+pub(super) struct ProbeState {
+    /// Whether keys of each shape are stored unchanged.
+    key_shapes: Mutex<HashMap<keys::KeyShape, bool>>,
+    metadata: Mutex<()>,
+    nesting: Mutex<()>,
 }
 
-impl Detected {
-    pub(super) fn new(options: WriteOptions) -> Self {
-        let behavior = Mutex::new(ServerBehavior { part_size: options.part_size, ..ServerBehavior::default() });
-        Self { options, behavior, ..Self::default() }
+/// Runs the probes, and checks keys against their results.
+pub(super) struct Prober<'a> {
+    writer: Writer<'a>,
+    state: &'a ProbeState,
+}
+
+impl<'a> Prober<'a> {
+    pub(super) fn new(writer: Writer<'a>, state: &'a ProbeState) -> Self {
+        Self { writer, state }
     }
 
-    pub(super) fn support(&self) -> MutexGuard<'_, Support> {
-        self.support.lock()
+    fn client(&self) -> &'a BucketClient {
+        self.writer.client
     }
 
-    pub(super) fn behavior(&self) -> MutexGuard<'_, ServerBehavior> {
-        self.behavior.lock()
+    fn reader(&self) -> Reader<'a> {
+        Reader::new(self.client())
     }
 
-    /// Whether this is the first warning about a topic.
-    pub(super) fn is_first_warning(&self, topic: &'static str) -> bool {
-        self.warned.lock().insert(topic)
-    }
-
-    pub(super) fn has_warned(&self, topic: &'static str) -> bool {
-        self.warned.lock().contains(topic)
-    }
-
-    /// The value of a field. While it is unknown, one caller at a time runs the probe.
+    /// Returns a field of the detected behavior. While it is unknown, one caller at a time runs the probe.
     async fn once(
         &self,
-        lock: &tokio::sync::Mutex<()>,
+        lock: &Mutex<()>,
         field: fn(&mut ServerBehavior) -> &mut Option<bool>,
         probe: impl Future<Output = Result<bool, BucketError>>,
     ) -> Result<bool, BucketError> {
         let _probing = lock.lock().await;
-        let known = *field(&mut self.behavior());
+        let known = *field(&mut self.client().detected.behavior());
         let value = match known {
             Some(value) => value,
             None => probe.await?,
         };
-        *field(&mut self.behavior()) = Some(value);
+        *field(&mut self.client().detected.behavior()) = Some(value);
         Ok(value)
+    }
+
+    async fn write(&self, key: &ObjectKey, labels: &Labels, condition: &Condition) -> Result<Etag, BucketError> {
+        // Boxed, because the future of every write contains a probe's.
+        Ok(Box::pin(self.writer.put(key, Content::from_bytes("1".into()), labels, condition)).await?.what)
+    }
+
+    async fn remove(&self, key: &ObjectKey) {
+        if let Err(error) = delete::delete(self.client(), key).boxed().await {
+            tracing::debug!(bucket = self.client().name, %key, %error, "failed to delete probe object");
+        }
     }
 }
 
-/// Whether a key belongs to a probe. It is never published, whatever the server has kept of its metadata.
-pub(super) fn is_probe(key: &ObjectKey) -> bool {
-    key.as_str().split('/').any(|name| name.starts_with(PREFIX))
-}
-
-/// Runs a probe right below the bucket's prefix, or else in the first of a key's parent folders where the policy allows it.
+/// Runs a probe directly below the bucket's prefix, or else in the first of a key's parent folders where the policy
+/// allows it.
 async fn in_allowed_folder<F>(prefix: &str, key: &ObjectKey, probe: impl Fn(String) -> F) -> Result<bool, BucketError>
 where
     F: Future<Output = Result<bool, BucketError>>,
@@ -100,7 +92,7 @@ where
     let root = if prefix.is_empty() || prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}/") };
     let mut result = probe(root.clone()).await;
     for folder in folders(key).filter(|folder| folder.starts_with(prefix) && *folder != root) {
-        if !result.as_ref().is_err_and(is_forbidden) {
+        if !result.as_ref().is_err_and(is_permission_denied) {
             break;
         }
         result = probe(folder).await;
@@ -119,28 +111,8 @@ fn folders(key: &ObjectKey) -> impl Iterator<Item = String> {
     folders.take_while(|path| path.len() + MAX_NAME_LEN <= MAX_KEY_LEN)
 }
 
-fn is_forbidden(error: &BucketError) -> bool {
-    matches!(error, BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. })
-}
-
 fn key_of(text: String) -> Result<ObjectKey, BucketError> {
     ObjectKey::new(text).map_err(|error| BucketError::Unsuitable(error.to_string()))
-}
-
-async fn write(
-    bucket: &S3Bucket,
-    key: &ObjectKey,
-    labels: &Labels,
-    condition: &Condition,
-) -> Result<Etag, BucketError> {
-    // Boxed, because the future of every write contains a probe's.
-    Ok(Box::pin(bucket.put_plainly(key, Content::from_bytes("1".into()), labels, condition)).await?.what)
-}
-
-async fn remove(bucket: &S3Bucket, key: &ObjectKey) {
-    if let Err(error) = bucket.delete(key).await {
-        tracing::debug!(bucket = bucket.name, %key, %error, "failed to delete probe object");
-    }
 }
 
 #[cfg(test)]
@@ -148,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_that_is_not_allowed_goes_nearer_to_the_key() {
+    fn fallback_folders_are_the_parents_of_the_key() {
         let of = |key: &str| folders(&ObjectKey::new(key).unwrap()).collect::<Vec<_>>();
         assert_eq!(of("k"), Vec::<String>::new());
         assert_eq!(of("//"), Vec::<String>::new());

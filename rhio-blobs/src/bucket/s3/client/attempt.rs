@@ -1,0 +1,174 @@
+//! One attempt of a request: waits for the concurrency limit, signs, sends under an idle timeout, and classifies the
+//! response.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use reqwest::header::CONTENT_LENGTH;
+use reqwest::{Body, Method, RequestBuilder, Response};
+use tokio::time::timeout;
+
+use super::body::{IdleTimer, Outgoing};
+use super::error_chain::error_chain;
+use super::response::{Document, MAX_DOCUMENT_LEN, MAX_ERROR_LEN, SendError, buffered, retry_after, sanitize};
+use super::retry::{Cause, Transient};
+use super::{BucketClient, http_client};
+use crate::bucket::s3::protocol::error::ErrorResponse;
+use crate::bucket::s3::protocol::request::{Operation, Request};
+use crate::bucket::{BucketError, Content, Denied};
+
+/// Copies and completions may take this many stall timeouts: the server moves the data, and may send nothing meanwhile.
+const SLOW_FACTOR: u32 = 15;
+
+/// The content of an attempt.
+pub(super) enum Payload {
+    None,
+    Buffered(Content),
+    /// Produced while it is sent, so it cannot be retried.
+    Streamed(Content),
+}
+
+/// A response. Its body has been read, unless that is an object's content.
+pub(super) struct Received {
+    pub(super) response: Response,
+    pub(super) refused: Option<ErrorResponse>,
+    pub(super) transient: Option<Transient>,
+}
+
+impl BucketClient {
+    /// Boxed, because every operation awaits it several levels deep.
+    pub(super) fn attempt<'a>(
+        &'a self,
+        request: &'a Request,
+        payload: Payload,
+    ) -> BoxFuture<'a, Result<Received, SendError>> {
+        Box::pin(self.exchange(request, payload))
+    }
+
+    async fn exchange(&self, request: &Request, payload: Payload) -> Result<Received, SendError> {
+        let (operation, stall) = (request.operation(), self.server.config.stall);
+        let is_slow = operation.is_slow();
+        let is_long = is_slow || matches!(payload, Payload::Streamed(_));
+        let content = match payload {
+            Payload::None => None,
+            Payload::Buffered(content) | Payload::Streamed(content) => {
+                Some(Outgoing::new(content).await.map_err(SendError::Fatal)?)
+            }
+        };
+        let permit = timeout(stall, self.server.retrier.admit(operation.name)).await.map_err(|_| {
+            let reason = format!("request timeout: queued for {}s behind the concurrency limit", stall.as_secs_f64());
+            SendError::Fatal(self.unavailable(reason))
+        })?;
+        // A long request adds little to the request rate, and would block short ones, which its content may depend on.
+        let _permit = (!is_long).then_some(permit);
+        let sent_at = Instant::now();
+        let limit = if is_slow { stall.saturating_mul(SLOW_FACTOR) } else { stall };
+        let exchange = async { self.receive(self.transmit(request, content, limit).await?, operation, limit).await };
+        let received = match is_slow {
+            // Also bounds a server that sends whitespace forever.
+            true => timeout(limit, exchange).await.unwrap_or_else(|_| {
+                let reason = format!("request timeout: {} did not finish in {}s", operation.name, limit.as_secs_f64());
+                Err(SendError::Transient(Transient::new(Cause::Timeout, reason)))
+            })?,
+            false => exchange.await?,
+        };
+        if received.transient.as_ref().is_some_and(|error| error.cause == Cause::Throttled) {
+            self.server.retrier.throttled(sent_at);
+        }
+        Ok(received)
+    }
+
+    /// Sends a request and waits for the head of its response.
+    async fn transmit(
+        &self,
+        request: &Request,
+        content: Option<Outgoing>,
+        stall: Duration,
+    ) -> Result<Response, SendError> {
+        let mut builder = self.signed(request, content.is_some()).await.map_err(SendError::Fatal)?;
+        let (mut progress, mut body_error) = (Arc::new(IdleTimer::new()), None);
+        if let Some(content) = content {
+            (progress, body_error) = (content.progress(), Some(content.error_slot()));
+            progress.reset();
+            builder = builder.header(CONTENT_LENGTH, content.len());
+            builder = builder.body(if content.len() == 0 { Body::from("") } else { Body::wrap_stream(content) });
+        } else if let Some(text) = &request.body {
+            builder = builder.header(CONTENT_LENGTH, text.len()).body(text.clone());
+        } else if matches!(request.method, Method::POST | Method::PUT) {
+            // GCS and R2 respond with 411 otherwise.
+            builder = builder.header(CONTENT_LENGTH, 0);
+        }
+        let mut sending = std::pin::pin!(builder.send());
+        let error = loop {
+            match timeout(stall.saturating_sub(progress.idle()), &mut sending).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) => break SendError::Transient(self.connection_error(error)),
+                Err(_) if progress.idle() >= stall => break SendError::stalled(stall),
+                Err(_) => {}
+            }
+        };
+        Err(body_error
+            .and_then(|body_error| body_error.take())
+            .map_or(error, |reason| SendError::Fatal(BucketError::Body(reason))))
+    }
+
+    async fn signed(&self, request: &Request, has_content: bool) -> Result<RequestBuilder, BucketError> {
+        let credentials = self.server.credentials.get().await.map_err(|reason| BucketError::Forbidden {
+            bucket: self.name.clone(),
+            why: Denied::Unsigned,
+            reason: sanitize(&reason),
+        })?;
+        let credentials = credentials.as_ref().map(|(credentials, _)| &**credentials);
+        let (url, headers) = request.signed(&self.name, &self.base, &self.server.config, credentials, has_content)?;
+        Ok(self.server.http.request(request.method.clone(), url).headers(headers))
+    }
+
+    fn connection_error(&self, error: reqwest::Error) -> Transient {
+        let cause = match (error.is_timeout(), error.is_connect()) {
+            (true, _) => Cause::Timeout,
+            (false, true) => Cause::Failed,
+            (false, false) => Cause::Closed,
+        };
+        let reason = error_chain(&error.without_url());
+        match http_client::proxy(&self.server.endpoint, &self.base) {
+            Some(proxy) => Transient::new(
+                cause,
+                format!("request through the proxy {proxy} (HTTP_PROXY, HTTPS_PROXY or ALL_PROXY) failed: {reason}"),
+            ),
+            None => Transient::new(cause, reason),
+        }
+    }
+
+    async fn receive(
+        &self,
+        mut response: Response,
+        operation: Operation,
+        stall: Duration,
+    ) -> Result<Received, SendError> {
+        let status = response.status();
+        let mut transient = None;
+        let (body, is_error) = if !status.is_success() {
+            // If the body is unreadable, report the status and not the read error.
+            (self.read_body(&mut response, MAX_ERROR_LEN, stall).await.unwrap_or_default(), true)
+        } else if operation.returns_document {
+            let body = self.read_body(&mut response, MAX_DOCUMENT_LEN, stall).await?;
+            let document = Document::of(&body);
+            if matches!(document, Document::Missing | Document::Truncated) {
+                transient = Some(Transient::new(Cause::Failed, "the server's response is empty or truncated"));
+            }
+            (body, document == Document::Error)
+        } else {
+            return Ok(Received { response, refused: None, transient });
+        };
+        let refused = is_error.then(|| self.parse_error(status, response.headers(), &body));
+        if let Some(refused) = refused.as_ref().filter(|refused| refused.is_transient()) {
+            transient = Some(Transient {
+                cause: if refused.is_throttling() { Cause::Throttled } else { Cause::Failed },
+                reason: refused.reason(),
+                retry_after: retry_after(response.headers(), (self.server.config.clock)()),
+            });
+        }
+        Ok(Received { response: buffered(response, body), refused, transient })
+    }
+}

@@ -1,0 +1,257 @@
+//! Streams object content. An upload's body enforces its declared length, and a download's resumes after an
+//! interruption.
+
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{Stream, StreamExt as _};
+use parking_lot::Mutex;
+use reqwest::Response;
+
+use super::error_chain::error_chain;
+use super::retry::{Cause, Retries, Transient};
+use crate::bucket::{Body, BodyError, BucketError, Content};
+
+/// Uploads advance in chunks of at most this many bytes, so that a slow link does not trigger the idle timeout.
+const MAX_CHUNK_LEN: usize = 64 << 10;
+/// A download that has received this many bytes since its last interruption gets a new set of retries.
+const RETRY_RESET_BYTES: u64 = 1 << 20;
+
+/// Measures the time since the last byte was sent.
+#[derive(Debug)]
+pub(super) struct IdleTimer(Mutex<Instant>);
+
+impl IdleTimer {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new(Instant::now()))
+    }
+
+    pub(super) fn idle(&self) -> Duration {
+        self.0.lock().elapsed()
+    }
+
+    pub(super) fn reset(&self) {
+        *self.0.lock() = Instant::now();
+    }
+}
+
+/// Holds the error of an upload's body, which the HTTP client would report as a connection error.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ErrorSlot(Arc<Mutex<Option<String>>>);
+
+impl ErrorSlot {
+    pub(super) fn take(&self) -> Option<String> {
+        self.0.lock().take()
+    }
+
+    fn set(&self, reason: &str) {
+        *self.0.lock() = Some(reason.to_owned());
+    }
+}
+
+/// An upload's body. It yields exactly the declared number of bytes, or fails before the last one.
+///
+/// A server commits the object once it has the declared length. The last chunk is therefore withheld until the source
+/// has ended without an error, so that a hash mismatch at the end stores nothing.
+pub(super) struct Outgoing {
+    body: Option<Body>,
+    len: u64,
+    missing: u64,
+    first: Option<Bytes>,
+    withheld: Bytes,
+    ready: Bytes,
+    progress: Arc<IdleTimer>,
+    error_slot: ErrorSlot,
+}
+
+impl Outgoing {
+    /// Waits for the first chunk, or for the end of empty content. A request must never stop between its headers and
+    /// its first byte, because SeaweedFS (4.48 at least) then stores an empty object.
+    pub(super) async fn new(content: Content) -> Result<Self, BucketError> {
+        let mut outgoing = Self {
+            body: Some(content.body),
+            len: content.len,
+            missing: content.len,
+            first: None,
+            withheld: Bytes::new(),
+            ready: Bytes::new(),
+            progress: Arc::new(IdleTimer::new()),
+            error_slot: ErrorSlot::default(),
+        };
+        if let Some(first) = outgoing.next().await {
+            let first = first.map_err(|e| BucketError::Body(e.0))?;
+            outgoing.first = Some(first);
+        }
+        Ok(outgoing)
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(super) fn progress(&self) -> Arc<IdleTimer> {
+        Arc::clone(&self.progress)
+    }
+
+    pub(super) fn error_slot(&self) -> ErrorSlot {
+        self.error_slot.clone()
+    }
+
+    fn fail(&mut self, error: BodyError) -> Poll<Option<Result<Bytes, BodyError>>> {
+        self.body = None;
+        self.error_slot.set(&error.0);
+        Poll::Ready(Some(Err(error)))
+    }
+}
+
+impl Stream for Outgoing {
+    type Item = Result<Bytes, BodyError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        if let Some(first) = this.first.take() {
+            this.progress.reset();
+            return Poll::Ready(Some(Ok(first)));
+        }
+        loop {
+            if !this.ready.is_empty() {
+                let step = this.ready.split_to(this.ready.len().min(MAX_CHUNK_LEN));
+                this.progress.reset();
+                return Poll::Ready(Some(Ok(step)));
+            }
+            let Some(body) = &mut this.body else { return Poll::Ready(None) };
+            match std::task::ready!(body.as_mut().poll_next(context)) {
+                Some(Err(error)) => return this.fail(error),
+                Some(Ok(chunk)) if chunk.len() as u64 > this.missing => {
+                    return this.fail(BodyError(format!("body is longer than the declared {} bytes", this.len)));
+                }
+                Some(Ok(chunk)) if chunk.is_empty() => {}
+                Some(Ok(chunk)) => {
+                    this.missing -= chunk.len() as u64;
+                    if this.missing == 0 { this.withheld = chunk } else { this.ready = chunk }
+                }
+                None if this.missing > 0 => {
+                    return this.fail(BodyError(format!(
+                        "body is truncated: {} of {} bytes are missing",
+                        this.missing, this.len
+                    )));
+                }
+                None => {
+                    this.body = None;
+                    this.ready = std::mem::take(&mut this.withheld);
+                }
+            }
+        }
+    }
+}
+
+/// A response body that ended early.
+pub(super) struct Interrupted {
+    /// The missing bytes, counted from the start of the first response's body.
+    pub(super) rest: Range<u64>,
+    pub(super) error: Transient,
+    /// When the failed read began.
+    pub(super) since: Instant,
+    pub(super) retries: Retries,
+}
+
+type Resumed = BoxFuture<'static, Option<(Response, Retries)>>;
+
+/// Requests the rest of an interrupted body, if the retry policy allows it. An extension of responses to GetObject.
+#[derive(Clone)]
+pub(super) struct Resume(pub(super) Arc<dyn Fn(Interrupted) -> Resumed + Send + Sync>);
+
+struct Incoming {
+    response: Response,
+    resume: Option<Resume>,
+    rest: Range<u64>,
+    stall: Duration,
+    retries: Retries,
+    resumed_at: u64,
+}
+
+impl Incoming {
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            let (since, missing) = (Instant::now(), self.rest.end - self.rest.start);
+            let (cause, reason) = match tokio::time::timeout(self.stall, self.response.chunk()).await {
+                Ok(Ok(Some(chunk))) if chunk.len() as u64 <= missing => {
+                    self.rest.start += chunk.len() as u64;
+                    return Ok(Some(chunk));
+                }
+                Ok(Ok(Some(_))) => return Err(BodyError("the response body is longer than its Content-Length".into())),
+                Ok(Ok(None)) if missing == 0 => return Ok(None),
+                Ok(Ok(None)) => (Cause::Failed, format!("the response body is truncated: {missing} bytes are missing")),
+                Ok(Err(error)) => (Cause::Failed, error_chain(&error.without_url())),
+                Err(_) => {
+                    (Cause::Timeout, format!("read timeout: the server sent nothing for {}s", self.stall.as_secs_f64()))
+                }
+            };
+            let Some(Resume(resume)) = self.resume.as_ref().filter(|_| missing > 0) else {
+                return Err(BodyError(reason));
+            };
+            let retries = std::mem::take(&mut self.retries);
+            let retries =
+                if self.rest.start - self.resumed_at >= RETRY_RESET_BYTES { Retries::default() } else { retries };
+            let error = Transient::new(cause, &reason);
+            let resumed = resume(Interrupted { rest: self.rest.clone(), error, since, retries }).await;
+            (self.response, self.retries) = resumed.ok_or(BodyError(reason))?;
+            self.resumed_at = self.rest.start;
+        }
+    }
+}
+
+/// Streams a response's body. It fails if it is too long, or if it ends early or stalls and cannot be resumed.
+pub(super) fn incoming(mut response: Response, len: u64, stall: Duration) -> Content {
+    let resume = response.extensions_mut().remove();
+    let incoming = Incoming { response, resume, rest: 0..len, stall, retries: Retries::default(), resumed_at: 0 };
+    let body = futures_util::stream::try_unfold(incoming, |mut incoming| async move {
+        Ok(incoming.next().await?.map(|chunk| (chunk, incoming)))
+    });
+    Content { len, body: Box::pin(body) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn sent(len: u64, chunks: Vec<Result<&'static str, &str>>) -> (Vec<u8>, Option<String>) {
+        let chunks: Vec<_> =
+            chunks.into_iter().map(|c| c.map(Bytes::from).map_err(|e| BodyError(e.to_owned()))).collect();
+        let content = Content { len, body: Box::pin(futures_util::stream::iter(chunks)) };
+        let mut outgoing = match Outgoing::new(content).await {
+            Ok(outgoing) => outgoing,
+            Err(error) => return (Vec::new(), Some(error.to_string())),
+        };
+        let mut bytes = Vec::new();
+        while let Some(step) = outgoing.next().await {
+            match step {
+                Ok(step) => bytes.extend_from_slice(&step),
+                Err(error) => return (bytes, Some(error.0)),
+            }
+        }
+        (bytes, None)
+    }
+
+    #[tokio::test]
+    async fn the_last_chunk_is_withheld_until_the_body_ends_cleanly() {
+        assert_eq!(sent(6, vec![Ok("abc"), Ok(""), Ok("def")]).await, (b"abcdef".to_vec(), None));
+        assert_eq!(sent(0, vec![Ok("")]).await, (Vec::new(), None));
+        for (len, chunks) in [
+            (6, vec![Ok("abc"), Ok("def"), Err("wrong hash")]),
+            (6, vec![Ok("abc"), Ok("def"), Ok("g")]),
+            (6, vec![Ok("abc"), Ok("defg")]),
+            (6, vec![Ok("abc"), Ok("de")]),
+            (0, vec![Ok("a")]),
+            (0, vec![Err("bad")]),
+        ] {
+            let (bytes, error) = sent(len, chunks).await;
+            assert!((bytes.len() as u64) < len.max(1) && error.is_some(), "{bytes:?} {error:?}");
+        }
+    }
+}

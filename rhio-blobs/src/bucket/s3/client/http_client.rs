@@ -1,0 +1,56 @@
+//! Builds the HTTP client, and determines which proxy it uses.
+
+use std::time::Duration;
+
+use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::{Certificate, Client, Url, redirect};
+
+use super::error_chain::error_chain;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of headers in a response.
+const MAX_HEADERS: usize = 2048;
+
+pub(super) fn build(endpoint: &Url, ca_pem: Option<&[u8]>) -> Result<Client, String> {
+    // The whole program uses ring. This fails harmlessly if a provider is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let mut builder = Client::builder()
+        .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
+        .connect_timeout(CONNECT_TIMEOUT)
+        // Each metadata entry is a header, and 2 KiB of metadata can hold many.
+        .http1_max_headers(MAX_HEADERS)
+        // Parallel connections have more throughput than streams on one connection.
+        .http1_only()
+        // A signature is valid for one host only.
+        .redirect(redirect::Policy::none())
+        // Objects must be read as stored, even if they are compressed.
+        .no_gzip()
+        .no_brotli()
+        .no_deflate()
+        .no_zstd();
+    if endpoint.scheme() == "http" {
+        // Without TLS the system's certificates need not exist.
+        builder = builder.tls_certs_only([]);
+    } else if let Some(pem) = ca_pem {
+        builder = builder.tls_certs_merge(Certificate::from_pem_bundle(pem).map_err(|e| error_chain(&e))?);
+    }
+    if is_loopback(endpoint) {
+        builder = builder.no_proxy();
+    }
+    builder.build().map_err(|e| error_chain(&e))
+}
+
+/// The host and port of the proxy that the client of `endpoint` uses for `url`. Never its credentials.
+pub(super) fn proxy(endpoint: &Url, url: &Url) -> Option<String> {
+    if is_loopback(endpoint) {
+        return None;
+    }
+    let proxy = Matcher::from_system().intercept(&url.as_str().parse().ok()?)?;
+    let host = proxy.uri().host()?;
+    Some(proxy.uri().port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
+}
+
+fn is_loopback(endpoint: &Url) -> bool {
+    let host = endpoint.host_str().unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+}

@@ -1,0 +1,148 @@
+//! The retry policy, after the standard retry mode of the AWS SDKs: bounded attempts, exponential backoff with jitter, and a
+//! retry budget per server. Throttling also lowers the concurrency.
+
+mod limiter;
+mod policy;
+mod stats;
+
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use rhio_core::throttle::Throttle;
+use tracing::{debug, warn};
+
+use limiter::{Limiter, Permit};
+pub(super) use policy::Cause;
+use policy::{Budget, RetryState};
+pub use stats::S3Stats;
+
+/// The minimum time between two warnings about one server.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// An error that a retry may overcome.
+#[derive(Clone, Debug)]
+pub(super) struct Transient {
+    pub(super) cause: Cause,
+    pub(super) reason: String,
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl Transient {
+    pub(super) fn new(cause: Cause, reason: impl Into<String>) -> Self {
+        Self { cause, reason: reason.into(), retry_after: None }
+    }
+}
+
+/// The retries of one request so far.
+#[derive(Debug, Default)]
+pub(super) struct Retries {
+    backoff: RetryState,
+    last: Option<Transient>,
+}
+
+impl Retries {
+    /// The error that caused the last retry.
+    pub(super) fn last(&self) -> Option<&Transient> {
+        self.last.as_ref()
+    }
+}
+
+/// The concurrency limit, retry budget and counters that all requests to one server share.
+#[derive(Debug, Default)]
+pub(crate) struct Retrier {
+    limiter: Limiter,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    stats: S3Stats,
+    budget: Budget,
+    succeeded_at: Option<Instant>,
+    warnings: Throttle<Instant>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self {
+            stats: S3Stats::default(),
+            budget: Budget::default(),
+            succeeded_at: None,
+            warnings: Throttle::new(WARNING_INTERVAL),
+        }
+    }
+}
+
+impl Retrier {
+    pub(crate) fn stats(&self) -> S3Stats {
+        let concurrency_limit = self.limiter.limit();
+        S3Stats { concurrency_limit, ..self.state.lock().stats.clone() }
+    }
+
+    /// Waits until an attempt may be sent, and counts it.
+    pub(super) async fn admit(&self, operation: &'static str) -> Permit<'_> {
+        let permit = self.limiter.acquire().await;
+        *self.state.lock().stats.requests.entry(operation).or_default() += 1;
+        permit
+    }
+
+    /// Records that the attempt sent at this time was throttled.
+    pub(super) fn throttled(&self, sent_at: Instant) {
+        self.state.lock().stats.throttled += 1;
+        self.limiter.throttled(sent_at);
+    }
+
+    /// Sleeps before the retry of an attempt that began at `started`. Returns `false` at once if no retry is allowed.
+    pub(super) async fn back_off(
+        &self,
+        operation: &'static str,
+        retries: &mut Retries,
+        error: &Transient,
+        started: Instant,
+    ) -> bool {
+        let delay = {
+            let mut state = self.state.lock();
+            // A second timeout would delay the report of an outage. It is worth it only if other requests get through.
+            if error.cause == Cause::Timeout && state.succeeded_at.is_none_or(|at| at < started + started.elapsed() / 2)
+            {
+                return false;
+            }
+            let Some(delay) = retries.backoff.next(error.cause, error.retry_after, fastrand::f64()) else {
+                return false;
+            };
+            if !state.budget.withdraw() {
+                return false;
+            }
+            state.stats.retries += 1;
+            state.stats.last_retry = Some((SystemTime::now(), format!("{operation}: {}", error.reason)));
+            delay
+        };
+        debug!(operation, error = %error.reason, ?delay, "retrying an S3 request");
+        retries.last = Some(error.clone());
+        tokio::time::sleep(delay).await;
+        true
+    }
+
+    /// Records a response that is not a transient error. Logs earlier attempts' errors, which the caller never sees.
+    pub(super) fn succeeded(&self, bucket: &str, operation: &'static str, retries: &Retries) {
+        self.limiter.succeeded();
+        let count = retries.backoff.retries();
+        let mut state = self.state.lock();
+        state.budget.deposit(count);
+        state.succeeded_at = Some(Instant::now());
+        let Some(error) = retries.last().filter(|error| count > 1 || error.cause != Cause::Closed) else { return };
+        if !state.warnings.allow(Instant::now()) {
+            return;
+        }
+        let total_retries = state.stats.retries;
+        drop(state);
+        warn!(
+            code = "s3_request_retried",
+            bucket,
+            operation,
+            error = %error.reason,
+            total_retries,
+            "an S3 request needed retries; if this repeats, check the load of the S3 server and the network"
+        );
+    }
+}

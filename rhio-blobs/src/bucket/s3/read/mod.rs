@@ -1,0 +1,230 @@
+//! Reads objects and their metadata: HeadObject, GetObject and GetObjectTagging.
+
+mod crc;
+mod encoding;
+pub(crate) mod lookup;
+mod warnings;
+
+use std::ops::Range;
+
+use futures_util::future::BoxFuture;
+use reqwest::header::{HeaderMap, HeaderName, IF_MATCH, RANGE};
+use reqwest::{Method, Response, StatusCode};
+use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
+
+use super::client::BucketClient;
+use super::protocol::error::is_permission_denied;
+use super::protocol::request::{Request, quoted};
+use super::protocol::{headers, xml};
+use crate::bucket::{BucketError, Content, Etag, Object};
+use encoding::send_for_stored_bytes;
+
+type Tags = Vec<(String, String)>;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Reader<'a> {
+    client: &'a BucketClient,
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn new(client: &'a BucketClient) -> Self {
+        Self { client }
+    }
+
+    /// [`Self::head`] for use within other operations, whose futures must stay small.
+    pub(crate) fn head_boxed(self, key: &'a ObjectKey) -> BoxFuture<'a, Result<Option<Object>, BucketError>> {
+        Box::pin(async move { self.head(key).await })
+    }
+
+    pub(crate) async fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
+        let Some(response) = self.head_response(key).await? else { return Ok(None) };
+        let headers = response.headers().clone();
+        // It may be the response to a GET, which holds a connection.
+        drop(response);
+        let mut object = self.parse_object(key, &headers).await?;
+        crc::verify(self.client, key, &headers, &mut object).await?;
+        Ok(self.is_real(key, &object).await?.then_some(object))
+    }
+
+    pub(crate) async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
+        let Some(response) = self.head_response(key).await? else { return Ok(None) };
+        let tags = match self.announced_tags(key, response.headers()).await {
+            Err(BucketError::Changed) => return Ok(None),
+            tags => tags?,
+        };
+        let object = self.with_tags(key, response.headers(), tags).await?;
+        Ok(self.is_real(key, &object).await?.then_some(object))
+    }
+
+    pub(crate) async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
+        let Some(response) = self.get(key).await? else { return Ok(None) };
+        let tags = match self.announced_tags(key, response.headers()).await {
+            Err(error) if is_permission_denied(&error) => Vec::new(),
+            tags => tags?,
+        };
+        let object = self.with_tags(key, response.headers(), tags).await?;
+        let content = self.client.content(response, object.size);
+        Ok(Some((object, content)))
+    }
+
+    pub(crate) async fn read_range(
+        &self,
+        key: &ObjectKey,
+        version: &Etag,
+        range: Range<u64>,
+    ) -> Result<Content, BucketError> {
+        let len = range.end.saturating_sub(range.start);
+        if len == 0 {
+            // HTTP has no empty range.
+            return match self.head(key).await? {
+                Some(object) if headers::is_same_version(&object.etag, version) => {
+                    Ok(Content::from_bytes(bytes::Bytes::new()))
+                }
+                _ => Err(BucketError::Changed),
+            };
+        }
+        let response = self.get_range(key, version, &range).await?;
+        if !headers::has_range(response.status(), response.headers(), &range) {
+            return Err(self.client.unavailable("the server returned a different byte range than requested"));
+        }
+        Ok(self.client.content(response, len))
+    }
+
+    /// An object's tags; `None` if the server does not implement tagging.
+    pub(crate) async fn get_tags(&self, key: &ObjectKey) -> Result<Option<Tags>, BucketError> {
+        let response = self.client.send(Request::new(Method::GET).key(key).query("tagging", "")).await?;
+        if response.status().is_success() {
+            return xml::tags(&self.client.read_text(response).await?)
+                .map(Some)
+                .map_err(|reason| self.client.unavailable(reason));
+        }
+        let refused = self.client.read_error(response).await;
+        if matches!(refused.status, StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED)
+            || refused.is_code("NotImplemented")
+        {
+            return Ok(None);
+        }
+        if refused.is_code("NoSuchTagSet") {
+            return Ok(Some(Vec::new()));
+        }
+        Err(if refused.is_code("NoSuchKey") { BucketError::Changed } else { refused.into_error() })
+    }
+
+    /// A response with an object's headers, from a HEAD or a fallback GET. `None` if the object does not exist.
+    pub(crate) async fn head_response(&self, key: &ObjectKey) -> Result<Option<Response>, BucketError> {
+        let response = send_for_stored_bytes(self.client, key, Request::new(Method::HEAD).key(key)).await?;
+        match response.status() {
+            status if status.is_success() => Ok(Some(response)),
+            StatusCode::FORBIDDEN if self.is_absent_below_prefix(key).await => Ok(None),
+            // A HEAD has no error document. Only a GET shows whether the object or the bucket is missing.
+            StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => self.get(key).await,
+            _ => Err(self.client.read_error(response).await.into_error()),
+        }
+    }
+
+    /// Like [`Self::head`], without the extra requests for CRCs and folder markers.
+    pub(crate) async fn stat(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
+        let Some(response) = self.head_response(key).await? else { return Ok(None) };
+        self.parse_object(key, response.headers()).await.map(Some)
+    }
+
+    /// Parses an object's headers. A listing supplies a missing size or time.
+    pub(crate) async fn parse_object(&self, key: &ObjectKey, headers: &HeaderMap) -> Result<Object, BucketError> {
+        let reason = match headers::object(key, headers) {
+            Ok(object) => return Ok(object),
+            Err(reason) => reason,
+        };
+        let entry = lookup::find_entry(self.client, key).await?.filter(|entry| entry.etag == headers::etag(headers));
+        let Some(entry) = entry else { return Err(self.client.unavailable(reason)) };
+        headers::object_with(key, headers, entry.size, entry.modified).map_err(|reason| self.client.unavailable(reason))
+    }
+
+    /// SeaweedFS reports a marker object for every non-empty folder, even if none was written. Listings have only real
+    /// ones.
+    async fn is_real(&self, key: &ObjectKey, object: &Object) -> Result<bool, BucketError> {
+        Ok(object.size > 0 || !key.as_str().ends_with('/') || lookup::find_entry(self.client, key).await?.is_some())
+    }
+
+    /// Fetches the tags if the headers announce any. Logs if they are denied or unsupported.
+    async fn announced_tags(&self, key: &ObjectKey, headers: &HeaderMap) -> Result<Tags, BucketError> {
+        if !headers::has_tags(headers) {
+            return Ok(Vec::new());
+        }
+        let report = |error: &BucketError| {
+            self.client.detected.behavior().unreadable_tags = true;
+            warnings::log_unreadable_tags(self.client, key, error);
+        };
+        let tags = self.get_tags(key).await;
+        match &tags {
+            Ok(None) => report(&self.client.unavailable("the server does not implement GetObjectTagging")),
+            Err(error) if is_permission_denied(error) => report(error),
+            Ok(Some(_)) | Err(_) => {}
+        }
+        tags.map(Option::unwrap_or_default)
+    }
+
+    /// The object with these headers and tags. Logs the attributes that cannot be replicated.
+    async fn with_tags(&self, key: &ObjectKey, headers: &HeaderMap, tags: Tags) -> Result<Object, BucketError> {
+        let mut object = self.parse_object(key, headers).await?;
+        let names = headers.keys().map(HeaderName::as_str).chain((!tags.is_empty()).then_some(TAGS_ATTRIBUTE));
+        if !tags.is_empty() {
+            object.attributes = object.attributes.tagged(tags);
+        }
+        warnings::log_unsupported(self.client, key, &object.attributes.lacking(names));
+        Ok(object)
+    }
+
+    /// The whole object; `None` if it does not exist.
+    async fn get(&self, key: &ObjectKey) -> Result<Option<Response>, BucketError> {
+        let response = send_for_stored_bytes(self.client, key, Request::new(Method::GET).key(key)).await?;
+        self.check_get_response(key, response).await
+    }
+
+    /// A range of this version. The response's ETag decides, since servers ignore or misjudge `If-Match`.
+    async fn get_range(&self, key: &ObjectKey, version: &Etag, range: &Range<u64>) -> Result<Response, BucketError> {
+        let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
+        let request = Request::new(Method::GET).key(key).header(RANGE.as_str(), bytes);
+        let is_conditional = !headers::is_derived(version) && !self.client.detected.behavior().rejects_conditional_get;
+        let first = match is_conditional {
+            true => request.clone().header(IF_MATCH.as_str(), quoted(version)),
+            false => request.clone(),
+        };
+        let mut response = send_for_stored_bytes(self.client, key, first).await?;
+        let is_rejected = is_conditional
+            && matches!(response.status(), StatusCode::PRECONDITION_FAILED | StatusCode::NOT_IMPLEMENTED);
+        if is_rejected {
+            response = send_for_stored_bytes(self.client, key, request).await?;
+        }
+        let response = self.check_get_response(key, response).await?;
+        let response = response
+            .filter(|response| headers::has_version(response.headers(), version))
+            .ok_or(BucketError::Changed)?;
+        if is_rejected {
+            self.client.detected.behavior().rejects_conditional_get = true;
+        }
+        Ok(response)
+    }
+
+    /// A GET's successful response; `None` if the object, version or range does not exist.
+    async fn check_get_response(&self, key: &ObjectKey, response: Response) -> Result<Option<Response>, BucketError> {
+        if response.status().is_success() {
+            return Ok(Some(response));
+        }
+        let refused = self.client.read_error(response).await;
+        let is_gone = refused.is_precondition_failed()
+            || refused.is_code("NoSuchKey")
+            || refused.is_code("InvalidRange")
+            || match refused.status {
+                StatusCode::FORBIDDEN => self.is_absent_below_prefix(key).await,
+                // It may be a proxy's 404.
+                StatusCode::NOT_FOUND if !refused.is_code("NoSuchBucket") => lookup::is_absent(self.client, key).await,
+                _ => false,
+            };
+        if is_gone { Ok(None) } else { Err(refused.into_error()) }
+    }
+
+    /// S3 responds to a missing key with 403 unless `s3:ListBucket` applies, which a condition on `s3:prefix` prevents.
+    async fn is_absent_below_prefix(&self, key: &ObjectKey) -> bool {
+        !self.client.prefix.is_empty() && lookup::is_absent(self.client, key).await
+    }
+}

@@ -1,0 +1,100 @@
+//! CopyObject, which also replaces an object's metadata by copying it onto itself.
+
+use reqwest::{Method, StatusCode};
+use rhio_core::object::ObjectKey;
+
+use super::negotiation::Negotiation;
+use super::object_lock::explain_denial;
+use super::optional_headers::{Header, Operation};
+use super::{Writer, limits};
+use crate::bucket::s3::options::STORAGE_CLASS;
+use crate::bucket::s3::protocol::request::{Request, encoded};
+use crate::bucket::s3::protocol::{checksum, headers, xml};
+use crate::bucket::s3::read::Reader;
+use crate::bucket::{BucketError, Condition, Etag, Labels, Written};
+
+const DEFAULT_STORAGE_CLASS: &str = "STANDARD";
+
+impl Writer<'_> {
+    /// Checks a copy's source with a HEAD, because not every server enforces the source condition. Returns its size.
+    pub(crate) async fn copy_source_size(&self, key: &ObjectKey, version: &Etag) -> Result<u64, BucketError> {
+        let source = Reader::new(self.client).head_boxed(key).await?;
+        let size = source.filter(|object| object.etag == *version).ok_or(BucketError::Changed)?.size;
+        limits::check_size(size, "CopyObject")?;
+        Ok(size)
+    }
+
+    /// Copies a version that [`Self::copy_source_size`] has checked. `flag` names a metadata entry to set on the copy.
+    pub(crate) async fn copy(
+        &self,
+        source: (&ObjectKey, &Etag),
+        key: &ObjectKey,
+        labels: &Labels,
+        condition: &Condition,
+        flag: Option<&'static str>,
+    ) -> Result<Written<Etag>, BucketError> {
+        let (source_key, source_etag) = source;
+        let request = Request::new(Method::PUT)
+            .key(key)
+            .header("x-amz-copy-source", format!("/{}/{}", self.client.name, encoded(source_key.as_str())))
+            .header("x-amz-metadata-directive", "REPLACE");
+        let mut optional = vec![Header::TaggingDirective];
+        optional.extend((!headers::is_derived(source_etag)).then_some(Header::SourceIfMatch));
+        let mut negotiation = Negotiation::new(*self, Operation::Copy, key, condition, &optional)
+            .with_labels(labels, checksum::is_md5(source_etag).then_some(&*source_etag.0))
+            .with_flag(flag)
+            .with_source(source_key, source_etag);
+        let failure = loop {
+            let request = negotiation.prepare(request.clone()).await?;
+            let request = negotiation.add(request, Header::TaggingDirective, || "REPLACE".to_owned());
+            match self.client.send_for_result(request).await? {
+                Ok(text) => {
+                    negotiation.accepted();
+                    let what = match xml::etag(&text) {
+                        Ok(etag) => etag,
+                        // `rclone serve s3` leaves the result of a copy in place empty.
+                        Err(_) if text.contains("<CopyObjectResult") => {
+                            Reader::new(self.client).head_boxed(key).await?.ok_or(BucketError::Changed)?.etag
+                        }
+                        Err(reason) => return Err(self.client.unavailable(reason)),
+                    };
+                    return Ok(Written { checked: what == *source_etag, what });
+                }
+                Err(refused) if negotiation.fall_back(&refused).await? => {}
+                Err(refused) => break refused,
+            }
+        };
+        if failure.is_code("NoSuchKey") {
+            return Err(BucketError::Changed);
+        }
+        // The server may require a checksum, or not implement copies.
+        let error = match failure.status {
+            StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED => failure.into_missing_checksum_error(condition),
+            _ => failure.into_write_error(condition),
+        };
+        Err(explain_denial(self.client, key, error).await)
+    }
+
+    /// Whether copying an object onto itself neither adds a version nor changes its storage class.
+    pub(crate) async fn is_self_copy_harmless(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        let response = Reader::new(self.client).head_response(key).await?.ok_or(BucketError::Changed)?;
+        let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+        let class = header(STORAGE_CLASS).unwrap_or(DEFAULT_STORAGE_CLASS);
+        let class_of_copy = self.state.options.storage_class.as_deref().unwrap_or(DEFAULT_STORAGE_CLASS);
+        if !class.eq_ignore_ascii_case(class_of_copy) {
+            return Ok(false);
+        }
+        let version = header("x-amz-version-id");
+        if version.is_some_and(|version| !matches!(version, "" | "null")) {
+            return Ok(false);
+        }
+        // The object may be older than the bucket's versioning.
+        let had_versioning = version == Some("null");
+        let response = self.client.send(Request::new(Method::GET).query("versioning", "")).await?;
+        if !response.status().is_success() {
+            let refused = self.client.read_error(response).await;
+            return if refused.is_transient() { Err(refused.into_error()) } else { Ok(!had_versioning) };
+        }
+        Ok(!xml::is_versioned(&self.client.read_text(response).await?).unwrap_or(had_versioning))
+    }
+}

@@ -1,0 +1,52 @@
+//! Writes objects: single PUTs, server-side copies, multipart uploads and deletes.
+//!
+//! Servers differ in the headers that they accept, so each write negotiates them and falls back to fewer.
+
+mod copy;
+pub(super) mod delete;
+pub(super) mod limits;
+mod metadata;
+mod multipart;
+mod negotiation;
+mod object_lock;
+mod optional_headers;
+mod part_crc;
+mod put;
+
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+
+use super::client::BucketClient;
+use super::options::WriteOptions;
+pub(super) use multipart::Uploader;
+use optional_headers::Support;
+pub(super) use part_crc::PartCrcs;
+
+/// A bucket's write options, and what earlier writes with them have shown.
+#[derive(Debug, Default)]
+pub(super) struct WriteState {
+    pub(super) options: WriteOptions,
+    /// The server has encrypted a PUT in such a way that the ETag is not an MD5.
+    encrypts: AtomicBool,
+    support: Mutex<Support>,
+}
+
+impl WriteState {
+    pub(super) fn new(options: WriteOptions) -> Self {
+        Self { options, ..Self::default() }
+    }
+}
+
+/// Writes an object in one request. The caller must check first that the server stores the key unchanged.
+#[derive(Clone, Copy)]
+pub(super) struct Writer<'a> {
+    pub(super) client: &'a BucketClient,
+    state: &'a WriteState,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(client: &'a BucketClient, state: &'a WriteState) -> Self {
+        Self { client, state }
+    }
+}

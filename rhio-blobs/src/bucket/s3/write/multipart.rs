@@ -1,0 +1,282 @@
+//! Multipart uploads: creates, lists, completes and aborts them, and verifies each part by CRC or MD5.
+
+use reqwest::{Method, StatusCode};
+use rhio_core::object::ObjectKey;
+
+use super::Writer;
+use super::limits::{MAX_BUFFERED, MAX_PARTS, MAX_PUT, REDUCED_MAX_PARTS, body_too_large};
+use super::negotiation::Negotiation;
+use super::object_lock::explain_denial;
+use super::optional_headers::{Header, Operation};
+use super::part_crc::{self, PartCrcs};
+use crate::bucket::s3::client::BucketClient;
+use crate::bucket::s3::protocol::checksum::{self, BufferedContent, Md5Sum};
+use crate::bucket::s3::protocol::error::ErrorResponse;
+use crate::bucket::s3::protocol::request::Request;
+use crate::bucket::s3::protocol::{headers, xml};
+use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload, Written};
+
+/// The maximum length of an upload ID, in bytes.
+const MAX_UPLOAD_ID_LEN: usize = 2048;
+/// The maximum number of ListMultipartUploads pages that are read.
+const MAX_UPLOAD_PAGES: usize = 100;
+
+pub(crate) struct Uploader<'a> {
+    writer: Writer<'a>,
+    crcs: &'a PartCrcs,
+}
+
+impl<'a> Uploader<'a> {
+    pub(crate) fn new(writer: Writer<'a>, crcs: &'a PartCrcs) -> Self {
+        Self { writer, crcs }
+    }
+
+    fn client(&self) -> &'a BucketClient {
+        self.writer.client
+    }
+
+    /// Declares part CRCs if parts are small enough to buffer, because a CRC precedes its content.
+    pub(crate) async fn create(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
+        let is_supported = self.client().detected.behavior().verifies_part_crc != Some(false);
+        let uses_crc = is_supported && part_size <= MAX_BUFFERED && self.crcs.has_capacity();
+        let optional: &[Header] = if uses_crc { &[Header::ChecksumAlgorithm] } else { &[] };
+        let mut negotiation = Negotiation::new(self.writer, Operation::CreateUpload, key, &Condition::None, optional)
+            .with_labels(labels, Some(headers::MULTIPART));
+        let text = loop {
+            let mut request = negotiation.prepare(Request::new(Method::POST).key(key).query("uploads", "")).await?;
+            if negotiation.sends(Header::ChecksumAlgorithm) {
+                request = request
+                    .header(Header::ChecksumAlgorithm.name(), part_crc::ALGORITHM)
+                    .header("x-amz-checksum-type", "FULL_OBJECT");
+            }
+            match self.client().send_for_result(request).await? {
+                Ok(text) => break text,
+                Err(refused) if negotiation.fall_back(&refused).await? => {}
+                Err(refused) => return Err(refused.into_error()),
+            }
+        };
+        negotiation.accepted();
+        let id = xml::upload_id(&text).map_err(|reason| self.client().unavailable(reason))?;
+        if id.is_empty() || id.len() > MAX_UPLOAD_ID_LEN {
+            return Err(self.client().unavailable("the server returned an empty or oversized multipart upload ID"));
+        }
+        let upload = Upload { key: key.clone(), id };
+        if negotiation.sends(Header::ChecksumAlgorithm) {
+            self.crcs.declare(&upload);
+        }
+        Ok(upload)
+    }
+
+    pub(crate) async fn upload_part(
+        &self,
+        upload: &Upload,
+        number: u32,
+        content: Content,
+    ) -> Result<Written<Part>, BucketError> {
+        if !(1..=MAX_PARTS).contains(&number) || content.len > MAX_PUT {
+            return Err(BucketError::Unsuitable(format!(
+                "part {number} ({} bytes) is outside the multipart upload limits",
+                content.len
+            )));
+        }
+        let size = content.len;
+        let request = Request::for_upload(Method::PUT, upload).query("partNumber", number.to_string());
+        let sent = match size <= MAX_BUFFERED {
+            true => self.send_buffered_part(upload, number, request, BufferedContent::read(content).await?).await?,
+            false => self.send_streamed_part(request, content).await?,
+        };
+        let sent = sent.map_err(|refused| self.part_error(number, size, refused));
+        let Written { what: etag, checked } = sent.inspect_err(|error| self.forget_if_gone(upload, error))?;
+        Ok(Written { checked, what: Part { number, size, etag } })
+    }
+
+    pub(crate) async fn list_parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError> {
+        let mut parts = Vec::new();
+        let mut marker = 0;
+        loop {
+            let mut request = Request::for_upload(Method::GET, upload).query("max-parts", "1000");
+            if marker > 0 {
+                request = request.query("part-number-marker", marker.to_string());
+            }
+            let text =
+                self.client().send_for_text(request).await.inspect_err(|error| self.forget_if_gone(upload, error))?;
+            let (page, next) = xml::parts(&text).map_err(|reason| self.client().unavailable(reason))?;
+            // With invalid numbers or markers, the loop might never end.
+            let is_valid = |(part, _): &(Part, u64)| (1..=MAX_PARTS).contains(&part.number);
+            if !page.iter().all(is_valid) || next.is_some_and(|next| next <= marker || next > MAX_PARTS) {
+                return Err(self.client().unavailable("the server's ListParts response has invalid part numbers"));
+            }
+            parts.extend(page);
+            self.crcs.restore(upload, &text);
+            match next {
+                Some(next) => marker = next,
+                None => return Ok(xml::latest_parts(parts)),
+            }
+        }
+    }
+
+    pub(crate) async fn complete(
+        &self,
+        upload: &Upload,
+        parts: &[Part],
+        condition: &Condition,
+    ) -> Result<Written<Etag>, BucketError> {
+        let mut parts = parts.to_vec();
+        parts.sort_by_key(|part| part.number);
+        let request = Request::for_upload(Method::POST, upload)
+            .header("content-type", "application/xml")
+            .body(self.crcs.completion(upload, &parts));
+        let mut negotiation = Negotiation::new(self.writer, Operation::CompleteUpload, &upload.key, condition, &[]);
+        let refused = loop {
+            match self.client().send_for_result(negotiation.prepare(request.clone()).await?).await? {
+                Ok(text) => {
+                    negotiation.accepted();
+                    let written = self.check_completion(upload, &parts, &text);
+                    self.crcs.forget(upload);
+                    return written;
+                }
+                Err(refused) if negotiation.fall_back(&refused).await? => {}
+                Err(refused) => break refused,
+            }
+        };
+        if is_checksum_mismatch(&refused) {
+            return Err(BucketError::NotKept(refused.reason()));
+        }
+        let error = explain_denial(self.client(), &upload.key, refused.into_completion_error(condition)).await;
+        self.forget_if_gone(upload, &error);
+        Err(error)
+    }
+
+    /// Compares a completion's result with the parts: by ETag, or else by the CRC of the whole object.
+    fn check_completion(&self, upload: &Upload, parts: &[Part], result: &str) -> Result<Written<Etag>, BucketError> {
+        let what = xml::etag(result).map_err(|reason| self.client().unavailable(reason))?;
+        let checked = checksum::multipart_etag(parts).as_ref() == Some(&what)
+            || xml::object_crc(result).is_some_and(|crc| self.crcs.combined(upload, parts) == Some(crc));
+        Ok(Written { what, checked })
+    }
+
+    pub(crate) async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {
+        self.crcs.forget(upload);
+        let response = self.client().send(Request::for_upload(Method::DELETE, upload)).await?;
+        if response.status().is_success() {
+            return Ok(());
+        }
+        match self.client().read_error(response).await.into_error() {
+            BucketError::NoUpload => Ok(()),
+            error => Err(error),
+        }
+    }
+
+    pub(crate) async fn list_uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
+        let mut uploads = Vec::new();
+        let mut from = None;
+        for _ in 0..MAX_UPLOAD_PAGES {
+            // No `encoding-type`: with it, SeaweedFS claims that keys are encoded although they are not.
+            let mut request = Request::new(Method::GET).query("uploads", "").query("prefix", key.as_str());
+            if let Some((key, id)) = &from {
+                request = request.maybe_query("key-marker", key).maybe_query("upload-id-marker", id);
+            }
+            let text = self.client().send_for_text(request).await?;
+            let page = xml::uploads(&text).map_err(|reason| self.client().unavailable(reason))?;
+            // Not every server sorts them, so all pages are read.
+            for (name, id, begun) in page.uploads {
+                if name == key.as_str() && id.len() <= MAX_UPLOAD_ID_LEN {
+                    uploads.push(ListedUpload { upload: Upload { key: key.clone(), id }, begun });
+                }
+            }
+            match page.next {
+                Some(next) if from.as_ref() != Some(&next) => from = Some(next),
+                _ => break,
+            }
+        }
+        Ok(uploads)
+    }
+
+    /// Sends a part with its CRC if the upload has declared that, and with `Content-MD5` otherwise.
+    async fn send_buffered_part(
+        &self,
+        upload: &Upload,
+        number: u32,
+        request: Request,
+        buffered: BufferedContent,
+    ) -> Result<Result<Written<Etag>, ErrorResponse>, BucketError> {
+        let uses_crc =
+            self.crcs.is_declared(upload) && self.client().detected.behavior().verifies_part_crc != Some(false);
+        let optional: &[Header] = if uses_crc { &[Header::Crc, Header::ContentMd5] } else { &[Header::ContentMd5] };
+        let mut negotiation =
+            Negotiation::new(self.writer, Operation::UploadPart, &upload.key, &Condition::None, optional);
+        loop {
+            let crc = negotiation.sends(Header::Crc).then(|| buffered.crc());
+            let md5 = crc.is_none().then(|| buffered.md5());
+            let mut request = request.clone();
+            if let Some(crc) = &crc {
+                request = request.header(Header::Crc.name(), crc);
+            }
+            if let Some(md5) = &md5 {
+                request = negotiation.add(request, Header::ContentMd5, || md5.base64());
+            }
+            let response = self.client().send_replayable(request, || buffered.content()).await?;
+            if !response.status().is_success() {
+                let refused = self.client().read_error(response).await;
+                if negotiation.fall_back(&refused).await? {
+                    continue;
+                }
+                return Ok(Err(refused));
+            }
+            negotiation.accepted();
+            let etag = self.client().written_etag(&response)?;
+            let echoed = response.headers().get(Header::Crc.name());
+            let confirmed = crc.as_ref().is_some_and(|crc| echoed.is_some_and(|echoed| echoed == crc));
+            if crc.is_some() {
+                self.client().detected.behavior().verifies_part_crc = Some(confirmed);
+            }
+            self.crcs.record(upload, number, crc.filter(|_| confirmed));
+            return Ok(Ok(match confirmed {
+                true => Written { what: etag, checked: true },
+                false => md5.unwrap_or_else(|| buffered.md5()).verify(etag),
+            }));
+        }
+    }
+
+    /// Sends a part that is too large to buffer. Only its ETag can verify it.
+    async fn send_streamed_part(
+        &self,
+        request: Request,
+        content: Content,
+    ) -> Result<Result<Written<Etag>, ErrorResponse>, BucketError> {
+        let (md5, content) = Md5Sum::streaming(content);
+        let response = self.client().send_streamed(request, content).await?;
+        Ok(match response.status().is_success() {
+            true => Ok(md5.verify(self.client().written_etag(&response)?)),
+            false => Err(self.client().read_error(response).await),
+        })
+    }
+
+    fn part_error(&self, number: u32, size: u64, refused: ErrorResponse) -> BucketError {
+        if refused.status == StatusCode::PAYLOAD_TOO_LARGE {
+            return body_too_large(&self.client().detected, size, &refused);
+        }
+        if is_checksum_mismatch(&refused) {
+            return BucketError::NotKept(refused.reason());
+        }
+        if number > REDUCED_MAX_PARTS
+            && matches!(&*refused.code, "InvalidArgument" | "InvalidPart" | "InvalidPartNumber")
+        {
+            self.client().detected.behavior().limits_part_count = true;
+            return BucketError::NotAtOnce(format!("the server rejected part number {number}: {}", refused.reason()));
+        }
+        refused.into_error()
+    }
+
+    fn forget_if_gone(&self, upload: &Upload, error: &BucketError) {
+        if matches!(error, BucketError::NoUpload) {
+            self.crcs.forget(upload);
+        }
+    }
+}
+
+/// Whether the server expects other checksums for this upload, which then has to start again.
+fn is_checksum_mismatch(refused: &ErrorResponse) -> bool {
+    let message = refused.message.to_ascii_lowercase();
+    refused.status == StatusCode::BAD_REQUEST && message.contains("checksum") && !message.contains("object lock")
+}

@@ -1,0 +1,217 @@
+//! Finds the headers with which a server accepts a write.
+//!
+//! After a rejection, optional headers are dropped first, and then attributes. The encryption and storage class headers
+//! are never dropped. A HEAD right before the request replaces a dropped condition.
+
+use rhio_core::object::ObjectKey;
+use tracing::debug;
+
+use super::Writer;
+use super::metadata::Metadata;
+use super::optional_headers::{Header, Operation, OptionalHeaders};
+use crate::bucket::s3::protocol::error::ErrorResponse;
+use crate::bucket::s3::protocol::headers::is_derived;
+use crate::bucket::s3::protocol::probe_key;
+use crate::bucket::s3::protocol::request::{Request, quoted};
+use crate::bucket::s3::read::Reader;
+use crate::bucket::{BucketError, Condition, Etag, Labels};
+
+/// The fallback state across the attempts of one write.
+pub(super) struct Negotiation<'a> {
+    writer: Writer<'a>,
+    operation: Operation,
+    key: &'a ObjectKey,
+    condition: &'a Condition,
+    /// The version that a copy reads.
+    source: Option<(&'a ObjectKey, &'a Etag)>,
+    optional: OptionalHeaders,
+    /// `None` for the requests that continue a multipart upload.
+    metadata: Option<Metadata<'a>>,
+    unquoted: bool,
+    /// Both forms of the ETag have been tried.
+    requoted: bool,
+    /// The current attempt repeats the previous one unchanged.
+    is_repeat: bool,
+}
+
+impl<'a> Negotiation<'a> {
+    /// `headers` are the optional ones besides the condition.
+    pub(super) fn new(
+        writer: Writer<'a>,
+        operation: Operation,
+        key: &'a ObjectKey,
+        condition: &'a Condition,
+        headers: &[Header],
+    ) -> Self {
+        let is_derived = matches!(condition, Condition::Is(etag) if is_derived(etag));
+        let wanted = headers.iter().copied().chain(header_of(condition).filter(|_| !is_derived));
+        let optional = OptionalHeaders::new(operation, wanted, &writer.state.support.lock());
+        let unquoted = writer.client.detected.behavior().requires_unquoted_etags;
+        Self {
+            writer,
+            operation,
+            key,
+            condition,
+            source: None,
+            optional,
+            metadata: None,
+            unquoted,
+            requoted: false,
+            is_repeat: false,
+        }
+    }
+
+    /// Sets the metadata and tags of the object that the request creates. `etag` is its expected ETag.
+    pub(super) fn with_labels(mut self, labels: &'a Labels, etag: Option<&str>) -> Self {
+        self.metadata = Some(Metadata::new(&self.writer.client.name, self.key, labels).with_expected_etag(etag));
+        self
+    }
+
+    /// Adds one of rhio's metadata flags.
+    pub(super) fn with_flag(mut self, flag: Option<&'static str>) -> Self {
+        if let (Some(metadata), Some(flag)) = (&mut self.metadata, flag) {
+            metadata.set_flag(flag);
+        }
+        self
+    }
+
+    pub(super) fn with_source(mut self, key: &'a ObjectKey, etag: &'a Etag) -> Self {
+        self.source = Some((key, etag));
+        self
+    }
+
+    pub(super) fn sends(&self, header: Header) -> bool {
+        self.optional.sends(header)
+    }
+
+    /// Adds an optional header, unless it is dropped.
+    pub(super) fn add(&self, request: Request, header: Header, value: impl FnOnce() -> String) -> Request {
+        if self.sends(header) { request.header(header.name(), value()) } else { request }
+    }
+
+    /// Adds the metadata, options and conditions for the next attempt.
+    pub(super) async fn prepare(&self, mut request: Request) -> Result<Request, BucketError> {
+        if let Some(metadata) = &self.metadata {
+            let options = self.writer.state.options.headers(probe_key::is_probe(self.key));
+            request = request.headers(metadata.headers()).headers(options);
+        }
+        if let Some((_, etag)) = self.source {
+            if !self.sends(Header::SourceIfMatch) {
+                self.check_source().await?;
+            }
+            request = self.add(request, Header::SourceIfMatch, || self.format(etag));
+        }
+        // A server that rejects one condition is not trusted with the other.
+        let is_distrusted =
+            self.operation == Operation::Put && self.writer.client.detected.behavior().rejects_conditions;
+        if header_of(self.condition).is_some_and(|header| is_distrusted || !self.sends(header)) {
+            self.check_condition().await?;
+        }
+        Ok(match self.condition {
+            Condition::None => request,
+            Condition::Absent => self.add(request.recheck(self.condition), Header::IfNoneMatch, || "*".to_owned()),
+            Condition::Is(etag) => self.add(request.recheck(self.condition), Header::IfMatch, || self.format(etag)),
+        })
+    }
+
+    /// Adjusts the next attempt after a rejection. Returns whether there is anything left to try.
+    pub(super) async fn fall_back(&mut self, refused: &ErrorResponse) -> Result<bool, BucketError> {
+        if refused.is_quota() || refused.is_transient() {
+            return Ok(false);
+        }
+        if refused.is_precondition_failed() {
+            return self.requote(refused).await;
+        }
+        let should_repeat = self
+            .metadata
+            .as_ref()
+            .is_some_and(|metadata| metadata.should_repeat(refused, &self.writer.client.detected));
+        self.is_repeat = should_repeat && !self.is_repeat;
+        if self.is_repeat || self.optional.omit_next(refused, &self.writer.state.support.lock()) {
+            return Ok(true);
+        }
+        self.optional.restore();
+        if self.metadata.as_mut().is_some_and(|metadata| metadata.reduce(refused)) {
+            return Ok(true);
+        }
+        self.optional.failed(refused, &mut self.writer.state.support.lock());
+        Ok(false)
+    }
+
+    /// Records which headers the successful attempt had to omit.
+    pub(super) fn accepted(&mut self) {
+        let bucket = &self.writer.client.name;
+        let detected = &self.writer.client.detected;
+        let rejected = self.optional.accepted(&mut self.writer.state.support.lock());
+        for header in rejected {
+            debug!(bucket, operation = ?self.operation, header = header.name(), "server rejects a header; omitting it");
+            let mut behavior = detected.behavior();
+            match header {
+                Header::ChecksumAlgorithm | Header::Crc if self.operation != Operation::Put => {
+                    behavior.verifies_part_crc = Some(false);
+                }
+                Header::IfNoneMatch | Header::IfMatch if self.operation == Operation::Put => {
+                    behavior.rejects_conditions = true;
+                }
+                _ => behavior.rejects_optional_headers = true,
+            }
+        }
+        if self.requoted {
+            detected.behavior().requires_unquoted_etags = self.unquoted;
+        }
+        let ignores_tags = self.operation == Operation::Copy && !self.sends(Header::TaggingDirective);
+        if let Some(metadata) = &mut self.metadata {
+            if ignores_tags {
+                metadata.omit_tags("the server rejects x-amz-tagging-directive");
+            }
+            metadata.accepted(detected);
+        }
+    }
+
+    /// Handles a 412. Ceph RGW returns one for a matching ETag that is quoted.
+    async fn requote(&mut self, refused: &ErrorResponse) -> Result<bool, BucketError> {
+        if !self.sends(Header::IfMatch) && !self.sends(Header::SourceIfMatch) {
+            return Ok(false);
+        }
+        self.check_source().await?;
+        self.check_condition().await?;
+        if !self.requoted {
+            self.unquoted = !self.unquoted;
+            self.requoted = true;
+            return Ok(true);
+        }
+        if *self.condition == Condition::Absent {
+            return Ok(false);
+        }
+        let reason = format!("the server rejects If-Match although the object's ETag matches: {}", refused.reason());
+        Err(self.writer.client.unavailable(reason))
+    }
+
+    fn format(&self, etag: &Etag) -> String {
+        if self.unquoted { etag.0.clone() } else { quoted(etag) }
+    }
+
+    async fn check_source(&self) -> Result<(), BucketError> {
+        let Some((key, etag)) = self.source else { return Ok(()) };
+        let found = Box::pin(Reader::new(self.writer.client).stat(key)).await?;
+        if found.is_some_and(|object| object.etag == *etag) { Ok(()) } else { Err(BucketError::Changed) }
+    }
+
+    async fn check_condition(&self) -> Result<(), BucketError> {
+        let expected = match self.condition {
+            Condition::None => return Ok(()),
+            Condition::Absent => None,
+            Condition::Is(etag) => Some(etag),
+        };
+        let found = Box::pin(Reader::new(self.writer.client).stat(self.key)).await?;
+        if found.as_ref().map(|object| &object.etag) == expected { Ok(()) } else { Err(BucketError::Conflict) }
+    }
+}
+
+fn header_of(condition: &Condition) -> Option<Header> {
+    match condition {
+        Condition::None => None,
+        Condition::Absent => Some(Header::IfNoneMatch),
+        Condition::Is(_) => Some(Header::IfMatch),
+    }
+}

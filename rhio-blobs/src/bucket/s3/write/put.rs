@@ -1,0 +1,159 @@
+//! PutObject. Small objects are buffered, checksummed and retried; large ones are streamed in one attempt.
+
+use std::sync::atomic::Ordering;
+
+use reqwest::{Method, Response, StatusCode};
+use rhio_core::object::ObjectKey;
+
+use super::Writer;
+use super::limits::{MAX_BUFFERED, body_too_large};
+use super::negotiation::Negotiation;
+use super::object_lock::explain_denial;
+use super::optional_headers::{Header, Operation};
+use crate::bucket::s3::protocol::checksum::{BufferedContent, Md5Sum};
+use crate::bucket::s3::protocol::error::ErrorResponse;
+use crate::bucket::s3::protocol::headers;
+use crate::bucket::s3::protocol::request::Request;
+use crate::bucket::{BucketError, Condition, Content, Etag, Labels, Written};
+
+impl Writer<'_> {
+    pub(crate) async fn put(
+        &self,
+        key: &ObjectKey,
+        content: Content,
+        labels: &Labels,
+        condition: &Condition,
+    ) -> Result<Written<Etag>, BucketError> {
+        let len = content.len;
+        let known = labels.name.as_ref().and_then(Md5Sum::from_etag);
+        if len <= MAX_BUFFERED {
+            return self.put_buffered(key, known, content, labels, condition).await;
+        }
+        let optional: &[Header] = if known.is_some() { &[Header::ContentMd5] } else { &[] };
+        let mut negotiation = Negotiation::new(*self, Operation::Put, key, condition, optional)
+            .with_labels(labels, known.as_ref().map(Md5Sum::hex).as_deref());
+        let mut request = negotiation.prepare(Request::new(Method::PUT).key(key)).await?;
+        // If the expected ETag only looks like an MD5, the server rejects the content, and the caller uses a multipart
+        // upload.
+        if let Some(md5) = &known {
+            request = negotiation.add(request, Header::ContentMd5, || md5.base64());
+        }
+        // MD5 is slower than the upload, so skip it if an ETag is likely. That ETag is not sent, but if the server
+        // returns it, the content is verified.
+        let (md5, content) = match known.or_else(|| labels.likely_name.as_ref().and_then(Md5Sum::from_etag)) {
+            Some(md5) => (md5, content),
+            None => Md5Sum::streaming(content),
+        };
+        // A stream cannot be retried. A server that rejects it early may close the connection before its error arrives.
+        // CreateMultipartUpload has no content, so its error gets through.
+        let response = self.client.send_streamed(request, content).await.map_err(|error| match error {
+            BucketError::Unavailable { reason, .. } => BucketError::NotAtOnce(reason),
+            error => error,
+        })?;
+        let refused = match self.put_outcome(response, len, &mut negotiation).await? {
+            Ok(etag) => return Ok(md5.verify(etag)),
+            Err(refused) => refused,
+        };
+        let has_fallback = negotiation.fall_back(&refused).await?;
+        Err(self.streamed_put_error(key, has_fallback, refused, condition).await)
+    }
+
+    /// Buffers the content, because its checksum precedes it. `known` is the MD5 from the expected ETag, if there is
+    /// one.
+    async fn put_buffered(
+        &self,
+        key: &ObjectKey,
+        known: Option<Md5Sum>,
+        content: Content,
+        labels: &Labels,
+        condition: &Condition,
+    ) -> Result<Written<Etag>, BucketError> {
+        let len = content.len;
+        let mut is_known = known.is_some();
+        let (mut md5, content) = match known {
+            Some(md5) => (md5, content),
+            None => Md5Sum::streaming(content),
+        };
+        let buffered = BufferedContent::read(content).await?;
+        let crc = self.needs_crc().then(|| buffered.crc());
+        let optional: &[Header] =
+            if crc.is_some() { &[Header::Crc, Header::ContentMd5] } else { &[Header::ContentMd5] };
+        let negotiate = |md5: &Md5Sum| {
+            Negotiation::new(*self, Operation::Put, key, condition, optional)
+                .with_labels(labels, Some(&headers::checksums(&md5.hex(), crc.as_deref())))
+        };
+        let mut negotiation = negotiate(&md5);
+        loop {
+            let request = negotiation.prepare(Request::new(Method::PUT).key(key)).await?;
+            let request = negotiation.add(request, Header::ContentMd5, || md5.base64());
+            let request = negotiation.add(request, Header::Crc, || crc.clone().unwrap_or_default());
+            let response = self.client.send_replayable(request, || buffered.content()).await?;
+            let has_crc = crc.is_some() && headers::reported_crc(response.headers()) == crc.as_deref();
+            let refused = match self.put_outcome(response, len, &mut negotiation).await? {
+                Ok(etag) if has_crc => return Ok(Written { what: etag, checked: true }),
+                Ok(etag) => return Ok(md5.verify(etag)),
+                Err(refused) => refused,
+            };
+            if is_known && refused.status == StatusCode::BAD_REQUEST && !refused.is_quota() && !refused.is_transient() {
+                // The expected ETag may only look like an MD5. Servers report that with various error codes.
+                is_known = false;
+                md5 = buffered.md5();
+                negotiation = negotiate(&md5);
+            } else if !negotiation.fall_back(&refused).await? {
+                return Err(explain_denial(self.client, key, refused.into_write_error(condition)).await);
+            }
+        }
+    }
+
+    /// The ETag of a successful PUT of `len` bytes, or an error that other headers may avoid.
+    async fn put_outcome(
+        &self,
+        response: Response,
+        len: u64,
+        negotiation: &mut Negotiation<'_>,
+    ) -> Result<Result<Etag, ErrorResponse>, BucketError> {
+        if response.status().is_success() {
+            negotiation.accepted();
+            self.state.encrypts.fetch_or(headers::is_encrypted(response.headers()), Ordering::Relaxed);
+            return self.client.written_etag(&response).map(Ok);
+        }
+        let refused = self.client.read_error(response).await;
+        match refused.status {
+            StatusCode::PAYLOAD_TOO_LARGE => Err(body_too_large(&self.client.detected, len, &refused)),
+            _ => Ok(Err(refused)),
+        }
+    }
+
+    /// Whether the ETag may not be an MD5. An archived object always gets a CRC: its bucket may encrypt by default, and
+    /// it cannot be read back.
+    fn needs_crc(&self) -> bool {
+        let options = &self.state.options;
+        options.uses_kms() || options.needs_restore() || self.state.encrypts.load(Ordering::Relaxed)
+    }
+
+    /// Classifies the rejection of a streamed PUT, which cannot be repeated. The cause may be a header, or a missing checksum as
+    /// under Object Lock. A multipart upload negotiates its headers without content and has a checksum for each part, so later
+    /// objects use one too.
+    async fn streamed_put_error(
+        &self,
+        key: &ObjectKey,
+        has_fallback: bool,
+        refused: ErrorResponse,
+        condition: &Condition,
+    ) -> BucketError {
+        let (reason, is_transient) = (refused.reason(), refused.is_transient());
+        let error = match refused.status {
+            StatusCode::BAD_REQUEST => refused.into_missing_checksum_error(condition),
+            _ => explain_denial(self.client, key, refused.into_write_error(condition)).await,
+        };
+        let error = match error {
+            BucketError::Retained(_) => error,
+            _ if has_fallback => BucketError::NotAtOnce(reason),
+            _ => error,
+        };
+        if matches!(error, BucketError::NotAtOnce(_)) && !is_transient {
+            self.client.detected.behavior().requires_multipart = true;
+        }
+        error
+    }
+}
