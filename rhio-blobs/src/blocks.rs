@@ -39,7 +39,7 @@ pub fn prove(outboard: &Outboard, blocks: Range<u64>) -> Result<Vec<u8>, ServeEr
     let (mut proof, mut after) = (Vec::new(), Vec::new());
     let (mut stack, mut neighbours) = (vec![*outboard.hash().as_bytes()], ReadPairs::default());
     for item in ResponseIter::new(tree, chunks) {
-        // The traversal asks for no more than was pushed.
+        // The traversal never pops more than was pushed.
         let expected = stack.pop().unwrap_or_default();
         let BaoChunk::Parent { node, is_root, left, right, .. } = item else {
             proof.push(expected);

@@ -1,8 +1,8 @@
-//! Buckets and blobs: where objects are, how they are hashed, and how they travel between nodes verified.
+//! Buckets, content hashes, and verified transfer of blobs between nodes.
 //!
-//! [`bucket`] is the one way to S3 servers and folders. [`hashing`] reads an object once and makes its hash and its
-//! outboard, which [`outboard`] keeps. [`serve`] answers requests of the iroh-blobs protocol from them, and [`fetch`]
-//! asks and verifies what comes.
+//! [`bucket`] abstracts over S3 servers and folders. [`hashing`] computes an object's BLAKE3 hash and its outboard (the
+//! hash tree) in one pass, and [`outboard`] caches the outboards. [`serve`] is the provider side of the iroh-blobs
+//! protocol, and [`fetch`] the getter side, which verifies what it receives.
 
 #![forbid(unsafe_code)]
 

@@ -1,59 +1,59 @@
-//! Content that is kept in memory.
+//! Holds a blob's content in memory, so that it can be served without reading the bucket again.
 
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-/// Bytes of a piece. The allocator uses pieces of one size again. With one block for each object of 20 MiB it held on to three
-/// times what was kept.
-const PIECE: usize = 64 * 1024;
+/// The chunk size, in bytes. The allocator reuses blocks of equal size: with one allocation for each 20 MiB object, it
+/// retained three times the live data.
+const CHUNK_LEN: usize = 64 * 1024;
 
-/// Content in pieces.
+/// Content of a known length, stored in fixed-size chunks.
 #[derive(Debug, Default)]
 pub struct InMemory {
-    /// All but the last have [`PIECE`] bytes.
-    pieces: Vec<Bytes>,
-    open: BytesMut,
+    /// All but the last have [`CHUNK_LEN`] bytes.
+    chunks: Vec<Bytes>,
+    partial: BytesMut,
     len: u64,
     missing: u64,
 }
 
 impl InMemory {
-    /// Begins content of this length. Memory is taken as it comes.
+    /// Creates an empty buffer for `len` bytes. Memory is allocated as they are added.
     pub fn new(len: u64) -> Self {
         Self { len, missing: len, ..Self::default() }
     }
 
-    /// Takes the next bytes; `false`, and nothing of them, when they are more than is missing.
+    /// Appends bytes. Returns `false`, and appends nothing, if they would exceed the declared length.
     #[must_use]
     pub fn add(&mut self, mut bytes: &[u8]) -> bool {
         if bytes.len() as u64 > self.missing {
             return false;
         }
         while !bytes.is_empty() {
-            let room = self.missing.min((PIECE - self.open.len()) as u64) as usize;
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
-            self.open.reserve(room);
-            self.open.extend_from_slice(now);
-            if now.len() == room {
-                self.pieces.push(std::mem::take(&mut self.open).freeze());
+            let capacity = self.missing.min((CHUNK_LEN - self.partial.len()) as u64) as usize;
+            let (now, later) = bytes.split_at(capacity.min(bytes.len()));
+            self.partial.reserve(capacity);
+            self.partial.extend_from_slice(now);
+            if now.len() == capacity {
+                self.chunks.push(std::mem::take(&mut self.partial).freeze());
             }
             (bytes, self.missing) = (later, self.missing - now.len() as u64);
         }
         true
     }
 
-    /// Bytes that it has when all have come.
+    /// The declared length, in bytes.
     pub fn size(&self) -> u64 {
         self.len
     }
 
-    /// A range of it, as far as whole pieces have come.
+    /// The bytes of a range, as far as it lies in completed chunks.
     pub fn range(&self, range: Range<u64>) -> impl Iterator<Item = Bytes> {
-        self.pieces.iter().zip((0..).step_by(PIECE)).filter_map(move |(piece, start)| {
-            let within = |place: u64| place.saturating_sub(start).min(piece.len() as u64) as usize;
+        self.chunks.iter().zip((0..).step_by(CHUNK_LEN)).filter_map(move |(chunk, start)| {
+            let within = |offset: u64| offset.saturating_sub(start).min(chunk.len() as u64) as usize;
             let part = within(range.start)..within(range.end);
-            (!part.is_empty()).then(|| piece.slice(part))
+            (!part.is_empty()).then(|| chunk.slice(part))
         })
     }
 }
@@ -64,13 +64,13 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_range_is_what_came_however_it_came(
-            len in 0..3 * PIECE, step in 1..2 * PIECE, start in 0..3 * PIECE, count in 0..3 * PIECE,
+        fn any_range_matches_the_input_for_any_chunking(
+            len in 0..3 * CHUNK_LEN, step in 1..2 * CHUNK_LEN, start in 0..3 * CHUNK_LEN, count in 0..3 * CHUNK_LEN,
         ) {
-            let content: Vec<u8> = (0..len).map(|place| (place % 251) as u8).collect();
-            let mut kept = InMemory::new(len as u64);
-            assert!(content.chunks(step).all(|bytes| kept.add(bytes)) && !kept.add(b"x"));
-            let got: Vec<_> = kept.range(start as u64..(start + count) as u64).collect();
+            let content: Vec<u8> = (0..len).map(|offset| (offset % 251) as u8).collect();
+            let mut buffer = InMemory::new(len as u64);
+            assert!(content.chunks(step).all(|bytes| buffer.add(bytes)) && !buffer.add(b"x"));
+            let got: Vec<_> = buffer.range(start as u64..(start + count) as u64).collect();
             assert!(got.concat() == content[start.min(len)..(start + count).min(len)]);
         }
     }

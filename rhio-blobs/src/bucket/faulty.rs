@@ -1,4 +1,4 @@
-//! A bucket that fails as its test wants.
+//! A bucket wrapper that injects faults, for tests.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::{
     ServerBehavior, Upload, Written,
 };
 
-/// What is asked of a bucket.
+/// The bucket methods that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
     /// [`Bucket::list`]
@@ -47,26 +47,26 @@ pub enum Operation {
     Uploads,
 }
 
-/// What becomes of a call.
+/// The fault to inject into one call.
 #[derive(Debug, Default)]
 pub enum Fault {
-    /// Nothing is wrong.
+    /// The call runs normally.
     #[default]
     None,
-    /// Fails without being done.
+    /// The call fails without being executed.
     Before(BucketError),
-    /// Is done, and its answer is lost: fails all the same.
+    /// The call is executed and then fails, as if its response was lost.
     After(BucketError),
-    /// Content that is read or written fails after so many bytes.
+    /// The content that is read or written fails after this many bytes.
     Cut(u64),
-    /// The byte at this place of the content that is read is another.
+    /// The byte at this offset of the content is inverted.
     Corrupt(u64),
 }
 
-/// Decides what becomes of a call: the operation, and its number among those of its kind, from 1.
+/// Chooses the fault for a call, from the operation and its call count, starting at 1.
 type Plan = dyn Fn(Operation, u64) -> Fault + Send + Sync;
 
-/// A bucket whose calls fail by plan.
+/// A bucket whose calls fail according to a plan.
 #[derive(Clone)]
 pub struct Faulty {
     bucket: Arc<dyn Bucket>,
@@ -75,12 +75,12 @@ pub struct Faulty {
 }
 
 impl Faulty {
-    /// Puts faults before a bucket.
+    /// Wraps a bucket. `plan` gets each call's operation and its call count, starting at 1.
     pub fn new(bucket: Arc<dyn Bucket>, plan: impl Fn(Operation, u64) -> Fault + Send + Sync + 'static) -> Self {
         Self { bucket, plan: Arc::new(plan), calls: Arc::default() }
     }
 
-    /// How often something was asked so far.
+    /// How often an operation has been called.
     pub fn calls(&self, operation: Operation) -> u64 {
         self.calls.lock().get(&operation).copied().unwrap_or(0)
     }
@@ -95,7 +95,7 @@ impl Faulty {
         (self.plan)(operation, number)
     }
 
-    /// Does something that has no content, or fails.
+    /// Runs an operation without content.
     async fn call<T>(
         &self,
         operation: Operation,
@@ -108,7 +108,7 @@ impl Faulty {
         }
     }
 
-    /// The same with content on its way there.
+    /// Runs an operation that uploads content.
     async fn write<T, W>(
         &self,
         operation: Operation,
@@ -127,7 +127,7 @@ impl Faulty {
         }
     }
 
-    fn spoil(fault: Fault, content: Content) -> Result<Content, BucketError> {
+    fn inject_into_read(fault: Fault, content: Content) -> Result<Content, BucketError> {
         match fault {
             Fault::Before(error) | Fault::After(error) => Err(error),
             Fault::Cut(at) => Ok(cut(content, at)),
@@ -143,7 +143,7 @@ impl fmt::Debug for Faulty {
     }
 }
 
-/// Content that fails after so many bytes.
+/// Makes content fail after `at` bytes.
 fn cut(content: Content, at: u64) -> Content {
     let body = futures_util::stream::unfold((Some(content.body), at), |(body, left)| async move {
         let mut body = body?;
@@ -161,7 +161,7 @@ fn cut(content: Content, at: u64) -> Content {
     Content { len: content.len, body: Box::pin(body) }
 }
 
-/// Content with another byte at this place.
+/// Inverts the byte at offset `at`.
 fn corrupt(content: Content, at: u64) -> Content {
     let mut passed = 0;
     let body = content.body.map(move |chunk| {
@@ -216,7 +216,7 @@ impl Bucket for Faulty {
             fault => fault,
         };
         let Some((object, content)) = self.bucket.open(key).await? else { return Ok(None) };
-        Ok(Some((object, Self::spoil(fault, content)?)))
+        Ok(Some((object, Self::inject_into_read(fault, content)?)))
     }
 
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
@@ -224,7 +224,7 @@ impl Bucket for Faulty {
             Fault::Before(error) => return Err(error),
             fault => fault,
         };
-        Self::spoil(fault, self.bucket.read(key, version, range).await?)
+        Self::inject_into_read(fault, self.bucket.read(key, version, range).await?)
     }
 
     async fn put(

@@ -1,4 +1,4 @@
-//! Buckets: S3-compatible servers and plain folders behind one trait.
+//! The [`Bucket`] trait and its types, with implementations for S3-compatible servers and for folders.
 
 #[deprecated(note = "a test helper that rhio no longer uses; implement `Bucket` for a wrapper of your own")]
 pub mod faulty;
@@ -16,87 +16,87 @@ use futures_util::{Stream, StreamExt as _};
 use rhio_core::object::{Attributes, ObjectKey};
 use thiserror::Error;
 
-/// Why a bucket did not do what it was asked.
+/// The failure of a bucket operation.
 #[derive(Debug, Error)]
 pub enum BucketError {
-    /// There is no such bucket (yet).
+    /// The bucket does not exist.
     #[error("bucket '{0}' does not exist")]
     Missing(String),
-    /// Credentials are wrong, or may not do this.
+    /// The credentials are invalid, or lack a permission.
     #[error("access to bucket '{bucket}' denied{}: {reason}", .why.words())]
     Forbidden {
-        /// The bucket.
+        /// The bucket's name.
         bucket: String,
-        /// What it is about.
+        /// The kind of denial.
         why: Denied,
-        /// The server's words.
+        /// The server's error message.
         reason: String,
     },
-    /// The object is not there any more, or is another version than the one named. For a write: a concurrent request
-    /// interfered, and the write has to start over, with a new multipart upload if it had one.
+    /// The object was deleted, or no longer has the requested version. For a write: a concurrent request interfered,
+    /// and the write has to restart, with a new multipart upload if it had one.
     #[error("the object was modified or deleted during the operation")]
     Changed,
-    /// A condition of the request does not hold: somebody else's object is there, or ours is not the one we thought.
+    /// A precondition failed: another object has the key, or the object has another version than expected.
     #[error("precondition failed: a different object exists under this key")]
     Conflict,
-    /// The upload is not there any more.
+    /// The multipart upload was completed or aborted, or has expired.
     #[error("the multipart upload no longer exists")]
     NoUpload,
-    /// The object is there, and its content is put away: it must be restored before anybody can read it.
+    /// The object is archived, and must be restored before it can be read.
     #[error("the object is archived and must be restored before it can be read: {0}")]
     Archived(String),
-    /// This key can't be stored here, ever.
+    /// The bucket can never store this object, for example because of its key. A retry does not help.
     #[error("the bucket cannot store this object: {0}")]
     Unsuitable(String),
-    /// An object under this key must stay as it is for now.
+    /// Object Lock currently prevents a change of the existing object.
     #[error("the existing object is locked against changes: {0}")]
     Retained(String),
-    /// It can't be written, or copied, with one request; in parts it may be.
+    /// A single PUT or copy cannot write the object. A multipart upload may succeed.
     #[error("cannot write the object in a single request, a multipart upload is needed: {0}")]
     NotAtOnce(String),
-    /// There is no room for it.
+    /// The disk is full, or a quota is exhausted.
     #[error("bucket '{bucket}' is full: {reason}")]
     Full {
-        /// The bucket.
+        /// The bucket's name.
         bucket: String,
-        /// The server's words.
+        /// The server's error message.
         reason: String,
     },
-    /// The bucket does not have what it has confirmed.
+    /// The bucket has lost data that it acknowledged.
     #[error("the bucket did not store the data it acknowledged: {0}")]
     NotKept(String),
-    /// The data that was to be written ended or failed; nothing of it is stored.
+    /// The content to upload failed or ended early. Nothing was stored.
     #[error("failed to read the data to upload: {0}")]
     Body(String),
-    /// The server can't be reached, or failed; worth trying again.
+    /// The server is unreachable or has failed. A retry may succeed.
     #[error("bucket '{bucket}': {reason}")]
     Unavailable {
-        /// The bucket.
+        /// The bucket's name.
         bucket: String,
-        /// What failed.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why a bucket refuses access.
+/// Why a bucket denies access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// The credentials are not known, not right, or not valid any more.
+    /// The credentials are unknown, wrong or expired.
     Credentials,
-    /// They are right, and may not do this; or no credentials were given and some are needed.
+    /// The credentials lack a permission, or anonymous access is not allowed.
     Permission,
-    /// The clocks of the server and of this machine are too far apart.
+    /// The clocks of the server and this host differ too much.
     Clock,
-    /// The server signs for another region or another kind of service.
+    /// The server expects signatures for another region or service.
     Region,
-    /// There are no credentials, although a place for them is set up.
+    /// A credential source is configured, but provides no credentials.
     Unsigned,
-    /// The server does not say.
+    /// The server gives no reason.
     Unknown,
 }
 
 impl Denied {
-    /// The same in words, to be put behind "refuses access".
+    /// A parenthesized hint with a leading space, to append to "access denied". Empty for [`Self::Unknown`].
     pub fn words(self) -> &'static str {
         match self {
             Self::Credentials => " (invalid S3 credentials)",
@@ -110,229 +110,229 @@ impl Denied {
 }
 
 impl BucketError {
-    /// Whether it may be about the whole bucket, and not about the one object that was asked for.
+    /// Whether the error may affect the whole bucket, and not only the requested object.
     pub fn is_general(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Forbidden { .. } | Self::Full { .. } | Self::Unavailable { .. })
     }
 }
 
-/// A version of an object's content: S3's ETag without quotes; for folders made of size, times and inode.
+/// The version of an object's content: S3's ETag without quotes, or a file's size, timestamps and inode.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Etag(pub String);
 
-/// An object as a listing tells it.
+/// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its key.
+    /// The full key.
     pub key: ObjectKey,
-    /// Bytes of content.
+    /// The size in bytes.
     pub size: u64,
-    /// Its version.
+    /// The current version.
     pub etag: Etag,
     /// When it was last written, in milliseconds since the Unix epoch.
     pub modified: u64,
 }
 
-/// Something in a bucket that can't be taken for an object.
+/// A listing entry that cannot be replicated as an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skipped {
-    /// Its name, as far as that is text; at most 200 characters.
+    /// Its name, converted lossily to text; at most 200 characters.
     pub name: String,
-    /// What is wrong with it.
+    /// Why it is skipped.
     pub why: Unfit,
 }
 
 impl Skipped {
-    /// Takes as much of the name as is told.
+    /// Truncates the name to 200 characters.
     pub fn new(name: &str, why: Unfit) -> Self {
         Self { name: name.chars().take(200).collect(), why }
     }
 }
 
-/// Why something in a bucket is no object.
+/// Why a listing entry is skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unfit {
-    /// Its name is none that can be asked for: not UTF-8, too long, or with `.` or `..` as a part.
+    /// The name is not a usable key: it is not UTF-8, is too long, or has a `.` or `..` segment.
     Name,
-    /// The server names no version of it, so that it can't be told whether it has changed.
+    /// The server reports no version for it, so changes cannot be detected.
     Version,
-    /// It is something else than a file, and what it is.
+    /// It is not a regular file. The text describes what it is.
     Kind(&'static str),
-    /// It can't be looked at, nor can what is below it.
+    /// It cannot be read, nor can anything below it. The text is the error.
     Unreadable(String),
 }
 
-/// Something that happens in a bucket.
+/// A change notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// An object may have been written.
     Object(ObjectKey),
-    /// Anything may have happened: a listing tells.
+    /// Anything may have changed; only a listing shows what.
     Any,
 }
 
-/// What happens in a bucket, as it happens.
+/// A stream of change notifications.
 pub type Changes = Pin<Box<dyn Stream<Item = Change> + Send>>;
 
 /// One page of a listing.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// Objects, in whatever order the server has.
+    /// The objects, in the server's order.
     pub objects: Vec<Listed>,
-    /// What is there besides, for the status.
+    /// The entries that are not objects, for the status.
     pub skipped: Vec<Skipped>,
-    /// Names at and below which there may be objects that can't be seen: links, and folders that can't be listed.
+    /// Keys at and below which objects may exist that the listing cannot see: links and unreadable folders.
     pub hidden: Vec<String>,
-    /// Asks for the next page; `None` at the end.
+    /// The cursor of the next page; `None` at the end.
     pub next: Option<String>,
 }
 
-/// Everything about one object but its content.
+/// An object's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Bytes of content.
+    /// The size in bytes.
     pub size: u64,
-    /// Its version.
+    /// The current version.
     pub etag: Etag,
-    /// The bucket encrypts it with a key that others look after: its version looks like a sum of its content, and is none.
+    /// It is encrypted with a KMS or customer key, so its ETag is not an MD5 of the content, even if it looks like one.
     pub is_encrypted: bool,
     /// When it was last written, in milliseconds since the Unix epoch.
     pub modified: u64,
-    /// What travels with it.
+    /// The content headers, user metadata and tags that are replicated with it.
     pub attributes: Attributes,
-    /// What rhio noted when it wrote it; `None` for an object of somebody else's.
+    /// What rhio recorded when it wrote the object; `None` for an application's object.
     pub origin: Option<Origin>,
-    /// That note is about another key: an app has copied the object, or the bucket takes two keys for one.
+    /// The origin was recorded for another key: an application has copied the object, or the server maps two keys to
+    /// one.
     pub is_elsewhere: bool,
-    /// Whether the bucket calls the content by the sum that rhio wrote it with; `None` where none was known, as for objects of
-    /// parts. An app that writes over an object may keep what was noted with it: then only the content tells whose it is.
+    /// Whether the ETag or CRC equals the one that rhio recorded; `None` if it recorded none, as for multipart objects.
+    /// An application's overwrite may keep rhio's metadata, and then only the content shows who wrote the object.
     pub is_as_written: Option<bool>,
 }
 
 impl Object {
-    /// What rhio noted when it wrote it under this very key. Only such an object may be replaced or deleted.
+    /// The origin, if rhio wrote the object under this very key. Only such an object may be replaced or deleted.
     pub fn own_origin(&self) -> Option<&Origin> {
         self.origin.as_ref().filter(|_| !self.is_elsewhere)
     }
 }
 
-/// What rhio notes with every object that it writes at a destination. On S3 these are metadata (names in
-/// [`rhio_core::object`]); for folders a file beside the buckets.
+/// What rhio records with every object that it writes to a destination. S3 stores it as metadata (see
+/// [`rhio_core::object`] for the names), and a folder in a sidecar file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// BLAKE3 hash of the content, 64 hex digits.
     pub hash: String,
     /// The author's public key, 64 hex digits.
     pub author: String,
-    /// [`Attributes::digest`] of those that the object was to have. What it has may differ: servers refuse some, and
-    /// write others in their own way.
+    /// The [`Attributes::digest`] of the intended attributes. The stored ones may differ, because servers reject some
+    /// and normalize others.
     pub attributes: [u8; 8],
 }
 
-/// What is written with an object.
+/// The metadata and tags to write with an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Labels {
-    /// What travels with it.
+    /// The replicated content headers, user metadata and tags.
     pub attributes: Attributes,
-    /// What rhio notes; `None` for a local import.
+    /// `None` for a local import.
     pub origin: Option<Origin>,
-    /// When the object was written where it comes from, in milliseconds since the Unix epoch. It gets this time if the
-    /// attributes tell none.
+    /// The modification time at the source, in milliseconds since the Unix epoch. It is used if the attributes have
+    /// none.
     pub modified: Option<u64>,
-    /// What a server that calls an object by the MD5 of its content will call this one, where that is known.
+    /// The expected ETag on a server whose ETags are MD5s, if it is known.
     pub name: Option<Etag>,
-    /// What it may call this one, where that is not known yet: if it does, it has kept what it was sent.
+    /// A guess at that ETag. It is not sent, but the write counts as verified if the server returns it.
     pub likely_name: Option<Etag>,
 }
 
 impl Labels {
-    /// Those of an object that comes from elsewhere: hash and author as 64 hex digits.
+    /// The labels of a replicated object. `hash` and `author` are 64 hex digits each.
     pub fn of_author(attributes: Attributes, hash: String, author: String) -> Self {
         let origin = Some(Origin { hash, author, attributes: attributes.digest() });
         Self { attributes, origin, ..Self::default() }
     }
 }
 
-/// What must hold for a write to happen. Servers that do not know such conditions ignore them, so a check with
-/// [`Bucket::head`] comes before.
+/// The precondition of a write. Servers without conditional writes ignore it, so check with [`Bucket::head`] first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Whatever is there is replaced.
+    /// Any existing object is replaced.
     None,
     /// No object has the key.
     Absent,
-    /// The object there has this version.
+    /// The existing object has this version.
     Is(Etag),
 }
 
-/// An upload in parts.
+/// A multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upload {
-    /// The object that it becomes.
+    /// The key of the resulting object.
     pub key: ObjectKey,
-    /// The bucket's name for it.
+    /// The upload ID.
     pub id: String,
 }
 
-/// A part that is stored.
+/// A stored part of a multipart upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
     /// 1 to 10000.
     pub number: u32,
-    /// Its bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// What the server calls it.
+    /// The part's ETag.
     pub etag: Etag,
 }
 
-/// What was written, as the bucket confirms it.
+/// The result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written<T> {
-    /// What the bucket says of it.
+    /// The ETag or part that the bucket returned.
     pub what: T,
-    /// Whether that agrees with a checksum of what was sent. Otherwise only reading it can tell whether it is the same.
+    /// Whether it matches a checksum of the sent content. If not, only reading the object back can verify it.
     pub checked: bool,
 }
 
-/// An upload as a listing tells it.
+/// An incomplete multipart upload in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedUpload {
     /// The upload.
     pub upload: Upload,
-    /// When it was begun, in milliseconds since the Unix epoch.
+    /// When it was created, in milliseconds since the Unix epoch.
     pub begun: u64,
 }
 
-/// Content on its way. An error ends it, and whoever writes it stores nothing.
+/// A stream of content. An error ends it, and a write of it then stores nothing.
 pub type Body = Pin<Box<dyn Stream<Item = Result<Bytes, BodyError>> + Send>>;
 
-/// Content could not be read or was not what it should be.
+/// The content could not be read, or failed verification.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("{0}")]
 pub struct BodyError(pub String);
 
 /// Content with its length.
 pub struct Content {
-    /// Bytes that will come; fewer or more is an error.
+    /// The length in bytes. A body of any other length is an error.
     pub len: u64,
-    /// They.
+    /// The bytes.
     pub body: Body,
 }
 
 impl Content {
-    /// Content that is in memory.
+    /// Wraps bytes that are in memory.
     pub fn from_bytes(bytes: Bytes) -> Self {
         let len = bytes.len() as u64;
         Self { len, body: Box::pin(futures_util::stream::once(std::future::ready(Ok(bytes)))) }
     }
 
-    /// Takes content into memory, whole.
+    /// Reads all content into memory.
     ///
     /// # Errors
-    /// When it fails, ends early, or is more than was announced.
+    /// If the body fails, or does not have the declared length.
     pub async fn collect(self) -> Result<Bytes, BucketError> {
         let Self { len, mut body } = self;
-        // No more is claimed at once than a part has.
+        // The length is not trusted, so preallocate no more than one part.
         let mut whole = BytesMut::with_capacity(usize::try_from(len.min(16 << 20)).unwrap_or_default());
         while let Some(chunk) = body.next().await {
             let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
@@ -354,18 +354,18 @@ impl fmt::Debug for Content {
     }
 }
 
-/// What a bucket can take.
+/// A bucket's size limits. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Smallest part but the last.
+    /// The minimum size of every part but the last.
     pub min_part: u64,
-    /// Most parts of one upload.
+    /// The maximum number of parts in one upload.
     pub max_parts: u32,
-    /// Largest object that one request writes.
+    /// The maximum size of a single PUT.
     pub max_put: u64,
-    /// Largest object that one request copies.
+    /// The maximum size of a single copy.
     pub max_copy: u64,
-    /// Content of at most so many bytes is held in memory while it is written; of longer content only what moves.
+    /// Content up to this size is buffered in memory during a write. Larger content is streamed.
     pub held: u64,
 }
 
@@ -409,64 +409,63 @@ pub struct ServerBehavior {
     pub part_size: Option<u64>,
 }
 
-/// How long a request may take in which no byte moves.
+/// The default idle timeout of a request: how long it may go without transferring a byte.
 pub const STALL: Duration = Duration::from_secs(60);
 
-/// A bucket. Every method may be called any number of times at once. A future that is dropped stops its request.
+/// A bucket of objects. All methods may be called concurrently. Dropping a future cancels its request.
 #[async_trait]
 pub trait Bucket: Send + Sync + fmt::Debug {
-    /// Its name.
+    /// The bucket's name.
     fn name(&self) -> &str;
 
-    /// What it can take.
+    /// The current size limits. They may fall after the server rejects a request.
     fn limits(&self) -> Limits;
 
-    /// What its server has shown so far. Sends no request.
+    /// The server behavior detected so far. Sends no request.
     fn behavior(&self) -> ServerBehavior {
         ServerBehavior::default()
     }
 
-    /// One page of all objects, at most 1000. `from` is the last page's `next`.
+    /// Lists one page of at most 1,000 objects. `from` is the previous page's `next`.
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError>;
 
-    /// Asks whether the bucket can be read, at the least cost.
+    /// Checks that the bucket is readable, with the cheapest request.
     async fn check(&self) -> Result<(), BucketError>;
 
-    /// Begins to tell of changes as they happen, where the bucket can. Some may go untold, so listings are needed all the
-    /// same. It ends when it can't go on.
+    /// Subscribes to change notifications; `None` if the bucket has none. Notifications may be lost, so listings are
+    /// still needed. The stream ends if the watch fails.
     ///
     /// # Errors
-    /// With the reason, where it can't begin. `None` where the bucket never can.
+    /// The reason why the watch cannot be started.
     async fn watch(&self) -> Result<Option<Changes>, String> {
         Ok(None)
     }
 
-    /// What is there under a key, without its tags. `None` only when the bucket answers for certain that nothing is.
+    /// An object's metadata, without its tags. `None` only if the object certainly does not exist.
     async fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError>;
 
-    /// The same with its tags among the attributes, all of them for certain.
+    /// Like [`Bucket::head`], with the tags among the attributes. Fails if the tags cannot be read.
     async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         self.head(key).await
     }
 
-    /// Asks for the tags of an object, where a bucket keeps them apart from its other attributes.
+    /// An object's tags, if the bucket stores them apart from its other attributes.
     async fn tags(&self, _: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {
         Ok(Vec::new())
     }
 
-    /// What is there under a key, with its tags and its whole content.
+    /// An object's metadata with its tags, and its whole content.
     async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
         let Some(object) = self.head(key).await? else { return Ok(None) };
         let content = self.read(key, &object.etag, 0..object.size).await?;
         Ok(Some((object, content)))
     }
 
-    /// Reads a range of exactly this version. [`BucketError::Changed`] when it is another now. The content may fail in
-    /// the middle when the object is replaced while it is read; it never mixes two versions silently where the bucket
-    /// can tell.
+    /// Reads a range of exactly this version, or fails with [`BucketError::Changed`]. The content may fail midway if
+    /// the object is replaced. It never mixes two versions, provided that the bucket can detect the change.
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError>;
 
-    /// Writes an object in one request, of at most [`Limits::max_put`] bytes. It is visible only when it is whole.
+    /// Writes an object of at most [`Limits::max_put`] bytes in one request. It becomes visible atomically.
     async fn put(
         &self,
         key: &ObjectKey,
@@ -475,7 +474,7 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
-    /// Writes an object of the content that exactly this version of another one in this bucket has.
+    /// Copies exactly this version of an object within the bucket, with new labels.
     async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
@@ -501,13 +500,12 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         Ok(true)
     }
 
-    /// Why nobody can say that an object is gone, although the bucket does not give it: something is in the way that leads
-    /// elsewhere.
+    /// Describes what hides a key, such as a symbolic link. An object that is hidden must not be treated as deleted.
     async fn obstructs(&self, _key: &ObjectKey) -> Option<String> {
         None
     }
 
-    /// Drops what the bucket has noted beside an object that is not there any more, if it notes anything so.
+    /// Removes the metadata that the bucket stores separately for an object that no longer exists.
     async fn forget(&self, _key: &ObjectKey) {}
 
     /// An opaque value that changes when the bucket is re-created or its volume is replaced. `None` if the storage has none.
@@ -515,48 +513,48 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Whether this is another bucket than it was when [`Bucket::is_taken`] was said last: one that was deleted and created
-    /// again. Where a bucket does not tell, never.
+    /// Whether the bucket was deleted and re-created since the last [`Bucket::is_taken`]. Always `false` if
+    /// the storage cannot detect that.
     async fn is_anew(&self) -> bool {
         false
     }
 
-    /// What follows from a bucket's being a new one was done.
+    /// Records the current generation, once the caller has handled a re-created bucket.
     async fn is_taken(&self) {}
 
-    /// Whether labels stay when an object is written over without any, so that they may be about other content than that
-    /// which is there. Found out once, with an object where this key shows that one may be; as long as that can't be done,
-    /// they may.
+    /// Whether an object's metadata survives an overwrite without metadata, so that it may describe other content. The
+    /// bucket is probed once, in a folder of this key if necessary. The result is `true` while the probe fails.
     async fn outlived_by_labels(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(false)
     }
 
-    /// Fails with [`BucketError::Unsuitable`] for a key that can't have an object of this size here because the bucket takes it
-    /// for another key. What is found under such a key is the other one's.
+    /// Fails with [`BucketError::Unsuitable`] if the bucket would store an object of this key and size under another
+    /// key. A read of such a key returns the other key's object.
     async fn check_key(&self, _: &ObjectKey, _size: u64) -> Result<(), BucketError> {
         Ok(())
     }
 
-    /// Fails with [`BucketError::Unsuitable`] when there is an object above or below a key, as `d` is above `d/e`, and the bucket
-    /// would take both and list only one. That may cost several requests.
+    /// Fails with [`BucketError::Unsuitable`] if an object exists above or below a key, as `d` is above `d/e`, and the
+    /// bucket would accept both but list only one. This may take several requests.
     async fn check_nested(&self, _: &ObjectKey) -> Result<(), BucketError> {
         Ok(())
     }
 
-    /// Whether a listing names exactly this key. What is found under one that it does not name has another key, too.
+    /// Whether a listing contains exactly this key. An object that is found under an unlisted key belongs to another
+    /// key.
     async fn is_listed(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(true)
     }
 
-    /// Deletes an object. No error when it is not there.
+    /// Deletes an object. Succeeds if it does not exist.
     async fn delete(&self, key: &ObjectKey) -> Result<(), BucketError>;
 
-    /// The same for a version that was just seen. Where the bucket keeps to that, one that has taken its place stays.
+    /// Deletes this version of an object. If the bucket supports conditional deletes, a newer version stays.
     async fn delete_version(&self, key: &ObjectKey, _: &Etag) -> Result<(), BucketError> {
         self.delete(key).await
     }
 
-    /// Begins an upload in parts.
+    /// Creates a multipart upload.
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError>;
 
     /// Like [`Bucket::begin`], for parts of at most `part_size` bytes. That may allow a faster checksum.
@@ -564,13 +562,13 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         self.begin(key, labels).await
     }
 
-    /// Takes room for all bytes of an upload, where the bucket can: else it may be full before they are there.
+    /// Preallocates space for a whole upload, if the bucket can, so that a full disk is detected early.
     async fn reserve(&self, _: &Upload, _size: u64) -> Result<(), BucketError> {
         Ok(())
     }
 
-    /// Writes a part, at this offset of the object. A part written twice counts once, the last one.
-    /// [`BucketError::NotAtOnce`] when the upload needs another part size, according to the lowered [`Bucket::limits`].
+    /// Uploads a part at this offset of the object. A repeated part number replaces the earlier part. Fails with
+    /// [`BucketError::NotAtOnce`] if the upload needs another part size, according to the lowered [`Bucket::limits`].
     async fn put_part(
         &self,
         upload: &Upload,
@@ -579,12 +577,12 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         content: Content,
     ) -> Result<Written<Part>, BucketError>;
 
-    /// The parts that are stored, sorted by number. [`BucketError::NoUpload`] when the upload is gone. A part that was
-    /// never confirmed may be one whose content broke off.
+    /// Lists the stored parts, sorted by number. Fails with [`BucketError::NoUpload`] if the upload is gone. A part
+    /// whose upload was never acknowledged may be truncated.
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError>;
 
-    /// Makes the object of its parts: visible only now. [`BucketError::NotKept`] when the bucket does not have them as it
-    /// confirmed them.
+    /// Completes an upload, which makes the object visible. Fails with [`BucketError::NotKept`] if the bucket has lost
+    /// a part.
     async fn complete(
         &self,
         upload: &Upload,
@@ -592,9 +590,9 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
-    /// Forgets an upload and its parts. No error when it is gone.
+    /// Aborts an upload and discards its parts. Succeeds if the upload is gone.
     async fn abort(&self, upload: &Upload) -> Result<(), BucketError>;
 
-    /// Uploads of this key that are neither completed nor aborted.
+    /// Lists the incomplete uploads of this key.
     async fn uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError>;
 }

@@ -1,3 +1,5 @@
+//! Tests of the chunk encoding: round trips, and the rejection of invalid chunks.
+
 use std::io;
 
 use bytes::{Bytes, BytesMut};

@@ -1,9 +1,9 @@
-//! The getter's side of the iroh-blobs protocol: asks for a range of a blob and verifies what comes.
+//! The getter side of the iroh-blobs protocol: requests a range of a blob and verifies the response.
 //!
-//! The bytes on the wire are those of iroh-blobs' own getter. Content goes from the stream into the buffer that is handed
-//! on, and is verified there, group by group.
+//! The wire format is that of iroh-blobs' own getter. Content is read directly into the output buffer and verified
+//! there, one 16 KiB group at a time.
 
-#![expect(clippy::indexing_slicing, reason = "a piece's buffer is cut where it was just made longer")]
+#![expect(clippy::indexing_slicing, reason = "the buffer is sliced at its length before a resize")]
 
 use std::io;
 use std::ops::Range;
@@ -23,55 +23,55 @@ use crate::hashing::tree::{self, CHUNK, Cv};
 use crate::hashing::{GROUP, MAX_SIZE};
 use crate::serve::request::encode_request;
 
-/// Bytes of a piece but the last: groups are put together, because whoever writes them pays for each piece.
-const PIECE: usize = 64 * 1024;
+/// The minimum size of every yielded piece but the last. Groups are batched because the consumer has a cost per piece.
+const PIECE_LEN: usize = 64 * 1024;
 
-/// Why a range did not arrive.
+/// Why a fetch failed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum FetchError {
-    /// The peer sent what the blob does not have. Nobody else's fault: the stream is authenticated.
+    /// The data does not match the hash. The stream is authenticated, so the peer is at fault.
     #[error("rejected data from the peer: hash mismatch at byte offset {offset}")]
     Violation {
-        /// Where in the blob; for a wrong parent, where the next content was expected.
+        /// The offset in the blob; for a wrong parent node, that of the next expected content.
         offset: u64,
     },
-    /// The peer says that the blob has another size than we were told.
+    /// The peer reports another blob size than expected.
     #[error("rejected data from the peer: it reports a blob size of {claimed} bytes, expected {expected}")]
     Size {
-        /// By the peer.
+        /// The size that the peer reports.
         claimed: u64,
-        /// By who described the blob.
+        /// The size that the caller passed.
         expected: u64,
     },
-    /// The peer sent more than the response.
+    /// The peer sent bytes after the end of the response.
     #[error("rejected data from the peer: it sent more bytes than requested")]
     Excess,
-    /// The response ends early. With nothing received, the peer does not have the blob.
+    /// The response ended early. If nothing was received, the peer does not have the blob.
     #[error("the peer's response is truncated at byte offset {offset}")]
     Ended {
-        /// Where in the blob.
+        /// The offset in the blob.
         offset: u64,
     },
-    /// The peer has given up the stream.
+    /// The peer reset or stopped the stream.
     #[error("the peer reset the QUIC stream (code {code})")]
     Reset {
-        /// Its reason.
+        /// The peer's error code.
         code: u64,
     },
-    /// The connection is gone, or the stream is of no use.
+    /// The connection or the stream failed.
     #[error("connection to the peer lost: {reason}")]
     Lost {
         /// The code that the peer closed the connection with.
         code: Option<u64>,
-        /// What is known about it.
+        /// The error message.
         reason: String,
     },
-    /// The range is not one that can be asked for. The caller's mistake.
+    /// The caller passed an invalid range.
     #[error("invalid byte range {start}..{end} for a blob of {size} bytes")]
     Range {
-        /// Its begin.
+        /// The start offset.
         start: u64,
-        /// Its end.
+        /// The exclusive end offset.
         end: u64,
         /// The blob's size.
         size: u64,
@@ -79,8 +79,8 @@ pub enum FetchError {
 }
 
 impl FetchError {
-    /// Whether the peer has done what no honest and healthy one does. A differing size counts: either the peer lies, or
-    /// who described the blob.
+    /// Whether the peer has violated the protocol. A size mismatch counts: either the peer or the blob's publisher is
+    /// wrong.
     pub fn is_violation(&self) -> bool {
         matches!(self, Self::Violation { .. } | Self::Size { .. } | Self::Excess)
     }
@@ -89,19 +89,19 @@ impl FetchError {
 /// Verified content in order. It ends with the range or with the first error.
 pub type Fetch = Pin<Box<dyn Stream<Item = Result<Bytes, FetchError>> + Send>>;
 
-/// Asks for a range over a stream pair that nothing but frames of the caller's has passed, and yields exactly its bytes,
-/// in pieces of 64 KiB and a group at most. A range begins at a multiple of 16 KiB, ends at one or at the blob's end, and
-/// is empty only for an empty blob, whose hash is verified too. Nothing happens before the stream is polled.
+/// Requests a range and yields exactly its bytes, in pieces of at most 64 KiB plus one group. The streams may have
+/// carried the caller's own frames before. The range must start at a multiple of 16 KiB and end at one or at the blob's
+/// end. It may be empty only for an empty blob, whose hash is verified too. Nothing is sent until the stream is polled.
 ///
-/// Every byte that comes out is verified against the hash, also before an error. After the last one the stream waits for
-/// the peer's end of the stream, to notice what is too much; whoever has the whole range need not wait.
-/// A peer that sends nothing is not noticed here: the caller sets the time that it may take.
+/// Every yielded byte is verified against the hash, even before an error. After the last one, the stream waits for the
+/// peer's end of stream to detect excess bytes; a caller that has the whole range need not wait. There is no timeout,
+/// so the caller must set one.
 pub fn fetch<R, W>(recv: R, send: W, hash: BlobHash, size: u64, range: Range<u64>) -> Fetch
 where
     R: RecvStream + 'static,
     W: SendStream + 'static,
 {
-    run(Step::Ask { recv, send: Asking(Some(send)), hash, size, range })
+    run(Step::Request { recv, send: RequestStream(Some(send)), hash, size, range })
 }
 
 /// The first half of [`fetch`], for a caller that reads frames of its own before the response.
@@ -115,7 +115,7 @@ pub async fn request(
     size: u64,
     range: Range<u64>,
 ) -> Result<Requested, FetchError> {
-    Asking(Some(send)).ask(encode_range(hash, size, &range)).await.map_err(lost)?;
+    RequestStream(Some(send)).send_request(encode_range(hash, size, &range)).await.map_err(connection_error)?;
     Ok(Requested { hash, size, range })
 }
 
@@ -131,7 +131,7 @@ impl Requested {
     /// The second half of [`fetch`].
     pub fn read(self, recv: impl RecvStream + 'static) -> Fetch {
         let Self { hash, size, range } = self;
-        run(Step::Ask { recv, send: Asking::<iroh::endpoint::SendStream>(None), hash, size, range })
+        run(Step::Request { recv, send: RequestStream::<iroh::endpoint::SendStream>(None), hash, size, range })
     }
 }
 
@@ -139,18 +139,18 @@ fn encode_range(hash: BlobHash, size: u64, range: &Range<u64>) -> Vec<u8> {
     encode_request(hash, range.start / CHUNK as u64, (size > 0).then_some(range.end.div_ceil(CHUNK as u64)))
 }
 
-/// Asks for all of a blob of which only the hash is known. Returns its size, which is the peer's word until the last byte
-/// has come: content of another size does not have the hash. For the rest see [`fetch`].
+/// Requests a whole blob of unknown size, and returns the size that the peer reports. The size is verified only by the
+/// last byte of content. See [`fetch`] for the rest.
 ///
 /// # Errors
-/// When the peer does not have it, or says a size that no blob has.
+/// If the peer does not have the blob, or reports a size above [`MAX_SIZE`].
 pub async fn fetch_whole<R, W>(recv: R, send: W, hash: BlobHash) -> Result<(u64, Fetch), FetchError>
 where
     R: RecvStream + 'static,
     W: SendStream + 'static,
 {
     let request = encode_request(hash, 0, None);
-    let (recv, size) = exchange(recv, Asking(Some(send)), request, 0).await?;
+    let (recv, size) = exchange(recv, RequestStream(Some(send)), request, 0).await?;
     if size > MAX_SIZE {
         return Err(FetchError::Range { start: 0, end: size, size });
     }
@@ -165,10 +165,12 @@ where
 {
     Box::pin(stream::unfold(step, |step| async move {
         match step {
-            Step::Ask { recv, send, hash, size, range } => match Response::begin(recv, send, hash, size, range).await {
-                Ok(response) => response.next().await,
-                Err(error) => Some((Err(error), Step::Failed(None))),
-            },
+            Step::Request { recv, send, hash, size, range } => {
+                match Response::begin(recv, send, hash, size, range).await {
+                    Ok(response) => response.next().await,
+                    Err(error) => Some((Err(error), Step::Failed(None))),
+                }
+            }
             Step::Read(response) => response.next().await,
             Step::Failed(error) => error.map(|error| (Err(error), Step::Failed(None))),
         }
@@ -178,22 +180,22 @@ where
 /// Sends a request, and reads the size that the response begins with.
 async fn exchange<R: RecvStream>(
     mut recv: R,
-    send: Asking<impl SendStream>,
+    send: RequestStream<impl SendStream>,
     request: Vec<u8>,
     start: u64,
 ) -> Result<(R, u64), FetchError> {
-    send.ask(request).await.map_err(lost)?;
+    send.send_request(request).await.map_err(connection_error)?;
     let mut claimed = [0; 8];
-    recv.recv_exact(&mut claimed).await.map_err(|error| failed(error, start))?;
+    recv.recv_exact(&mut claimed).await.map_err(|error| read_error(error, start))?;
     Ok((recv, u64::from_le_bytes(claimed)))
 }
 
-/// A stream that a request is still to be written to. Dropped before that it is reset: a stream that is just dropped ends
-/// well, and the peer would take what is on it, or nothing, for the request of a node that does not know the protocol.
-struct Asking<W: SendStream>(Option<W>);
+/// A stream whose request has not been sent yet. It is reset on drop, because a plain drop finishes it cleanly and the
+/// peer would treat the empty request as a protocol violation.
+struct RequestStream<W: SendStream>(Option<W>);
 
-impl<W: SendStream> Asking<W> {
-    async fn ask(mut self, request: Vec<u8>) -> io::Result<()> {
+impl<W: SendStream> RequestStream<W> {
+    async fn send_request(mut self, request: Vec<u8>) -> io::Result<()> {
         if let Some(send) = &mut self.0 {
             send.send_bytes(request.into()).await?;
             send.sync().await?;
@@ -204,18 +206,18 @@ impl<W: SendStream> Asking<W> {
     }
 }
 
-impl<W: SendStream> Drop for Asking<W> {
+impl<W: SendStream> Drop for RequestStream<W> {
     fn drop(&mut self) {
         if let Some(send) = &mut self.0 {
-            // On a stream that is gone there is nothing to reset.
+            // This fails only if the stream is already closed.
             let _ = send.reset(VarInt::from_u32(0));
         }
     }
 }
 
-/// What is to be done next.
+/// The state of a fetch.
 enum Step<R, W: SendStream> {
-    Ask { recv: R, send: Asking<W>, hash: BlobHash, size: u64, range: Range<u64> },
+    Request { recv: R, send: RequestStream<W>, hash: BlobHash, size: u64, range: Range<u64> },
     Read(Response<R>),
     Failed(Option<FetchError>),
 }
@@ -223,20 +225,20 @@ enum Step<R, W: SendStream> {
 /// A response that is being read.
 struct Response<R> {
     recv: R,
-    /// What the response consists of.
+    /// The remaining parent nodes and leaves, in wire order.
     items: ResponseIter,
-    /// Verified chaining values of what comes, the next one last.
+    /// A stack of the verified chaining values of the remaining subtrees.
     expected: Vec<Cv>,
-    /// Verified content.
+    /// Verified content that has not been yielded yet.
     piece: BytesMut,
-    /// Where in the blob the next content belongs.
+    /// The blob offset of the next content.
     offset: u64,
 }
 
 impl<R: RecvStream> Response<R> {
     async fn begin(
         recv: R,
-        send: Asking<impl SendStream>,
+        send: RequestStream<impl SendStream>,
         hash: BlobHash,
         size: u64,
         range: Range<u64>,
@@ -248,8 +250,9 @@ impl<R: RecvStream> Response<R> {
             return Err(FetchError::Range { start, end, size });
         }
         let (first, last) = (start / CHUNK as u64, end.div_ceil(CHUNK as u64));
-        // A range that holds the last chunk is an open one for the traversal. The request names the end all the same, so
-        // that a peer with a longer blob sends no more; only the empty blob's range must be open, or it asks for nothing.
+        // The traversal needs an open range if it includes the last chunk. The request still has an end, so that a peer
+        // with a longer blob sends no more. Only the empty blob is requested with an open range, which would otherwise
+        // be empty.
         let ranges = if end == size {
             ChunkRanges::from(ChunkNum(first)..)
         } else {
@@ -263,7 +266,7 @@ impl<R: RecvStream> Response<R> {
         Ok(Self::new(recv, hash, size, start, ranges))
     }
 
-    /// What comes behind the size.
+    /// Starts reading after the size prefix.
     fn new(recv: R, hash: BlobHash, size: u64, start: u64, ranges: ChunkRanges) -> Self {
         Self {
             recv,
@@ -278,7 +281,7 @@ impl<R: RecvStream> Response<R> {
         match self.fill().await {
             Ok(()) if self.piece.is_empty() => {
                 let rest = self.recv.recv_bytes(1).await;
-                // All that was wanted is here and verified, so only what is too much can still be wrong.
+                // The whole range is verified, so only excess bytes can still be an error.
                 rest.is_ok_and(|rest| !rest.is_empty()).then_some((Err(FetchError::Excess), Step::Failed(None)))
             }
             Ok(()) => {
@@ -290,17 +293,18 @@ impl<R: RecvStream> Response<R> {
         }
     }
 
-    /// Reads and verifies until there is a piece or the end. On an error, the piece holds what was right before it.
+    /// Reads and verifies until the piece is full or the response ends. After an error, the piece holds the verified
+    /// prefix.
     async fn fill(&mut self) -> Result<(), FetchError> {
-        while self.piece.len() < PIECE {
+        while self.piece.len() < PIECE_LEN {
             let Some(item) = self.items.next() else { break };
-            // The tree's traversal asks for no more than was pushed.
+            // The traversal never pops more than was pushed.
             let expected = self.expected.pop().unwrap_or_default();
             match item {
                 BaoChunk::Parent { is_root, left, right, .. } => {
                     let mut pair = [[0; 32]; 2];
                     let read = self.recv.recv_exact(pair.as_flattened_mut()).await;
-                    read.map_err(|error| failed(error, self.offset))?;
+                    read.map_err(|error| read_error(error, self.offset))?;
                     if tree::parent(&pair[0], &pair[1], is_root) != expected {
                         return Err(FetchError::Violation { offset: self.offset });
                     }
@@ -314,12 +318,12 @@ impl<R: RecvStream> Response<R> {
                 BaoChunk::Leaf { start_chunk, size, is_root, .. } => {
                     let old = self.piece.len();
                     if old == 0 {
-                        self.piece.reserve(PIECE + GROUP);
+                        self.piece.reserve(PIECE_LEN + GROUP);
                     }
                     self.piece.resize(old + size, 0);
                     let read = self.recv.recv_exact(&mut self.piece[old..]).await;
                     let verified = match read {
-                        Err(error) => Err(failed(error, self.offset)),
+                        Err(error) => Err(read_error(error, self.offset)),
                         Ok(()) if tree::subtree(start_chunk.0, &self.piece[old..], is_root) == expected => Ok(()),
                         Ok(()) => Err(FetchError::Violation { offset: self.offset }),
                     };
@@ -335,17 +339,16 @@ impl<R: RecvStream> Response<R> {
     }
 }
 
-/// What a failed read means. Streams report an early end as "unexpected end", and iroh's, in the middle of what was
-/// wanted, as "invalid data".
-fn failed(error: io::Error, offset: u64) -> FetchError {
+/// Classifies a read error. An early end is `UnexpectedEof`, or `InvalidData` from iroh in the middle of an exact read.
+fn read_error(error: io::Error, offset: u64) -> FetchError {
     match error.kind() {
         _ if error.get_ref().is_some_and(|error| error.is::<InvalidChunk>()) => FetchError::Violation { offset },
         io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => FetchError::Ended { offset },
-        _ => lost(error),
+        _ => connection_error(error),
     }
 }
 
-fn lost(error: io::Error) -> FetchError {
+fn connection_error(error: io::Error) -> FetchError {
     let inner = error.get_ref();
     let connection = match (inner.and_then(|e| e.downcast_ref()), inner.and_then(|e| e.downcast_ref())) {
         (Some(ReadError::Reset(code)), _) | (_, Some(WriteError::Stopped(code))) => {

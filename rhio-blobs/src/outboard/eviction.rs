@@ -41,7 +41,7 @@ impl Folder {
         }
     }
 
-    /// Makes room for a retry if this write failed because the disk is full.
+    /// Frees space for a retry if this write failed because the disk is full.
     pub(super) fn on_write_error(self: &Arc<Self>, error: &io::Error) {
         if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
             self.start_eviction(self.quota.used.load(Ordering::Relaxed) / 2);

@@ -1,12 +1,12 @@
-//! The cache of outboards: one file per blob of more than one group.
+//! The on-disk cache of outboards (BLAKE3 hash trees): one file for each blob of more than one group.
 //!
-//! A file is `<dir>/<first two hex digits>/<hash>.obao4` and holds nothing but the pairs: for every parent above the
-//! groups of 16 KiB its left and right chaining value, 32 bytes each, in post-order. So its length is 64 bytes for each
-//! group but the first, and says at once whether a file is whole. Its content needs no checksum: every pair is verified
-//! against the blob's hash when it is used.
+//! A file is `<dir>/<first two hex digits>/<hash>.obao4`. It holds the left and right chaining values, 32 bytes each,
+//! of every parent node above the 16 KiB groups, in post-order. Its length is therefore 64 bytes for each group but the
+//! first, which reveals truncation. It needs no checksum, because every pair is verified against the blob's hash on
+//! use.
 //!
-//! Files are written under another name and renamed, never changed, and not synced: what a power cut takes is rebuilt
-//! from the object.
+//! Files are written under a temporary name and renamed. They are never modified or synced; one that a power cut
+//! destroys is rebuilt from the object.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -28,26 +28,24 @@ use eviction::{Quota, for_each_file};
 mod assembly;
 mod eviction;
 
-/// What a file's name ends with.
 const SUFFIX: &str = ".obao4";
-/// What the name of a file that is not whole yet begins with.
-const DRAFT: &str = "draft-";
-/// Bytes that a draft keeps in memory before it writes: the outboard of 16 MiB of content.
-const BUFFER: usize = 64 * 1024;
-/// Pairs that are read at once: those of 1 MiB of content.
-const NEIGHBOURS: u64 = 64;
+/// The name prefix of a temporary file.
+const DRAFT_PREFIX: &str = "draft-";
+/// The bytes that a draft buffers before writing: the outboard of 16 MiB of content.
+const BUFFER_LEN: usize = 64 * 1024;
+/// The number of pairs in one read: those of 1 MiB of content.
+const PAIRS_PER_READ: u64 = 64;
 
-/// What the cache holds.
+/// The size of the cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Outboards.
+    /// The number of outboards.
     pub files: u64,
-    /// Their bytes.
+    /// Their total size in bytes.
     pub bytes: u64,
 }
 
-/// A folder of outboards. Clones share it. All its work is short reads and writes of local files, done by the caller's
-/// thread.
+/// A folder of outboards, shared by clones. Its methods do short, blocking file IO on the caller's thread.
 #[derive(Clone, Debug)]
 pub struct OutboardStore(Arc<Folder>);
 
@@ -59,11 +57,11 @@ struct Folder {
 }
 
 impl OutboardStore {
-    /// Opens a folder, makes it when it is not there, and removes what an earlier process left half written. Only one
-    /// process at a time may use a folder.
+    /// Opens or creates a folder, and removes the drafts of an earlier process. Only one process at a time may use a
+    /// folder.
     ///
     /// # Errors
-    /// When the folder can't be made, read or cleaned.
+    /// If the folder cannot be created, read or cleaned.
     pub fn open(dir: impl Into<PathBuf>) -> io::Result<Self> {
         Self::with_quota(dir.into(), u64::MAX)
     }
@@ -82,7 +80,7 @@ impl OutboardStore {
         fs::create_dir_all(&dir)?;
         for entry in fs::read_dir(&dir)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(DRAFT) {
+            if entry.file_name().to_string_lossy().starts_with(DRAFT_PREFIX) {
                 remove_file(&entry.path())?;
             }
         }
@@ -95,16 +93,16 @@ impl OutboardStore {
         &self.0.dir
     }
 
-    /// Begins an outboard. Nothing is on disk before its content is longer than 16 MiB or it is kept.
+    /// Starts an outboard. Nothing is written to disk until the content exceeds 16 MiB or the draft is kept.
     pub fn draft(&self) -> OutboardDraft {
         OutboardDraft { folder: self.0.clone(), buffer: Vec::new(), file: None, written: 0 }
     }
 
-    /// The outboard of a blob; `None` when it is not here, so that it must be made anew. A file of a wrong length is
-    /// removed. A blob of at most one group needs none, so the disk is not even touched.
+    /// Opens a blob's outboard; `None` if it is not cached and must be rebuilt. A file of the wrong length is removed.
+    /// A blob of at most one group needs no file, and no disk access.
     ///
     /// # Errors
-    /// When the file can't be read or removed, or no blob can have this size.
+    /// If the file cannot be read or removed, or the size exceeds [`MAX_SIZE`].
     pub fn get(&self, hash: BlobHash, size: u64) -> io::Result<Option<Outboard>> {
         let len = outboard_len(size)?;
         if len == 0 {
@@ -125,19 +123,19 @@ impl OutboardStore {
         Ok(Some(Outboard { hash, size, file: Some(Arc::new(file)) }))
     }
 
-    /// Forgets an outboard: its blob is gone, or it turned out to be damaged. No error when it is not there.
+    /// Removes an outboard whose blob is gone, or which is corrupt. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// When the file can't be removed.
+    /// If the file cannot be removed.
     pub fn remove(&self, hash: BlobHash) -> io::Result<()> {
         remove_file(&self.path(hash))
     }
 
-    /// Removes all outboards that `wanted` does not want, and tells what is left. Files that are no outboards are not
-    /// touched. It looks at every file, so it is work for a thread that may block.
+    /// Removes all outboards for which `wanted` returns `false`, and returns the remaining usage. Other files are left
+    /// alone. It visits every file, so call it on a blocking thread.
     ///
     /// # Errors
-    /// When the folder can't be read or a file not removed.
+    /// If the folder cannot be read, or a file cannot be removed.
     pub fn retain(&self, mut wanted: impl FnMut(BlobHash) -> bool) -> io::Result<Usage> {
         let mut left = Usage::default();
         for_each_file(&self.0.dir, |hash, entry| {
@@ -154,10 +152,10 @@ impl OutboardStore {
         Ok(left)
     }
 
-    /// What the cache holds. It looks at every file.
+    /// Measures the cache by visiting every file.
     ///
     /// # Errors
-    /// When the folder can't be read.
+    /// If the folder cannot be read.
     pub fn usage(&self) -> io::Result<Usage> {
         self.retain(|_| true)
     }
@@ -170,13 +168,13 @@ impl OutboardStore {
 impl Folder {
     fn create_draft(&self) -> io::Result<(File, PathBuf)> {
         let number = self.drafts.fetch_add(1, Ordering::Relaxed);
-        let path = self.dir.join(format!("{DRAFT}{}-{number}", std::process::id()));
+        let path = self.dir.join(format!("{DRAFT_PREFIX}{}-{number}", std::process::id()));
         let open = || OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
         let file = open().or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 return Err(error);
             }
-            // Somebody has emptied the cache by removing the folder.
+            // The cache was cleared by removing its folder.
             fs::create_dir_all(&self.dir)?;
             open()
         })?;
@@ -205,7 +203,7 @@ fn remove_file(path: &Path) -> io::Result<()> {
     }
 }
 
-/// An outboard that is being made: the sink of a [`crate::hashing::Hasher`]. Dropped, it leaves nothing.
+/// An outboard under construction, as the sink of a [`crate::hashing::Hasher`]. Dropping it removes its file.
 #[derive(Debug)]
 pub struct OutboardDraft {
     folder: Arc<Folder>,
@@ -215,11 +213,11 @@ pub struct OutboardDraft {
 }
 
 impl OutboardDraft {
-    /// Puts the outboard where [`OutboardStore::get`] finds it, in place of one that is there, and returns it.
-    /// That of content of at most one group takes no disk access.
+    /// Stores the outboard for [`OutboardStore::get`], replacing an existing one, and returns it. Content of at most
+    /// one group needs no disk access.
     ///
     /// # Errors
-    /// When it can't be written, or has not the length that an outboard of this size must have.
+    /// If the file cannot be written, or its length does not match `size`.
     pub fn keep(mut self, hash: BlobHash, size: u64) -> io::Result<Outboard> {
         if outboard_len(size)? != self.written + self.buffer.len() as u64 {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "hash tree length does not match the object size"));
@@ -265,7 +263,7 @@ impl OutboardDraft {
 impl Write for OutboardDraft {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() >= BUFFER {
+        if self.buffer.len() >= BUFFER_LEN {
             self.flush()?;
         }
         Ok(bytes.len())
@@ -282,13 +280,13 @@ impl Write for OutboardDraft {
 impl Drop for OutboardDraft {
     fn drop(&mut self) {
         if let Some((_, path)) = &self.file {
-            // What can't be removed now is removed at the next start.
+            // If this fails, the next start removes the file.
             let _ = fs::remove_file(path);
         }
     }
 }
 
-/// A blob's outboard, open for reading. Clones share the file, which stays readable when it is removed meanwhile.
+/// An open outboard. Clones share the file, which stays readable after it is removed from the cache.
 #[derive(Clone, Debug)]
 pub struct Outboard {
     hash: BlobHash,
@@ -298,12 +296,12 @@ pub struct Outboard {
 }
 
 impl Outboard {
-    /// The blob.
+    /// The blob's hash.
     pub fn hash(&self) -> BlobHash {
         self.hash
     }
 
-    /// Bytes of its content.
+    /// The blob's size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -312,18 +310,18 @@ impl Outboard {
         tree::tree(self.size)
     }
 
-    /// The left and right chaining values of a parent, as they are on disk: not verified. Parents that are asked for one after
-    /// the other are mostly neighbours, so those are read with it, and kept in `read` for the next call.
+    /// The unverified left and right chaining values of a parent node. Consecutive calls mostly need adjacent nodes, so
+    /// a block of pairs is read and cached in `read`.
     ///
     /// # Errors
-    /// When the file can't be read, or the tree has no such parent.
+    /// If the file cannot be read, or the tree has no such parent.
     pub(crate) fn pair(&self, node: TreeNode, read: &mut ReadPairs) -> io::Result<(Cv, Cv)> {
         let unknown = || io::Error::new(io::ErrorKind::InvalidInput, "hash tree has no such parent node");
         let (file, offset) = self.file.as_ref().zip(self.tree().post_order_offset(node)).ok_or_else(unknown)?;
-        let index = offset.value() % NEIGHBOURS;
+        let index = offset.value() % PAIRS_PER_READ;
         let start = (offset.value() - index) * 64;
         if read.start != Some(start) {
-            let count = (self.tree().outboard_size().saturating_sub(start) / 64).min(NEIGHBOURS);
+            let count = (self.tree().outboard_size().saturating_sub(start) / 64).min(PAIRS_PER_READ);
             read.start = None;
             read.pairs.resize(count as usize, Default::default());
             file.read_exact_at(read.pairs.as_flattened_mut().as_flattened_mut(), start)?;
@@ -333,10 +331,10 @@ impl Outboard {
     }
 }
 
-/// The pairs of one outboard that were read last.
+/// A read buffer for the pairs of one outboard.
 #[derive(Debug, Default)]
 pub(crate) struct ReadPairs {
-    /// Where they begin in its file.
+    /// Their offset in the file.
     start: Option<u64>,
     pairs: Vec<[Cv; 2]>,
 }

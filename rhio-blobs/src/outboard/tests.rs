@@ -1,3 +1,5 @@
+//! Tests of the outboard cache: file layout, drafts, assembly and eviction.
+
 use bao_tree::io::outboard::PostOrderMemOutboard;
 use bao_tree::io::sync::Outboard as _;
 use tempfile::TempDir;
@@ -61,14 +63,14 @@ fn one_group_needs_no_disk() {
         let outboard = make(&store, &content(size));
         assert!(store.get(outboard.hash(), size as u64).unwrap().is_some());
     }
-    assert!(!path.exists(), "the folder was made for nothing");
-    // The first that needs one makes the folder again.
+    assert!(!path.exists(), "the folder was created needlessly");
+    // The first outboard that needs a file re-creates the folder.
     make(&store, &content(GROUP + 1));
     assert_eq!(files(&path).len(), 1);
 }
 
 #[test]
-fn a_truncated_or_longer_file_is_removed_and_made_again() {
+fn a_file_of_the_wrong_length_is_removed_and_rebuilt() {
     let dir = TempDir::new().unwrap();
     let store = OutboardStore::open(dir.path()).unwrap();
     let data = content(5 * GROUP);
@@ -82,7 +84,7 @@ fn a_truncated_or_longer_file_is_removed_and_made_again() {
         make(&store, &data);
         assert!(store.get(outboard.hash(), size).unwrap().is_some());
     }
-    // A file of another size than the one asked for is no use either.
+    // A file that does not match the requested size is a miss too.
     assert!(store.get(outboard.hash(), size + GROUP as u64).unwrap().is_none());
     assert!(store.get(outboard.hash(), MAX_SIZE + 1).is_err());
 }
@@ -101,7 +103,7 @@ fn drafts_leave_nothing_when_they_are_dropped_or_left_by_a_crash() {
     fs::write(dir.path().join("draft-1-0"), b"half").unwrap();
     fs::write(dir.path().join("note.txt"), b"not ours").unwrap();
     let store = OutboardStore::open(dir.path()).unwrap();
-    assert_eq!(files(dir.path()).len(), 2, "the outboard and the note stay");
+    assert_eq!(files(dir.path()).len(), 2, "the outboard and the unrelated file stay");
     assert!(store.get(kept.hash(), kept.size()).unwrap().is_some());
 }
 
@@ -118,7 +120,7 @@ fn an_outboard_is_kept_only_for_its_own_size() {
 }
 
 #[test]
-fn retain_and_remove_forget_and_usage_counts() {
+fn retain_and_remove_delete_files_and_usage_counts_the_rest() {
     let dir = TempDir::new().unwrap();
     let store = OutboardStore::open(dir.path()).unwrap();
     let outboards: Vec<_> = (2..10).map(|groups| make(&store, &content(groups * GROUP))).collect();

@@ -7,7 +7,7 @@ use bao_tree::{ChunkNum, ChunkRanges};
 use bytes::{Bytes, BytesMut};
 
 use super::reader::RangeReader;
-use super::{BlobLocation, RequestError, ServeError, WRITE, damaged};
+use super::{BlobLocation, RequestError, ServeError, WRITE_LEN, content_mismatch};
 use crate::hashing::GROUP;
 use crate::hashing::tree::{self, CHUNK, Cv};
 use crate::outboard::{Outboard, ReadPairs};
@@ -18,7 +18,7 @@ pub struct LocalRead {
     neighbours: ReadPairs,
     reader: RangeReader,
     items: ResponseIter,
-    /// Verified chaining values of what comes, the next one last.
+    /// A stack of the verified chaining values of the remaining subtrees.
     expected: Vec<Cv>,
 }
 
@@ -51,10 +51,10 @@ impl LocalRead {
     /// # Errors
     /// When the outboard or the bucket fails, or the content does not match the hash.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ServeError> {
-        let mut piece = BytesMut::with_capacity(WRITE);
-        while piece.len() < WRITE {
+        let mut piece = BytesMut::with_capacity(WRITE_LEN);
+        while piece.len() < WRITE_LEN {
             let Some(item) = self.items.next() else { break };
-            // The traversal asks for no more than was pushed.
+            // The traversal never pops more than was pushed.
             let expected = self.expected.pop().unwrap_or_default();
             match item {
                 BaoChunk::Parent { node, is_root, left, right, .. } => {
@@ -69,7 +69,7 @@ impl LocalRead {
                     let old = piece.len();
                     self.reader.read(size, &mut piece).await?;
                     if tree::subtree(start, &piece[old..], is_root) != expected {
-                        return Err(damaged(start));
+                        return Err(content_mismatch(start));
                     }
                 }
             }

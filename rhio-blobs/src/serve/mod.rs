@@ -1,12 +1,12 @@
-//! The provider's side of the iroh-blobs protocol: answers a request for ranges of one blob from a bucket and an outboard.
+//! The provider side of the iroh-blobs protocol: serves ranges of one blob from a bucket and an outboard.
 //!
-//! A response is the blob's size (8 bytes, little endian) and then, from the root down and from left to right, the 64
-//! bytes of every parent that the ranges touch and the content of every leaf. A leaf is a group of 16 KiB; where a group
-//! is wanted in part, its parents and chunks are sent one by one.
+//! A response is the blob's size (8 bytes, little endian), followed in pre-order by the 64 bytes of every parent node
+//! that the ranges touch and the content of every leaf. A leaf is a 16 KiB group. For a partly requested group, its
+//! inner parents and chunks are sent individually.
 //!
-//! Everything is verified before it is sent, parents and content alike: hashing costs a fraction of what encryption and
-//! sending cost, and it is us who notice that a cache or an object is damaged, not a peer who would have to blame us. Only
-//! content that is in memory since it was hashed is not hashed again.
+//! Parents and content are verified before they are sent. Hashing costs a fraction of encrypting and sending, and a
+//! corrupt cache or object is then detected here instead of being reported by a peer as a violation. Only content that
+//! has stayed in memory since it was hashed is not hashed again.
 
 #![expect(clippy::indexing_slicing, reason = "ranges are cut to the group that was read")]
 
@@ -41,85 +41,85 @@ pub use local::LocalRead;
 use reader::RangeReader;
 pub use request::{BlobRequest, MAX_RANGES, MAX_REQUEST_LEN, RequestError, decode_request};
 
-/// Bytes that go to the stream at once: fewer, larger writes are cheaper, and a peer waits for no more than this.
-const WRITE: usize = 64 * 1024;
-const _: () = assert!(WRITE + GROUP <= chunks::MAX_LEN, "one write is one chunk");
-/// How long a peer may take for what is written at once. Generous: on a thin link others may go first for long.
-const STANDSTILL: Duration = Duration::from_secs(600);
+/// The bytes in one write to the stream. Larger writes are cheaper, but delay the first byte.
+const WRITE_LEN: usize = 64 * 1024;
+const _: () = assert!(WRITE_LEN + GROUP <= chunks::MAX_LEN, "one write is one chunk");
+/// The timeout of one write. It is long because other streams may have priority on a slow link.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Where a blob is.
+/// The source from which a blob is served.
 #[derive(Clone, Debug)]
 pub struct BlobLocation {
-    /// The bucket.
+    /// The bucket that holds the object.
     pub bucket: Arc<dyn Bucket>,
-    /// The object that has the blob as its content.
+    /// The key of the object whose content is the blob.
     pub key: ObjectKey,
     /// The version of the object that was hashed.
     pub etag: Etag,
-    /// The content, when it is in memory since it was hashed: then the bucket is not asked, and nothing is verified again.
+    /// The content, if it has stayed in memory since it was hashed. It is then served without a read or verification.
     pub content: Option<Arc<InMemory>>,
     /// The blob's hash, size and hash tree.
     pub outboard: Outboard,
 }
 
-/// What a response took.
+/// The size of a sent response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sent {
     /// Bytes of content.
     pub content: u64,
-    /// Bytes in all: size, parents and content.
+    /// Total bytes: size prefix, parents and content.
     pub total: u64,
 }
 
-/// Why a request was not answered, or not to its end.
+/// Why a response was not sent, or not completed.
 #[derive(Debug, Error)]
 pub enum ServeError {
     /// The request could not be read.
     #[error("failed to receive the blob request: {0}")]
     Receive(io::Error),
-    /// The peer asks for what it may not ask for.
+    /// The request is invalid or unsupported.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The source is another blob than the request's. The caller's mistake.
+    /// The caller passed a source for another blob than the requested one.
     #[error("rejected a request for a different blob")]
     OtherBlob,
-    /// The outboard can't be read or is damaged. It is to be removed and made anew.
+    /// The outboard is unreadable or corrupt. The caller should remove and rebuild it.
     #[error("cannot use the cached hash tree: {0}")]
     Outboard(String),
-    /// The object's content is not what was hashed, though its version says so.
+    /// The object's content does not match its hash, although its version is unchanged.
     #[error("the object no longer matches its hash at byte offset {offset}")]
     Content {
-        /// Where the group begins that is wrong.
+        /// The offset of the corrupt group.
         offset: u64,
     },
-    /// The bucket does not give the object; [`BucketError::Changed`] when it is another now.
+    /// The object cannot be read; [`BucketError::Changed`] if it has another version now.
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    /// The bucket did not give all of the content.
+    /// The object's content failed or ended early.
     #[error("failed to read the object: {0}")]
     Body(BodyError),
-    /// The peer does not take the response.
+    /// The write to the peer failed or timed out.
     #[error("failed to send the blob response: {0}")]
     Send(io::Error),
 }
 
-/// Reads a request to its end, which is the end of the stream.
+/// Reads a request up to the end of the stream.
 ///
 /// # Errors
-/// When it does not arrive, is too long, or is not one that is answered here.
+/// If the read fails, or the request is too long, invalid or unsupported.
 pub async fn read_request(recv: &mut impl RecvStream) -> Result<BlobRequest, ServeError> {
     let bytes = recv.recv_bytes(MAX_REQUEST_LEN + 1).await.map_err(ServeError::Receive)?;
     Ok(decode_request(&bytes)?)
 }
 
-/// Sends the response. The stream is left open: dropped it ends well, and after an error it is to be reset with a code
-/// that tells the peer why. Everything that was sent until an error is right. Memory is bounded by what is read ahead
-/// (eight pieces of the bucket's) and written at once, whatever the blob's size; a peer that does not read stops the
-/// reading. The object is read with one request for each contiguous range of groups.
+/// Sends the response, and leaves the stream open: drop it to finish, or reset it with an error code after a failure.
+/// Everything sent before an error is verified. Memory is bounded by the read-ahead of eight chunks and one write, for
+/// any blob size, and a peer that does not read applies backpressure. Each contiguous range of groups is one bucket
+/// read.
 ///
 /// # Errors
-/// When the outboard, the bucket, the content or the stream fails, or the peer takes nothing for ten minutes. The response is
-/// incomplete then.
+/// If the outboard, the bucket, the content or the stream fails, or a write blocks for ten minutes. The response is
+/// then incomplete.
 pub async fn respond<W: SendStream>(
     request: &BlobRequest,
     source: &BlobLocation,
@@ -128,7 +128,8 @@ pub async fn respond<W: SendStream>(
     respond_in_turn(request, source, send, std::future::ready).await
 }
 
-/// The same, waiting before each write for `turn`: it is told how many bytes are ready, and says how many of them to write.
+/// Like [`respond`], with pacing. Before each write, `turn` gets the number of ready bytes and returns how many may be
+/// sent.
 ///
 /// # Errors
 /// As [`respond`].
@@ -147,7 +148,7 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
 pub enum Encoding<'a> {
     /// As iroh-blobs sends it.
     Plain,
-    /// In [`chunks`]. The function is asked for each whether to compress it.
+    /// In [`chunks`]. The function decides for each chunk whether to compress it.
     Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
 }
 
@@ -182,12 +183,12 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     let (mut items, mut encoder) = (ResponseIterRef::new(outboard.tree(), ranges).peekable(), Encoder::default());
     let mut total = 0;
     while total == 0 || items.peek().is_some() {
-        response.out.reserve(header_len + WRITE + GROUP);
+        response.out.reserve(header_len + WRITE_LEN + GROUP);
         response.out.resize(header_len, 0);
         if total == 0 {
             response.out.extend_from_slice(&outboard.size().to_le_bytes());
         }
-        while let Some(item) = items.next_if(|_| response.out.len() < header_len + WRITE) {
+        while let Some(item) = items.next_if(|_| response.out.len() < header_len + WRITE_LEN) {
             response.add(item).await?;
         }
         let out = match encoding {
@@ -201,7 +202,7 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     Ok(Sent { content: response.content, total })
 }
 
-/// Writes all of this, as much in each turn as it allows.
+/// Writes all of `out`, in the amounts that `turn` grants.
 async fn write<W: SendStream, T: Future<Output = usize> + Send>(
     mut out: Bytes,
     send: &mut W,
@@ -212,31 +213,31 @@ async fn write<W: SendStream, T: Future<Output = usize> + Send>(
             let len = turn(out.len()).await.clamp(1, out.len());
             send.send_bytes(out.split_to(len)).await
         };
-        let written = tokio::time::timeout(STANDSTILL, writing).await;
-        written.unwrap_or_else(|late| Err(late.into())).map_err(ServeError::Send)?;
+        let written = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
+        written.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(ServeError::Send)?;
     }
     Ok(())
 }
 
-/// A response that is being made.
+/// A response under construction.
 struct Response<'a> {
     outboard: &'a Outboard,
     neighbours: ReadPairs,
     reader: RangeReader,
-    /// What is to be sent next.
+    /// The bytes of the next write.
     out: BytesMut,
-    /// Verified chaining values of what comes, the next one last.
+    /// A stack of the verified chaining values of the remaining subtrees.
     expected: Vec<Cv>,
-    /// The group that is sent in part.
+    /// The content of the current group, if only a part of it is sent.
     group: BytesMut,
-    /// Where it begins.
+    /// That group's first chunk.
     group_start: Option<u64>,
     content: u64,
 }
 
 impl Response<'_> {
     async fn add(&mut self, item: BaoChunk) -> Result<(), ServeError> {
-        // The tree's traversal asks for no more than was pushed.
+        // The traversal never pops more than was pushed.
         let expected = self.expected.pop().unwrap_or_default();
         match item {
             BaoChunk::Parent { node, is_root, left, right, .. } if node.level() >= GROUP_LEVEL => {
@@ -254,7 +255,7 @@ impl Response<'_> {
                 let (first, second) = data.split_at_checked((mid - start) as usize * CHUNK).unwrap_or((data, &[]));
                 let pair = (tree::subtree(start, first, false), tree::subtree(mid, second, false));
                 if tree::parent(&pair.0, &pair.1, is_root) != expected {
-                    return Err(damaged(start));
+                    return Err(content_mismatch(start));
                 }
                 self.add_parent(&pair, left, right);
             }
@@ -267,8 +268,8 @@ impl Response<'_> {
                     let offset = (start % GROUP_CHUNKS) as usize * CHUNK;
                     self.out.extend_from_slice(&self.group[offset..offset + size]);
                 }
-                if !self.reader.is_held() && tree::subtree(start, &self.out[old..], is_root) != expected {
-                    return Err(damaged(start));
+                if !self.reader.is_in_memory() && tree::subtree(start, &self.out[old..], is_root) != expected {
+                    return Err(content_mismatch(start));
                 }
                 self.content += size as u64;
             }
@@ -276,7 +277,8 @@ impl Response<'_> {
         Ok(())
     }
 
-    fn add_parent(&mut self, (first, second): &(Cv, Cv), left: bool, right: bool) {
+    fn add_parent(&mut self, pair: &(Cv, Cv), left: bool, right: bool) {
+        let (first, second) = pair;
         self.out.extend_from_slice(first);
         self.out.extend_from_slice(second);
         if right {
@@ -287,7 +289,7 @@ impl Response<'_> {
         }
     }
 
-    /// Bytes of the group that begins at a chunk; 0 where none does.
+    /// The length of the group that starts at this chunk; 0 if none does.
     fn group_len(&self, chunk: u64) -> usize {
         if chunk.is_multiple_of(GROUP_CHUNKS) {
             (self.outboard.size().saturating_sub(chunk * CHUNK as u64)).min(GROUP as u64) as usize
@@ -296,7 +298,7 @@ impl Response<'_> {
         }
     }
 
-    /// At most `len` bytes from a chunk on, of the group that it is in.
+    /// Up to `len` bytes from this chunk on, within its group.
     async fn part(&mut self, chunk: u64, len: usize) -> Result<&[u8], ServeError> {
         let offset = (chunk % GROUP_CHUNKS) as usize;
         let start = chunk - offset as u64;
@@ -310,11 +312,11 @@ impl Response<'_> {
     }
 }
 
-fn damaged(chunk: u64) -> ServeError {
+fn content_mismatch(chunk: u64) -> ServeError {
     ServeError::Content { offset: (chunk - chunk % GROUP_CHUNKS) * CHUNK as u64 }
 }
 
-/// The bytes of all groups that truncated ranges touch, as few ranges as possible.
+/// The merged byte ranges of all groups that the truncated ranges touch.
 fn groups(ranges: &ChunkRangesRef, size: u64) -> Vec<Range<u64>> {
     let last = ChunkNum::chunks(size).0.saturating_sub(1);
     let mut groups: Vec<Range<u64>> = Vec::new();

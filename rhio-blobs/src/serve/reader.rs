@@ -1,4 +1,4 @@
-//! Reads what a response needs from the bucket, ahead of what is being sent.
+//! Reads the ranges of a response from the bucket, with bounded read-ahead.
 
 use std::ops::Range;
 use std::vec;
@@ -11,8 +11,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{BlobLocation, ServeError};
 use crate::bucket::BodyError;
 
-/// Pieces that wait at most. A bucket's pieces are what one read of a socket or a file gives: rarely over 256 KiB.
-const AHEAD: usize = 8;
+/// The maximum number of buffered pieces. A piece is one read of a socket or file, rarely over 256 KiB.
+const READ_AHEAD: usize = 8;
 
 /// The ranges' bytes in order, as one stream.
 pub(super) struct RangeReader {
@@ -21,26 +21,28 @@ pub(super) struct RangeReader {
 }
 
 enum Pieces {
-    /// As a task reads them, for as long as there is somebody who wants them.
-    Read { pieces: mpsc::Receiver<Result<Bytes, ServeError>>, _task: AbortOnDropHandle<()> },
-    /// All of them.
-    Held(vec::IntoIter<Bytes>),
+    /// From a task that reads the bucket, and is aborted on drop.
+    Read {
+        pieces: mpsc::Receiver<Result<Bytes, ServeError>>,
+        _task: AbortOnDropHandle<()>,
+    },
+    InMemory(vec::IntoIter<Bytes>),
 }
 
 impl RangeReader {
-    /// Begins to read, one request for each range.
+    /// Starts reading, with one request for each range.
     pub(super) fn new(source: &BlobLocation, ranges: Vec<Range<u64>>) -> Self {
         if let Some(content) = &source.content {
-            // A range beyond its end finds nothing, and the reading fails.
-            let held: Vec<_> = ranges.into_iter().flat_map(|range| content.range(range)).collect();
-            return Self { pieces: Pieces::Held(held.into_iter()), piece: Bytes::new() };
+            // A range past the end yields nothing, so the read fails as truncated.
+            let buffered: Vec<_> = ranges.into_iter().flat_map(|range| content.range(range)).collect();
+            return Self { pieces: Pieces::InMemory(buffered.into_iter()), piece: Bytes::new() };
         }
-        let (sender, pieces) = mpsc::channel(AHEAD);
+        let (sender, pieces) = mpsc::channel(READ_AHEAD);
         let source = source.clone();
         let task = tokio::spawn(async move {
             for range in ranges {
                 if let Err(error) = read(&source, range, &sender).await {
-                    // Nobody to tell means that nobody reads any more.
+                    // This fails only if the reader was dropped.
                     let _ = sender.send(Err(error)).await;
                     return;
                 }
@@ -49,15 +51,14 @@ impl RangeReader {
         Self { pieces: Pieces::Read { pieces, _task: AbortOnDropHandle::new(task) }, piece: Bytes::new() }
     }
 
-    /// Whether the content is in memory.
-    pub(super) fn is_held(&self) -> bool {
-        matches!(self.pieces, Pieces::Held(_))
+    pub(super) fn is_in_memory(&self) -> bool {
+        matches!(self.pieces, Pieces::InMemory(_))
     }
 
     async fn next(&mut self) -> Result<Bytes, ServeError> {
         let piece = match &mut self.pieces {
             Pieces::Read { pieces, .. } => pieces.recv().await,
-            Pieces::Held(pieces) => pieces.next().map(Ok),
+            Pieces::InMemory(pieces) => pieces.next().map(Ok),
         };
         piece.ok_or_else(|| body("the object's content is truncated"))?
     }

@@ -1,44 +1,44 @@
-//! Requests of the iroh-blobs protocol, decoded by hand: what a peer sends must neither overflow nor cost more than its
-//! length, and most kinds of requests are refused.
+//! Decodes and encodes requests of the iroh-blobs protocol. The decoder is hand-written so that a peer's input can
+//! neither overflow nor cost more than its length, and it rejects most request types.
 //!
-//! A request for ranges of one blob is, in postcard's encoding: the variant 0; the hash; two pairs: (0, the ranges) for
-//! the blob itself and (1, nothing) for everything after it. Ranges are the widths of alternating spans, the first of
-//! which is not wanted; an odd number of them means that the last range is open.
+//! In postcard's encoding, a request for ranges of one blob is: variant 0, the hash, and two pairs, (0, the ranges) for
+//! the blob itself and (1, no ranges) for its children. Ranges are the widths of alternating spans, starting with an
+//! unwanted one. An odd number of widths leaves the last range open.
 
 use bao_tree::{ChunkNum, ChunkRanges};
 use rhio_core::id::BlobHash;
 use thiserror::Error;
 
-/// Longest request that is read.
+/// The maximum size of a request, in bytes.
 pub const MAX_REQUEST_LEN: usize = 64 * 1024;
-/// Most ranges of one request. Each costs a request to the bucket.
+/// The maximum number of ranges in a request. Each costs a request to the bucket.
 pub const MAX_RANGES: usize = 256;
 
-/// Chunks of one blob, as a peer asks for them.
+/// A request for ranges of one blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobRequest {
-    /// The blob.
+    /// The blob's hash.
     pub hash: BlobHash,
-    /// BLAKE3 chunks of 1 KiB, at least one. What is behind the end asks for the last chunk, which proves the size.
+    /// At least one BLAKE3 chunk of 1 KiB. A range past the end selects the last chunk, which proves the size.
     pub ranges: ChunkRanges,
 }
 
-/// Why a request is refused.
+/// Why a request is rejected.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum RequestError {
     /// Longer than [`MAX_REQUEST_LEN`].
     #[error("blob request exceeds {MAX_REQUEST_LEN} bytes")]
     TooLong,
-    /// It ends early, has bytes too many, or numbers that make no sense.
+    /// It is truncated, has trailing bytes, or contains invalid numbers.
     #[error("malformed blob request")]
     Malformed,
-    /// A request that others answer: for collections, several blobs, or to store something.
+    /// A valid iroh-blobs request that rhio does not serve: collections, several blobs, observe or push.
     #[error("unsupported blob request type: {0}")]
     Unsupported(&'static str),
     /// More than [`MAX_RANGES`].
     #[error("blob request has more than {MAX_RANGES} ranges")]
     TooManyRanges,
-    /// It asks for nothing.
+    /// It selects no chunk.
     #[error("blob request has no ranges")]
     Empty,
 }
@@ -68,7 +68,7 @@ pub fn decode_request(bytes: &[u8]) -> Result<BlobRequest, RequestError> {
         return Err(RequestError::Unsupported("collections"));
     }
     let ranges = reader.ranges()?;
-    // Without an empty second entry the first one counts for all blobs that the blob may list.
+    // Without an empty second entry, the first would also apply to the blob's children.
     if entries != 2 || reader.number()? != 1 || !reader.ranges()?.is_empty() {
         return Err(RequestError::Unsupported("collections"));
     }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold() {
+    fn length_and_range_limits_are_enforced() {
         assert_eq!(decode_request(&vec![0; MAX_REQUEST_LEN + 1]), Err(RequestError::TooLong));
         let many = |count: u64| (0..count).fold(ChunkRanges::empty(), |all, n| all | ChunkRanges::chunk(2 * n));
         assert!(decode_request(&encode(blob(many(MAX_RANGES as u64)))).is_ok());
@@ -247,7 +247,7 @@ mod tests {
         }
 
         #[test]
-        fn a_request_of_ours_is_the_protocols(start in any::<u64>(), len in 1..u64::MAX) {
+        fn encoded_requests_match_iroh_blobs(start in any::<u64>(), len in 1..u64::MAX) {
             let closed = start.checked_add(len);
             let ranges = match closed {
                 Some(end) => ChunkRanges::from(ChunkNum(start)..ChunkNum(end)),
@@ -257,7 +257,7 @@ mod tests {
         }
 
         #[test]
-        fn a_request_that_is_cut_or_has_more_is_refused(ranges in ranges(), cut in any::<prop::sample::Index>()) {
+        fn truncated_and_extended_requests_are_refused(ranges in ranges(), cut in any::<prop::sample::Index>()) {
             let mut bytes = encode(blob(ranges));
             prop_assert!(decode_request(&bytes[..cut.index(bytes.len())]).is_err());
             bytes.push(0);

@@ -1,4 +1,4 @@
-//! Listing a bucket, page by page, without ever holding more than a page and the folders on the way to it.
+//! Lists a folder bucket page by page. Memory is bounded by one page and the open directories on the current path.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -11,49 +11,49 @@ use std::path::Path;
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
 use rhio_core::text::visible;
 
-use super::Place;
-use super::files::{etag, is_absent, modified};
+use super::BucketDir;
 use super::names::{Name, Prefix, path_of};
-use super::write::unique;
+use super::read::{etag, is_absent, modified};
+use super::write::unique_id;
 use crate::bucket::{BucketError, Listed, Page, Skipped, Unfit};
 
-/// Most objects of a page, and other things that are told.
-const PAGE: usize = 1000;
-/// Most listings that wait for their next page. The oldest is given up first.
+/// The maximum number of objects and skipped entries in a page.
+const PAGE_SIZE: usize = 1000;
+/// The maximum number of suspended listings. The oldest is evicted first.
 const MAX_WALKS: usize = 32;
 
-/// Listings that wait for their next page to be asked for.
+/// Suspended listings, by continuation token.
 #[derive(Debug, Default)]
 pub(super) struct Walks(VecDeque<(String, Walk)>);
 
-/// A listing between two pages.
+/// The state of a directory walk between two pages.
 #[derive(Debug)]
 struct Walk {
     bucket: String,
-    /// The bucket's folder when the listing began.
+    /// The device and inode of the bucket's folder when the listing began.
     inode: (u64, u64),
-    /// The folders on the way down, each as far as it was read.
+    /// The stack of open directories.
     folders: Vec<(ReadDir, Prefix)>,
 }
 
-impl Place {
+impl BucketDir {
     pub(super) fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let mut page = Page::default();
         let mut walk = match from {
             None => self.begin_walk(&mut page)?,
             Some(token) => self.resume_walk(token)?,
         };
-        // What is hidden is among what is skipped.
-        while page.objects.len() + page.skipped.len() < PAGE {
+        // Hidden keys need no limit of their own, because each is also skipped.
+        while page.objects.len() + page.skipped.len() < PAGE_SIZE {
             if !self.step(&mut walk, &mut page)? {
-                // An empty folder that took the bucket's place is not what was listed.
+                // If the folder was replaced meanwhile, the listing does not describe the bucket.
                 if self.inode()? != walk.inode {
-                    return Err(self.over("the bucket directory was replaced during the listing"));
+                    return Err(self.unavailable("the bucket directory was replaced during the listing"));
                 }
                 return Ok(page);
             }
         }
-        page.next = Some(self.keep_walk(walk));
+        page.next = Some(self.suspend_walk(walk));
         Ok(page)
     }
 
@@ -76,7 +76,7 @@ impl Place {
         Ok(Walk { bucket: self.name.clone(), inode, folders: start.into_iter().collect() })
     }
 
-    /// Opens the folder with this key, following no link. Whatever is in the way hides it.
+    /// Opens the folder with this key, following no link. If that fails, the key is reported as hidden.
     fn open_folder(&self, key: &str, page: &mut Page) -> Option<ReadDir> {
         let mut obstructed = |path: &Path, why| {
             page.hidden.push(key.to_owned());
@@ -102,9 +102,11 @@ impl Place {
     fn is_outside(&self, folder: &Prefix, name: &OsStr) -> bool {
         !self.prefix.is_empty()
             && match folder.name(name) {
-                Some(Name::Whole(key)) => !key.starts_with(&self.prefix),
-                Some(Name::Cut(_)) => false,
-                None => ![folder.name_of().as_bytes(), name.as_bytes()].concat().starts_with(self.prefix.as_bytes()),
+                Some(Name::Complete(key)) => !key.starts_with(&self.prefix),
+                Some(Name::Partial(_)) => false,
+                None => {
+                    ![folder.display_path().as_bytes(), name.as_bytes()].concat().starts_with(self.prefix.as_bytes())
+                }
             }
     }
 
@@ -113,37 +115,37 @@ impl Place {
         let found = walks.0.iter().position(|(of, walk)| of == token && walk.bucket == self.name);
         let (_, walk) = found
             .and_then(|index| walks.0.remove(index))
-            .ok_or_else(|| self.over("the listing's continuation token has expired"))?;
+            .ok_or_else(|| self.unavailable("the listing's continuation token has expired"))?;
         Ok(walk)
     }
 
-    fn keep_walk(&self, walk: Walk) -> String {
+    fn suspend_walk(&self, walk: Walk) -> String {
         let mut walks = self.root.walks.lock();
         if walks.0.len() >= MAX_WALKS {
             walks.0.pop_front();
         }
-        let token = unique();
+        let token = unique_id();
         walks.0.push_back((token.clone(), walk));
         token
     }
 
-    fn over(&self, reason: &str) -> BucketError {
+    fn unavailable(&self, reason: &str) -> BucketError {
         BucketError::Unavailable { bucket: self.name.clone(), reason: reason.into() }
     }
 
-    /// Looks at one more name. `false` at the end.
+    /// Processes one directory entry. Returns `false` at the end of the walk.
     fn step(&self, walk: &mut Walk, page: &mut Page) -> Result<bool, BucketError> {
         let Some((folder, prefix)) = walk.folders.last_mut() else { return Ok(false) };
         let Some(entry) = folder.next() else {
             walk.folders.pop();
             return Ok(true);
         };
-        // What can't be looked at is named, and hides nothing else. Whoever misses something that is below it looks for
-        // that before it counts as deleted.
+        // An unreadable entry is reported, and the walk continues. The caller checks a missing key below it before
+        // treating it as deleted.
         let entry = match entry {
             Ok(entry) => entry,
             Err(e) => {
-                let folder = prefix.name_of();
+                let folder = prefix.display_path();
                 walk.folders.pop();
                 match folder.trim_end_matches('/') {
                     "" => return Err(self.error("list the bucket", &e)),
@@ -185,7 +187,7 @@ impl Place {
             return Ok(true);
         }
         match name {
-            Some(Name::Whole(key)) => match (ObjectKey::new(key), entry.metadata()) {
+            Some(Name::Complete(key)) => match (ObjectKey::new(key), entry.metadata()) {
                 (Ok(key), Ok(file)) if self.object(&key) == path => {
                     let (size, etag, modified) = (file.size(), etag(&file), modified(&file));
                     page.objects.push(Listed { key, size, etag, modified });
@@ -195,7 +197,7 @@ impl Place {
                     hide(page, prefix.name(&entry.file_name()));
                     skip(page, below_bucket, unreadable(&e));
                 }
-                // A name of our kind that we would not have given.
+                // An escaped name that is not the canonical encoding of its key.
                 _ => skip(page, below_bucket, Unfit::Name),
             },
             _ => skip(page, below_bucket, Unfit::Name),
@@ -204,19 +206,19 @@ impl Place {
     }
 }
 
-/// What the keys in a folder begin with. Where no key can, each file is told all the same: somebody may miss it.
+/// The key prefix of a subfolder. If its name is invalid, the walk still descends and reports each file as skipped.
 fn below(name: Option<Name>, path: &Path) -> Prefix {
     match name {
-        // Names below one that is too long for a key are longer still.
-        Some(Name::Whole(key)) if key.len() <= MAX_KEY_LEN => Prefix::below(&key),
-        Some(Name::Cut(cut)) => cut,
-        _ => Prefix::lost(&visible(path.as_os_str().as_bytes())),
+        // Below a name that is too long for a key, all are.
+        Some(Name::Complete(key)) if key.len() <= MAX_KEY_LEN => Prefix::below(&key),
+        Some(Name::Partial(partial)) => partial,
+        _ => Prefix::invalid(&visible(path.as_os_str().as_bytes())),
     }
 }
 
-/// Notes that something that was an object, or a folder of them, may be behind a name.
+/// Records that objects may exist at or below a name without being listed.
 fn hide(page: &mut Page, name: Option<Name>) {
-    if let Some(Name::Whole(key)) = name {
+    if let Some(Name::Complete(key)) = name {
         page.hidden.push(key);
     }
 }
@@ -225,7 +227,7 @@ fn unreadable(error: &io::Error) -> Unfit {
     Unfit::Unreadable(error.to_string())
 }
 
-/// What a file is that is neither a file nor a folder.
+/// Describes a file type other than a regular file or a directory.
 fn special(kind: FileType) -> Option<&'static str> {
     let kinds = [
         (kind.is_symlink(), "a symbolic link"),
@@ -237,11 +239,11 @@ fn special(kind: FileType) -> Option<&'static str> {
 }
 
 fn skip(page: &mut Page, path: &Path, why: Unfit) {
-    page.skipped.push(Skipped::new(&told(&visible(path.as_os_str().as_bytes())), why));
+    page.skipped.push(Skipped::new(&elide(&visible(path.as_os_str().as_bytes())), why));
 }
 
-/// As much of a name as is told: of a long one its beginning and its end, because what is beside it begins the same.
-fn told(name: &str) -> String {
+/// Shortens a long name by eliding its middle, because siblings often share their beginning.
+fn elide(name: &str) -> String {
     const HALF: usize = 99;
     let more = name.chars().count().saturating_sub(2 * HALF);
     if more <= 1 {

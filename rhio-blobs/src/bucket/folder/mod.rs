@@ -1,22 +1,23 @@
 //! Folders as buckets, for sites without S3.
 //!
-//! A bucket is a folder below the root, and must exist. Objects are its files; see [`names`] for how keys become
-//! paths. Symbolic links, pipes and the like are named by a listing, and neither read nor written through: what
-//! seems to be gone behind one is not known to be. A file's time
-//! travels with it. What rhio itself needs is in a [`state`] directory, normally
-//! `<root>/.rhio`, on the same file system, because a file is written there and then moved into place whole:
+//! A bucket is an existing folder below the root, and its objects are files; see [`names`] for how keys map to paths. A
+//! file's modification time is replicated with it. Symbolic links and special files are reported by listings, but never
+//! read or written through, and an object behind a link does not count as deleted.
+//!
+//! rhio's own files are in a [`state`] directory, normally `<root>/.rhio`. It must be on the bucket's file system,
+//! because files are written there and then renamed into place:
 //!
 //! - `tmp/`: files that are being written;
-//! - `uploads/<bucket>/<id>/`: uploads in parts;
-//! - `notes/<bucket>/`: what travels with an object besides its content, bound to its version;
-//! - `born/<bucket>`: when a bucket was created that something was brought into.
+//! - `uploads/<bucket>/<id>/`: multipart uploads;
+//! - `notes/<bucket>/`: sidecar files with the metadata of each object version;
+//! - `born/<bucket>`: the creation time of a destination bucket, to detect that it was re-created.
 
-mod files;
 mod list;
 #[doc(hidden)]
 pub mod mounts;
 mod names;
-mod notes;
+mod read;
+mod sidecar;
 mod state;
 mod uploads;
 mod volumes;
@@ -40,31 +41,31 @@ use super::{
     Bucket, BucketError, Changes, Condition, Content, Denied, Etag, Labels, Limits, ListedUpload, Object, Page, Part,
     Upload, Written,
 };
-pub use files::mtime;
 use list::Walks;
+pub use read::mtime;
 #[doc(hidden)]
 pub use volumes::Volumes;
 
-/// Every part costs a sync of the disk.
+/// Every part costs an fsync.
 const MIN_PART: u64 = 64 << 10;
 const MAX_PARTS: u32 = 10_000;
-/// Longest file.
+/// The maximum file size.
 const MAX_PUT: u64 = i64::MAX.unsigned_abs();
 
-/// No folder can have this name.
+/// The name is not valid for a bucket's folder.
 #[derive(Debug, Error)]
 #[error("invalid bucket name '{0}'")]
 pub struct BadName(String);
 
-/// A folder whose folders are buckets. Clones are the same one; it should be opened once.
+/// A folder whose subfolders are buckets. Open it once and clone it, because clones share its locks.
 #[derive(Clone, Debug)]
 pub struct FolderRoot(Arc<Root>);
 
 #[derive(Debug)]
 struct Root {
     path: PathBuf,
-    /// Held from looking what is there until the file is in place.
-    places: Mutex<()>,
+    /// Held from checking a write's precondition until its file is in place.
+    install_lock: Mutex<()>,
     walks: Mutex<Walks>,
 }
 
@@ -72,43 +73,43 @@ struct Root {
 impl std::panic::RefUnwindSafe for Root {}
 
 impl FolderRoot {
-    /// Takes a folder, and removes what earlier writers left half done. It may be on a disk that is not there yet, or that
-    /// can't be written: its buckets say so when it matters. Blocks.
+    /// Opens a folder and removes abandoned temporary files. The folder may be missing or read-only, which later
+    /// operations report. Blocks.
     pub fn open(path: impl AsRef<Path>) -> Self {
         let path = path.as_ref();
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned());
         state::sweep_all(&path);
-        Self(Arc::new(Root { path, places: Mutex::default(), walks: Mutex::default() }))
+        Self(Arc::new(Root { path, install_lock: Mutex::default(), walks: Mutex::default() }))
     }
 
-    /// One of its folders as a bucket, which need not exist.
+    /// Returns a handle for a bucket, which need not exist.
     ///
     /// # Errors
-    /// When no bucket can have this name.
+    /// If the name is empty, starts with a dot, or is not a valid file name.
     pub fn bucket(&self, name: &str) -> Result<FolderBucket, BadName> {
         if name.is_empty() || name.starts_with('.') || name.len() > 255 || name.contains(['/', '\0']) {
             return Err(BadName(name.to_owned()));
         }
-        Ok(FolderBucket { place: Place { root: Arc::clone(&self.0), name: name.to_owned(), prefix: String::new() } })
+        Ok(FolderBucket { dir: BucketDir { root: Arc::clone(&self.0), name: name.to_owned(), prefix: String::new() } })
     }
 }
 
-/// A folder as a bucket. Made by [`FolderRoot::bucket`].
+/// A folder as a bucket, created by [`FolderRoot::bucket`].
 #[derive(Clone, Debug)]
 pub struct FolderBucket {
-    place: Place,
+    dir: BucketDir,
 }
 
-/// Where everything of one bucket is. All that it does blocks.
+/// The paths of one bucket, and the blocking file system operations on them.
 #[derive(Clone, Debug)]
-struct Place {
+struct BucketDir {
     root: Arc<Root>,
     name: String,
     /// Listings and watches cover only keys that start with this.
     prefix: String,
 }
 
-impl Place {
+impl BucketDir {
     fn folder(&self) -> PathBuf {
         self.root.path.join(&self.name)
     }
@@ -117,7 +118,7 @@ impl Place {
         self.folder().join(names::path_of(key.as_str()))
     }
 
-    /// Fails when the bucket is not there.
+    /// Fails if the bucket does not exist.
     fn check(&self) -> Result<(), BucketError> {
         match fs::metadata(self.folder()) {
             Ok(found) if found.is_dir() => Ok(()),
@@ -127,45 +128,49 @@ impl Place {
         }
     }
 
-    /// When the bucket was created, in nanoseconds since the Unix epoch. `None` where the file system does not say.
-    fn born(&self) -> Option<String> {
+    /// When the bucket was created, in nanoseconds since the Unix epoch. `None` if the file system does not record
+    /// that.
+    fn created_at(&self) -> Option<String> {
         let created = fs::metadata(self.folder()).ok()?.created().ok()?;
         Some(created.duration_since(UNIX_EPOCH).ok()?.as_nanos().to_string())
     }
 
     /// Each prefix has a record of its own, so that each subscription notices a new bucket.
-    fn born_name(&self) -> String {
+    fn generation_file(&self) -> String {
         if self.prefix.is_empty() {
             return self.name.clone();
         }
         format!(".{}", blake3::hash(format!("{}/{}", self.name, self.prefix).as_bytes()).to_hex())
     }
 
-    /// Whether it was created since that was noted.
-    fn is_anew(&self) -> bool {
-        let mut records =
-            self.states().filter_map(|state| fs::read_to_string(state.join("born").join(self.born_name())).ok());
+    /// Whether the creation time differs from the recorded one.
+    fn is_recreated(&self) -> bool {
+        let mut records = self
+            .state_dirs()
+            .filter_map(|state| fs::read_to_string(state.join("born").join(self.generation_file())).ok());
         // A record is empty while it is being written, and after a crash at that point.
-        let noted = records.find(|record| !record.is_empty());
-        noted.zip(self.born()).is_some_and(|(noted, born)| noted != born)
+        let recorded = records.find(|record| !record.is_empty());
+        recorded.zip(self.created_at()).is_some_and(|(recorded, created_at)| recorded != created_at)
     }
 
-    /// Notes when it was created.
-    fn take(&self) -> Result<(), BucketError> {
-        let Some(born) = self.born() else { return Ok(()) };
-        let noted = self.make_own("born").and_then(|folder| fs::write(folder.join(self.born_name()), &born));
+    fn record_generation(&self) -> Result<(), BucketError> {
+        let Some(created_at) = self.created_at() else { return Ok(()) };
+        let recorded = self
+            .create_state_dir("born")
+            .and_then(|folder| fs::write(folder.join(self.generation_file()), &created_at));
         let shared = self.shared_state().join("born");
-        if self.own("born") != shared {
+        if self.state_path("born") != shared {
             // A record inside the bucket is lost with it. The root may be read-only.
-            let _ = fs::create_dir_all(&shared).and_then(|()| fs::write(shared.join(self.born_name()), &born));
+            let _ =
+                fs::create_dir_all(&shared).and_then(|()| fs::write(shared.join(self.generation_file()), &created_at));
         }
-        noted.map_err(|error| self.error("record the bucket's creation time", &error))
+        recorded.map_err(|error| self.error("record the bucket's creation time", &error))
     }
 
-    /// What an error of the file system means.
-    fn error(&self, doing: &str, error: &io::Error) -> BucketError {
+    /// Classifies a file system error. `action` completes "failed to".
+    fn error(&self, action: &str, error: &io::Error) -> BucketError {
         let bucket = self.name.clone();
-        let reason = format!("failed to {doing}: {error}");
+        let reason = format!("failed to {action}: {error}");
         match error.kind() {
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
                 BucketError::Forbidden { bucket, why: Denied::Permission, reason }
@@ -183,8 +188,8 @@ impl Place {
     }
 }
 
-/// What is on the disk: the file system has taken it, and keeps it.
-fn kept<T>(what: T) -> Written<T> {
+/// A write to a local file system needs no checksum.
+fn verified<T>(what: T) -> Written<T> {
     Written { what, checked: true }
 }
 
@@ -192,7 +197,7 @@ impl FolderBucket {
     /// The same bucket, whose listings and watches cover only keys that start with `prefix`. Keys stay whole.
     #[must_use]
     pub fn with_prefix(mut self, prefix: &str) -> Self {
-        prefix.clone_into(&mut self.place.prefix);
+        prefix.clone_into(&mut self.dir.prefix);
         self
     }
 
@@ -201,7 +206,7 @@ impl FolderBucket {
     /// # Errors
     /// When the bucket is missing, read-only, or this process lacks permission.
     pub async fn check_writable(&self) -> Result<(), BucketError> {
-        self.block(|place| place.check().and_then(|()| place.check_writable())).await
+        self.run_blocking(|dir| dir.check().and_then(|()| dir.check_writable())).await
     }
 
     /// Identifies the bucket's folder and the drives that are mounted below it; with `key`, only those on the way to it.
@@ -211,23 +216,23 @@ impl FolderBucket {
     #[doc(hidden)]
     pub async fn volumes(&self, key: Option<&ObjectKey>) -> Result<Volumes, BucketError> {
         let key = key.cloned();
-        self.block(move |place| {
-            let volumes = place.volumes(key.as_ref().map(ObjectKey::as_str));
-            volumes.map_err(|error| place.error("identify the bucket directory", &error))
+        self.run_blocking(move |dir| {
+            let volumes = dir.volumes(key.as_ref().map(ObjectKey::as_str));
+            volumes.map_err(|error| dir.error("identify the bucket directory", &error))
         })
         .await
     }
 
-    /// Does something that blocks where that is allowed.
-    async fn block<T: Send + 'static>(
+    /// Runs file system operations on the blocking thread pool.
+    async fn run_blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Place) -> Result<T, BucketError> + Send + 'static,
+        work: impl FnOnce(&BucketDir) -> Result<T, BucketError> + Send + 'static,
     ) -> Result<T, BucketError> {
-        let place = self.place.clone();
-        let done = tokio::task::spawn_blocking(move || work(&place)).await;
+        let dir = self.dir.clone();
+        let done = tokio::task::spawn_blocking(move || work(&dir)).await;
         done.unwrap_or_else(|e| {
             Err(BucketError::Unavailable {
-                bucket: self.place.name.clone(),
+                bucket: self.dir.name.clone(),
                 reason: format!("file system task was interrupted: {e}"),
             })
         })
@@ -237,7 +242,7 @@ impl FolderBucket {
 #[async_trait]
 impl Bucket for FolderBucket {
     fn name(&self) -> &str {
-        &self.place.name
+        &self.dir.name
     }
 
     fn limits(&self) -> Limits {
@@ -246,57 +251,55 @@ impl Bucket for FolderBucket {
 
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let from = from.map(str::to_owned);
-        self.block(move |place| place.list(from.as_deref())).await
+        self.run_blocking(move |dir| dir.list(from.as_deref())).await
     }
 
     async fn check(&self) -> Result<(), BucketError> {
-        self.block(|place| {
-            place.check()?;
-            std::fs::read_dir(place.folder())
-                .map(|_| ())
-                .map_err(|error| place.error("read the bucket directory", &error))
+        self.run_blocking(|dir| {
+            dir.check()?;
+            std::fs::read_dir(dir.folder()).map(|_| ()).map_err(|error| dir.error("read the bucket directory", &error))
         })
         .await
     }
 
     async fn obstructs(&self, key: &ObjectKey) -> Option<String> {
         let key = key.clone();
-        self.block(move |place| place.link_to(&key)).await.ok().flatten()
+        self.run_blocking(move |dir| dir.blocking_symlink(&key)).await.ok().flatten()
     }
 
     async fn forget(&self, key: &ObjectKey) {
         let key = key.clone();
-        // What stays counts only for a file with the same content.
-        let _ = self.block(move |place| place.forget(&key)).await;
+        // An error is harmless: a leftover sidecar applies only to a file with the same content.
+        let _ = self.run_blocking(move |dir| dir.forget(&key)).await;
     }
 
     async fn generation(&self) -> Option<String> {
-        self.block(|place| Ok(place.born())).await.ok().flatten()
+        self.run_blocking(|dir| Ok(dir.created_at())).await.ok().flatten()
     }
 
     async fn is_anew(&self) -> bool {
-        self.block(|place| Ok(place.is_anew())).await.unwrap_or(false)
+        self.run_blocking(|dir| Ok(dir.is_recreated())).await.unwrap_or(false)
     }
 
     async fn is_taken(&self) {
-        if let Err(error) = self.block(Place::take).await {
-            tracing::debug!(bucket = self.place.name, %error, "failed to record the bucket's creation time; it will be checked again");
+        if let Err(error) = self.run_blocking(BucketDir::record_generation).await {
+            tracing::debug!(bucket = self.dir.name, %error, "failed to record the bucket's creation time; it will be checked again");
         }
     }
 
     #[cfg(target_os = "linux")]
     async fn watch(&self) -> Result<Option<Changes>, String> {
-        watch::begin(self.place.clone()).await.map(Some).map_err(|error| error.to_string())
+        watch::start(self.dir.clone()).await.map(Some).map_err(|error| error.to_string())
     }
 
     async fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         let key = key.clone();
-        self.block(move |place| place.head(&key)).await
+        self.run_blocking(move |dir| dir.head(&key)).await
     }
 
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
         let (key, version) = (key.clone(), version.clone());
-        self.block(move |place| place.open(&key, &version, range)).await
+        self.run_blocking(move |dir| dir.open(&key, &version, range)).await
     }
 
     async fn put(
@@ -306,9 +309,9 @@ impl Bucket for FolderBucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        let file = self.place.new_file(content).await?;
+        let file = self.dir.write_temporary(content).await?;
         let (key, labels, condition) = (key.clone(), labels.clone(), condition.clone());
-        self.block(move |place| place.install(&file, &key, &labels, &condition).map(kept)).await
+        self.run_blocking(move |dir| dir.install(&file, &key, &labels, &condition).map(verified)).await
     }
 
     async fn copy(
@@ -321,40 +324,40 @@ impl Bucket for FolderBucket {
         let (from, version) = (source.0.clone(), source.1.clone());
         let (key, labels, condition) = (key.clone(), labels.clone(), condition.clone());
         // Two steps, so that a copy that is dropped meanwhile is not installed.
-        let file = self.block(move |place| place.copied(&from, &version)).await?;
-        self.block(move |place| place.install(&file, &key, &labels, &condition).map(kept)).await
+        let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &version)).await?;
+        self.run_blocking(move |dir| dir.install(&file, &key, &labels, &condition).map(verified)).await
     }
 
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         let (from, source) = (key.clone(), version.clone());
-        let file = self.block(move |place| place.copied(&from, &source)).await?;
+        let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &source)).await?;
         let (key, labels, condition) = (key.clone(), labels.clone(), Condition::Is(version.clone()));
-        self.block(move |place| place.install_adopted(&file, &key, &labels, &condition).map(kept)).await
+        self.run_blocking(move |dir| dir.install_adopted(&file, &key, &labels, &condition).map(verified)).await
     }
 
     async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         let key = key.clone();
-        self.block(move |place| place.is_adopted(&key)).await
+        self.run_blocking(move |dir| dir.is_adopted(&key)).await
     }
 
     async fn delete(&self, key: &ObjectKey) -> Result<(), BucketError> {
         let key = key.clone();
-        self.block(move |place| place.delete(&key, None)).await
+        self.run_blocking(move |dir| dir.delete(&key, None)).await
     }
 
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
         let (key, version) = (key.clone(), version.clone());
-        self.block(move |place| place.delete(&key, Some(&version))).await
+        self.run_blocking(move |dir| dir.delete(&key, Some(&version))).await
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
         let (key, labels) = (key.clone(), labels.clone());
-        self.block(move |place| place.begin(&key, &labels)).await
+        self.run_blocking(move |dir| dir.begin(&key, &labels)).await
     }
 
     async fn reserve(&self, upload: &Upload, size: u64) -> Result<(), BucketError> {
         let upload = upload.clone();
-        self.block(move |place| place.reserve(&upload, size)).await
+        self.run_blocking(move |dir| dir.reserve(&upload, size)).await
     }
 
     async fn put_part(
@@ -364,12 +367,12 @@ impl Bucket for FolderBucket {
         offset: u64,
         content: Content,
     ) -> Result<Written<Part>, BucketError> {
-        self.place.put_part(upload, number, offset, content).await.map(kept)
+        self.dir.put_part(upload, number, offset, content).await.map(verified)
     }
 
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError> {
         let upload = upload.clone();
-        self.block(move |place| place.parts(&upload)).await
+        self.run_blocking(move |dir| dir.parts(&upload)).await
     }
 
     async fn complete(
@@ -381,18 +384,18 @@ impl Bucket for FolderBucket {
         let (upload, parts, condition) = (upload.clone(), parts.to_vec(), condition.clone());
         // Two steps, so that a completion that is dropped during the fsync is not installed.
         let (folder, labels, key) = self
-            .block(move |place| place.assemble(&upload, &parts).map(|(folder, labels)| (folder, labels, upload.key)))
+            .run_blocking(move |dir| dir.assemble(&upload, &parts).map(|(folder, labels)| (folder, labels, upload.key)))
             .await?;
-        self.block(move |place| place.complete(&folder, &key, &labels, &condition).map(kept)).await
+        self.run_blocking(move |dir| dir.complete(&folder, &key, &labels, &condition).map(verified)).await
     }
 
     async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {
         let upload = upload.clone();
-        self.block(move |place| place.abort(&upload)).await
+        self.run_blocking(move |dir| dir.abort(&upload)).await
     }
 
     async fn uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
         let key = key.clone();
-        self.block(move |place| place.uploads(&key)).await
+        self.run_blocking(move |dir| dir.uploads(&key)).await
     }
 }

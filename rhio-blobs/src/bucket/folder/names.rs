@@ -1,99 +1,98 @@
-//! Keys as paths.
+//! Maps keys to paths and back.
 //!
-//! A key's parts between slashes are folders and a file, named as they are: `2024/May.csv` is that file. A part that no
-//! file can be named after (empty, `.`, `..`, with a zero byte, longer than 255 bytes), or that begins with our own
-//! prefix `.rhio~`, is written as that prefix and the part percent-encoded: `a//b` is `a/.rhio~/b`. If that is too long
-//! for one name, the encoded part is cut, and all but the last piece are folders with `.rhio~+` before the piece.
+//! A key's segments are folder and file names: `2024/May.csv` is that file. A segment is escaped if it is not a valid
+//! file name (empty, `.`, `..`, containing NUL, longer than 255 bytes) or starts with the escape prefix `.rhio~`. It is
+//! then percent-encoded behind that prefix: `a//b` is `a/.rhio~/b`. If the result is too long for one name, it is
+//! split, and each piece but the last is a folder with the prefix `.rhio~+`.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-/// Begins every name that is not a part of a key as it is.
-const PREFIX: &str = ".rhio~";
-/// Begins a folder's name whose piece goes on in the next name.
-const MORE: &str = ".rhio~+";
-/// Longest name that file systems take.
-const MAX_NAME: usize = 255;
-/// Bytes of a cut part in one name.
-const PIECE: usize = MAX_NAME - MORE.len();
-const KEPT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+/// The prefix of an escaped segment.
+const ESCAPE_PREFIX: &str = ".rhio~";
+/// The prefix of a folder whose segment continues in the next name.
+const CONTINUATION_PREFIX: &str = ".rhio~+";
+/// The maximum length of a file name, in bytes.
+const MAX_NAME_LEN: usize = 255;
+/// The bytes of a split segment that fit in one name.
+const PIECE_LEN: usize = MAX_NAME_LEN - CONTINUATION_PREFIX.len();
+const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// The path of a key, relative to its bucket.
 pub(super) fn path_of(key: &str) -> PathBuf {
     let mut path = PathBuf::new();
     for part in key.split('/') {
         let plain = !matches!(part, "" | "." | "..")
-            && part.len() <= MAX_NAME
+            && part.len() <= MAX_NAME_LEN
             && !part.contains('\0')
-            && !part.starts_with(PREFIX);
+            && !part.starts_with(ESCAPE_PREFIX);
         if plain {
             path.push(part);
             continue;
         }
-        let encoded = utf8_percent_encode(part, KEPT).to_string();
+        let encoded = utf8_percent_encode(part, ENCODE_SET).to_string();
         let mut rest = encoded.as_str();
-        while PREFIX.len() + rest.len() > MAX_NAME {
-            // All of it is ASCII.
-            let (piece, after) = rest.split_at(PIECE);
-            path.push(format!("{MORE}{piece}"));
+        while ESCAPE_PREFIX.len() + rest.len() > MAX_NAME_LEN {
+            // The encoding is ASCII, so any offset is a character boundary.
+            let (piece, after) = rest.split_at(PIECE_LEN);
+            path.push(format!("{CONTINUATION_PREFIX}{piece}"));
             rest = after;
         }
-        path.push(format!("{PREFIX}{rest}"));
+        path.push(format!("{ESCAPE_PREFIX}{rest}"));
     }
     path
 }
 
-/// A key as it comes about, name by name, on the way down to a file.
+/// The part of a key that has been decoded while descending to a folder.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Prefix {
-    /// Parts that are whole, each with a slash.
-    whole: String,
-    /// Pieces of a part that goes on.
-    cut: String,
-    /// Nothing in here has a key.
-    is_lost: bool,
+    /// The complete segments, each followed by a slash.
+    complete: String,
+    /// The pieces of a split segment so far, still encoded.
+    partial: String,
+    /// A parent's name is invalid, so no file below has a key.
+    is_invalid: bool,
 }
 
-/// What a name is below a [`Prefix`].
+/// A decoded name below a [`Prefix`].
 #[derive(Debug)]
 pub(super) enum Name {
-    /// A whole part: the key if it is a file, and what is below if it is a folder.
-    Whole(String),
-    /// A piece of one: only a folder.
-    Cut(Prefix),
+    /// The name ends a segment. The value is the full key of the file or folder.
+    Complete(String),
+    /// The name is a piece of a split segment, which is valid only for a folder.
+    Partial(Prefix),
 }
 
 impl Prefix {
-    /// The prefix of all keys in a folder whose own key would be this.
+    /// The prefix of all keys in the folder with this key.
     pub(super) fn below(key: &str) -> Self {
-        Self { whole: format!("{key}/"), ..Self::default() }
+        Self { complete: format!("{key}/"), ..Self::default() }
     }
 
-    /// That of a folder whose own name no key has, as people may read it.
-    pub(super) fn lost(name: &str) -> Self {
-        Self { is_lost: true, ..Self::below(name) }
+    /// The prefix of a folder whose name encodes no key. `name` is for display only.
+    pub(super) fn invalid(name: &str) -> Self {
+        Self { is_invalid: true, ..Self::below(name) }
     }
 
-    /// The folder whose names these are, for people.
-    pub(super) fn name_of(&self) -> String {
-        format!("{}{}", self.whole, self.cut)
+    pub(super) fn display_path(&self) -> String {
+        format!("{}{}", self.complete, self.partial)
     }
 
-    /// Reads a name. `None` for one that no key has.
+    /// Decodes a name in this folder. `None` if it encodes no key.
     pub(super) fn name(&self, name: &OsStr) -> Option<Name> {
-        let name = name.to_str().filter(|_| !self.is_lost)?;
-        if let Some(piece) = name.strip_prefix(MORE) {
-            let cut = format!("{}{piece}", self.cut);
-            return Some(Name::Cut(Self { whole: self.whole.clone(), cut, is_lost: false }));
+        let name = name.to_str().filter(|_| !self.is_invalid)?;
+        if let Some(piece) = name.strip_prefix(CONTINUATION_PREFIX) {
+            let partial = format!("{}{piece}", self.partial);
+            return Some(Name::Partial(Self { complete: self.complete.clone(), partial, is_invalid: false }));
         }
-        let part = match name.strip_prefix(PREFIX) {
-            Some(rest) => percent_decode_str(&format!("{}{rest}", self.cut)).decode_utf8().ok()?.into_owned(),
-            None if self.cut.is_empty() => name.to_owned(),
+        let part = match name.strip_prefix(ESCAPE_PREFIX) {
+            Some(rest) => percent_decode_str(&format!("{}{rest}", self.partial)).decode_utf8().ok()?.into_owned(),
+            None if self.partial.is_empty() => name.to_owned(),
             None => return None,
         };
-        Some(Name::Whole(format!("{}{part}", self.whole)))
+        Some(Name::Complete(format!("{}{part}", self.complete)))
     }
 }
 
@@ -111,22 +110,22 @@ mod tests {
                 prefix = Prefix::below(&key);
             }
             match prefix.name(name)? {
-                Name::Whole(whole) => key = Some(whole),
-                Name::Cut(cut) => prefix = cut,
+                Name::Complete(complete) => key = Some(complete),
+                Name::Partial(partial) => prefix = partial,
             }
         }
         key
     }
 
     #[test]
-    fn ordinary_keys_are_paths_that_people_understand() {
+    fn ordinary_keys_map_to_the_same_path() {
         for key in ["a", "2024/May 1.csv", ".hidden", "a%20b", "...", "é/ü", ".rhio", "a~b+c"] {
             assert_eq!(path_of(key), PathBuf::from(key));
         }
     }
 
     #[test]
-    fn awkward_keys_have_names_too() {
+    fn invalid_file_names_are_escaped() {
         for (key, path) in [
             ("a//b", "a/.rhio~/b"),
             ("/", ".rhio~/.rhio~"),
@@ -142,10 +141,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_key_comes_back(key in "(a|/|\\.|~|\\+|%|.rhio~|é|b{240}|\0|c){1,40}") {
+        fn every_key_round_trips(key in "(a|/|\\.|~|\\+|%|.rhio~|é|b{240}|\0|c){1,40}") {
             let path = path_of(&key);
             for name in &path {
-                prop_assert!(name.len() <= MAX_NAME && name != "." && name != "..");
+                prop_assert!(name.len() <= MAX_NAME_LEN && name != "." && name != "..");
             }
             prop_assert!(path.is_relative());
             prop_assert_eq!(key_of(&path), Some(key));

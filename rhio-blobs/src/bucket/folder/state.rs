@@ -1,7 +1,8 @@
-//! Where a bucket's temporary files, uploads and notes are.
+//! Locates and creates the state directory, which holds a bucket's temporary files, uploads and sidecars.
 //!
-//! A file is renamed into its bucket, so it must be written on the bucket's mount. That is normally in `<root>/.rhio`. A bucket
-//! on a volume of its own, or below a read-only root, gets `<bucket>/.rhio~state` instead, and keeps using it once it exists.
+//! A file is renamed into its bucket, so it must be written on the bucket's mount. That is normally in `<root>/.rhio`.
+//! A bucket on a volume of its own, or below a read-only root, gets `<bucket>/.rhio~state` instead, and keeps using it
+//! once it exists.
 
 use std::fs;
 use std::io;
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 
 use super::write::{sweep, sync_folder};
-use super::{Place, names};
+use super::{BucketDir, names};
 use crate::bucket::BucketError;
 
 /// The state directory in the root, shared by its buckets.
@@ -29,7 +30,7 @@ pub(super) fn sweep_all(root: &Path) {
     }
 }
 
-impl Place {
+impl BucketDir {
     pub(super) fn shared_state(&self) -> PathBuf {
         self.root.path.join(SHARED)
     }
@@ -44,17 +45,17 @@ impl Place {
     }
 
     /// The state directories to read, the one in use first. The shared one has what was written before the other existed.
-    pub(super) fn states(&self) -> impl Iterator<Item = PathBuf> {
+    pub(super) fn state_dirs(&self) -> impl Iterator<Item = PathBuf> {
         Some(self.private_state()).filter(|state| is_directory(state)).into_iter().chain([self.shared_state()])
     }
 
     /// A subdirectory of the state directory in use. It need not exist.
-    pub(super) fn own(&self, what: impl AsRef<Path>) -> PathBuf {
-        self.states().next().unwrap_or_else(|| self.shared_state()).join(what)
+    pub(super) fn state_path(&self, what: impl AsRef<Path>) -> PathBuf {
+        self.state_dirs().next().unwrap_or_else(|| self.shared_state()).join(what)
     }
 
-    /// Creates that subdirectory, as on a new disk. The root and the bucket are never created: then their disk is away.
-    pub(super) fn make_own(&self, what: &str) -> io::Result<PathBuf> {
+    /// Creates that subdirectory. Never creates the root or the bucket, whose absence means that a disk is not mounted.
+    pub(super) fn create_state_dir(&self, what: &str) -> io::Result<PathBuf> {
         let private = self.private_state();
         let state = if is_directory(&private) || !self.can_share_state() { private } else { self.shared_state() };
         let folder = state.join(what);
@@ -71,7 +72,7 @@ impl Place {
     }
 
     pub(super) fn make_tmp(&self) -> io::Result<PathBuf> {
-        self.make_own(TMP)
+        self.create_state_dir(TMP)
     }
 
     /// Whether the shared directory is, or would be, writable and on the bucket's mount.

@@ -1,4 +1,4 @@
-//! Uploads in parts: one file that parts are written into, and a marker for each that is on the disk.
+//! Multipart uploads to a folder. Parts are written into one data file, and a marker file records each durable part.
 
 use std::fs;
 use std::io::{self, SeekFrom, Write as _};
@@ -12,26 +12,26 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncSeekExt as _;
 
-use super::files::{is_absent, millis};
-use super::notes::Note;
-use super::write::{sync_folder, unique, write_content};
-use super::{MAX_PARTS, MAX_PUT, Place};
+use super::read::{is_absent, millis};
+use super::sidecar::Sidecar;
+use super::write::{sync_folder, unique_id, write_content};
+use super::{BucketDir, MAX_PARTS, MAX_PUT};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
 
-/// Holds the content.
+/// The name of the data file.
 const DATA: &str = "data";
-/// Says what the upload is.
-const ABOUT: &str = "upload.json";
+/// The name of the file with the [`UploadInfo`].
+const INFO: &str = "upload.json";
 
-/// What an upload is.
 #[derive(Serialize, Deserialize)]
-struct About {
+struct UploadInfo {
     key: String,
     begun: u64,
-    note: Note,
+    #[serde(rename = "note")]
+    sidecar: Sidecar,
 }
 
-/// A part that is on the disk.
+/// Records a part that has been synced to disk.
 #[derive(Serialize, Deserialize)]
 struct Marker {
     offset: u64,
@@ -39,33 +39,38 @@ struct Marker {
     etag: String,
 }
 
-impl Place {
+impl BucketDir {
     fn all_uploads(&self) -> PathBuf {
-        self.own("uploads").join(&self.name)
+        self.state_path("uploads").join(&self.name)
     }
 
     /// An upload's folder, which need not exist.
     fn upload(&self, upload: &Upload) -> Result<PathBuf, BucketError> {
-        let good = !upload.id.is_empty() && upload.id.bytes().all(|b| b.is_ascii_hexdigit()) && upload.id.len() <= 64;
-        if good { Ok(self.all_uploads().join(&upload.id)) } else { Err(BucketError::NoUpload) }
+        let is_valid =
+            !upload.id.is_empty() && upload.id.bytes().all(|b| b.is_ascii_hexdigit()) && upload.id.len() <= 64;
+        if is_valid { Ok(self.all_uploads().join(&upload.id)) } else { Err(BucketError::NoUpload) }
     }
 
     pub(super) fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
         self.check()?;
-        let id = unique();
-        let about = About { key: key.as_str().to_owned(), begun: millis(SystemTime::now()), note: Note::from(labels) };
+        let id = unique_id();
+        let info = UploadInfo {
+            key: key.as_str().to_owned(),
+            begun: millis(SystemTime::now()),
+            sidecar: Sidecar::from(labels),
+        };
         let write = || {
-            let folder = self.make_own("uploads")?.join(&self.name).join(&id);
+            let folder = self.create_state_dir("uploads")?.join(&self.name).join(&id);
             fs::create_dir_all(&folder)?;
             fs::File::create_new(folder.join(DATA))?.sync_all()?;
-            write_json(&folder, ABOUT, &about)?;
+            write_json(&folder, INFO, &info)?;
             folder.ancestors().skip(1).take(2).try_for_each(sync_folder)
         };
         write().map_err(|e| self.error("create a multipart upload", &e))?;
         Ok(Upload { key: key.clone(), id })
     }
 
-    /// Takes room for all of an upload. Where the file system can't do that, the parts show whether there is enough.
+    /// Preallocates the data file. Without `fallocate`, a full disk shows when a part is written.
     pub(super) fn reserve(&self, upload: &Upload, size: u64) -> Result<(), BucketError> {
         let data = self.upload(upload)?.join(DATA);
         let Ok(file) = fs::OpenOptions::new().write(true).open(data) else { return Ok(()) };
@@ -95,7 +100,7 @@ impl Place {
             true => BucketError::NoUpload,
             false => self.error("write an upload part", e),
         };
-        // What was there counts no more from the first byte on.
+        // Invalidate an earlier upload of this part before overwriting its bytes.
         match tokio::fs::remove_file(folder.join(number.to_string())).await {
             Err(e) if !is_absent(&e) => return Err(failed(&e)),
             _ => {}
@@ -120,18 +125,18 @@ impl Place {
         Ok(parts.map(|(number, marker)| Part { number, size: marker.size, etag: Etag(marker.etag) }).collect())
     }
 
-    /// All parts by number.
+    /// The markers, sorted by part number.
     fn markers(&self, upload: &Upload) -> Result<Vec<(u32, Marker)>, BucketError> {
         let folder = self.upload(upload)?;
         let read = || {
-            // Without its content an upload is over: it became an object, and then we were stopped.
+            // Without a data file, the upload was completed and the process stopped before the cleanup.
             fs::symlink_metadata(folder.join(DATA))?;
             let mut markers = Vec::new();
             for entry in fs::read_dir(&folder)? {
                 let entry = entry?;
                 let number = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok());
                 if let Some(number) = number.filter(|number| (1..=MAX_PARTS).contains(number)) {
-                    // One that vanishes is being written again.
+                    // A marker that has vanished belongs to a part that is being rewritten.
                     markers.extend(read_json::<Marker>(&entry.path())?.map(|marker| (number, marker)));
                 }
             }
@@ -160,25 +165,25 @@ impl Place {
             end += part.size;
         }
         let failed = |e: &io::Error| self.error("complete a multipart upload", e);
-        let about: About = match read_json(&folder.join(ABOUT)) {
-            Ok(Some(about)) => about,
+        let info: UploadInfo = match read_json(&folder.join(INFO)) {
+            Ok(Some(info)) => info,
             Ok(None) => return Err(BucketError::NoUpload),
             Err(e) => return Err(failed(&e)),
         };
-        if about.key != upload.key.as_str() {
+        if info.key != upload.key.as_str() {
             return Err(BucketError::NoUpload);
         }
         let data = folder.join(DATA);
-        // A part that was written again may have been longer before.
-        let cut = || {
+        // A rewritten part may have been longer before.
+        let truncate = || {
             let file = fs::OpenOptions::new().write(true).open(&data)?;
             if file.metadata()?.len() != end {
                 file.set_len(end)?;
             }
             file.sync_all()
         };
-        cut().map_err(|e| failed(&e))?;
-        Ok((folder, about.note.into()))
+        truncate().map_err(|e| failed(&e))?;
+        Ok((folder, info.sidecar.into()))
     }
 
     /// Moves an assembled upload into place.
@@ -190,7 +195,7 @@ impl Place {
         condition: &Condition,
     ) -> Result<Etag, BucketError> {
         let etag = self.install_path(&folder.join(DATA), key, labels, condition, false)?;
-        // What stays has no content and counts as gone.
+        // A leftover has no data file, and so counts as gone.
         let _ = fs::remove_dir_all(folder);
         Ok(etag)
     }
@@ -210,9 +215,9 @@ impl Place {
             for entry in fs::read_dir(self.all_uploads())? {
                 let entry = entry?;
                 let Ok(id) = entry.file_name().into_string() else { continue };
-                let Some(about) = read_json::<About>(&entry.path().join(ABOUT))? else { continue };
-                if about.key == key.as_str() && entry.path().join(DATA).exists() {
-                    uploads.push(ListedUpload { upload: Upload { key: key.clone(), id }, begun: about.begun });
+                let Some(info) = read_json::<UploadInfo>(&entry.path().join(INFO))? else { continue };
+                if info.key == key.as_str() && entry.path().join(DATA).exists() {
+                    uploads.push(ListedUpload { upload: Upload { key: key.clone(), id }, begun: info.begun });
                 }
             }
             Ok(uploads)
@@ -224,17 +229,17 @@ impl Place {
     }
 }
 
-/// Writes a file of ours as a whole, on the disk.
+/// Writes a JSON file atomically and durably.
 fn write_json(folder: &Path, name: &str, value: &impl Serialize) -> io::Result<()> {
-    let beside = folder.join(format!("{name}.new"));
-    let mut file = fs::File::create(&beside)?;
+    let temporary = folder.join(format!("{name}.new"));
+    let mut file = fs::File::create(&temporary)?;
     file.write_all(&serde_json::to_vec(value)?)?;
     file.sync_all()?;
-    fs::rename(&beside, folder.join(name))?;
+    fs::rename(&temporary, folder.join(name))?;
     sync_folder(folder)
 }
 
-/// Reads a file of ours. `None` when it is not there.
+/// `None` if the file does not exist.
 fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::read(path) {
         Ok(text) => Ok(Some(serde_json::from_slice(&text)?)),

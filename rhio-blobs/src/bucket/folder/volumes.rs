@@ -1,4 +1,4 @@
-//! Identifies a bucket's folder and the drives that are mounted below it, so that an unmount can be told from a delete.
+//! Identifies a bucket's folder and the drives that are mounted below it, to distinguish an unmount from a delete.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use super::Place;
+use super::BucketDir;
 use super::mounts::{self, Mount};
 
 /// Opaque identities by key prefix: `""` for the bucket's folder, and `"a/b/"` for a drive that is mounted there.
@@ -16,7 +16,7 @@ pub type Volumes = BTreeMap<String, String>;
 /// The identity of a drive that is mounted, but cannot be opened.
 const UNREADABLE: &str = "unreadable";
 
-impl Place {
+impl BucketDir {
     /// The volumes that can hold keys with the bucket's prefix; with `key`, only those on the way to it.
     pub(super) fn volumes(&self, key: Option<&str>) -> io::Result<Volumes> {
         let folder = fs::canonicalize(self.folder())?;

@@ -1,5 +1,6 @@
-//! Tells of changes in a bucket as they happen. The system watches each folder of its own, and says when a file there was
-//! written, moved or deleted. What goes untold, on shared disks or where too much happens at once, listings find.
+//! Change notifications for a folder bucket, from inotify, with one watch for each directory.
+//!
+//! inotify misses changes on network file systems and after a queue overflow. Listings find those.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ffi::OsStr;
@@ -16,48 +17,44 @@ use rhio_core::object::ObjectKey;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
 use tokio::io::unix::AsyncFd;
 
-use super::Place;
+use super::BucketDir;
 use super::names::{Name, Prefix};
 use crate::bucket::{Change, Changes};
 
-/// What is waited for after a change, so that several are told at once.
-const GATHER: Duration = Duration::from_millis(50);
-/// More changed objects than this at once are told as one change of anything.
-const MANY: usize = 1000;
-/// Bytes of the system's messages that are read at once.
-const BUFFER: usize = 64 << 10;
+/// The debounce delay after an event, so that changes are reported in batches.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+/// A batch with more keys than this is reported as [`Change::Any`].
+const MAX_BATCH_KEYS: usize = 1000;
+/// The size of the event buffer, in bytes.
+const BUFFER_LEN: usize = 64 << 10;
 
-/// A folder that is watched: where it is, and the keys of what is in it.
+/// A watched directory: its path and its key prefix.
 type Folder = (PathBuf, Prefix);
 
 struct Watch {
-    place: Place,
-    system: Arc<AsyncFd<OwnedFd>>,
+    dir: BucketDir,
+    fd: Arc<AsyncFd<OwnedFd>>,
     folders: HashMap<i32, Folder>,
     ready: VecDeque<Change>,
 }
 
-/// Begins.
-pub(super) async fn begin(place: Place) -> io::Result<Changes> {
-    let system = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
-    #[allow(
-        deprecated,
-        reason = "what replaces it is unsafe; an owned descriptor that nobody else has is what it wants"
-    )]
-    let system = Arc::new(AsyncFd::new(system)?);
-    let root = (place.folder(), Prefix::default());
-    let folders = add(place.clone(), Arc::clone(&system), vec![root]).await?.into_iter().collect();
-    let watch = Watch { place, system, folders, ready: VecDeque::new() };
+pub(super) async fn start(dir: BucketDir) -> io::Result<Changes> {
+    let fd = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
+    #[allow(deprecated, reason = "its replacement is unsafe, and this descriptor is owned exclusively as required")]
+    let fd = Arc::new(AsyncFd::new(fd)?);
+    let root = (dir.folder(), Prefix::default());
+    let folders = add(dir.clone(), Arc::clone(&fd), vec![root]).await?.into_iter().collect();
+    let watch = Watch { dir, fd, folders, ready: VecDeque::new() };
     Ok(Box::pin(futures_util::stream::unfold(watch, async |mut watch| {
         while watch.ready.is_empty() {
-            watch.gather().await.ok()?;
+            watch.next_batch().await.ok()?;
         }
         watch.ready.pop_front().map(|change| (change, watch))
     })))
 }
 
-/// Watches folders and everything below them. One that can't be read is left out, as listings do.
-async fn add(place: Place, system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<Vec<(i32, Folder)>> {
+/// Watches folders recursively. Skips unreadable ones, as listings do.
+async fn add(dir: BucketDir, fd: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<Vec<(i32, Folder)>> {
     let work = move || {
         let (mut rest, mut added) = (folders, Vec::new());
         let flags = WatchFlags::CLOSE_WRITE
@@ -70,15 +67,15 @@ async fn add(place: Place, system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) 
             | WatchFlags::ONLYDIR
             | WatchFlags::DONT_FOLLOW;
         while let Some((path, prefix)) = rest.pop() {
-            match inotify::add_watch(system.get_ref().as_fd(), &path, flags) {
+            match inotify::add_watch(fd.get_ref().as_fd(), &path, flags) {
                 Ok(number) => added.push((number, (path.clone(), prefix.clone()))),
-                // Too many are watched: then none had better be.
+                // The watch limit is reached. Fail, because a partial watch would miss changes.
                 Err(error @ (rustix::io::Errno::NOSPC | rustix::io::Errno::NOMEM)) => return Err(error.into()),
                 Err(_) => continue,
             }
             for entry in fs::read_dir(&path).into_iter().flatten().flatten() {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir())
-                    && is_covered(&place, (&path, &prefix), &entry.file_name())
+                    && is_covered(&dir, &path, &prefix, &entry.file_name())
                 {
                     rest.extend(below(&prefix, &entry.file_name()).map(|below| (entry.path(), below)));
                 }
@@ -90,125 +87,126 @@ async fn add(place: Place, system: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) 
 }
 
 /// Whether a name in a watched folder is below the bucket's prefix, or leads there.
-fn is_covered(place: &Place, (folder, keys): (&Path, &Prefix), name: &OsStr) -> bool {
-    let start = below(keys, name).unwrap_or_else(|| keys.clone()).name_of();
-    let is_cut = matches!(keys.name(name), Some(Name::Cut(_)));
-    !place.is_state(&folder.join(name))
-        && (is_cut || start.starts_with(&place.prefix) || place.prefix.starts_with(&start))
+fn is_covered(dir: &BucketDir, folder: &Path, keys: &Prefix, name: &OsStr) -> bool {
+    let start = below(keys, name).unwrap_or_else(|| keys.clone()).display_path();
+    let is_cut = matches!(keys.name(name), Some(Name::Partial(_)));
+    !dir.is_state(&folder.join(name)) && (is_cut || start.starts_with(&dir.prefix) || dir.prefix.starts_with(&start))
 }
 
-/// The keys below a folder of this name.
+/// The key prefix of a subfolder.
 fn below(prefix: &Prefix, name: &OsStr) -> Option<Prefix> {
     Some(match prefix.name(name)? {
-        Name::Whole(key) => Prefix::below(&key),
-        Name::Cut(cut) => cut,
+        Name::Complete(key) => Prefix::below(&key),
+        Name::Partial(partial) => partial,
     })
 }
 
-/// What the system says: which folder, what, and the name in it.
-type Told = (i32, ReadFlags, Vec<u8>);
+/// An inotify event: the watch descriptor, the flags and the file name.
+type Event = (i32, ReadFlags, Vec<u8>);
 
-fn read(system: &OwnedFd) -> io::Result<Vec<Told>> {
-    let mut buffer = vec![MaybeUninit::uninit(); BUFFER];
-    let (mut reader, mut told) = (Reader::new(system, &mut buffer), Vec::new());
+fn read(fd: &OwnedFd) -> io::Result<Vec<Event>> {
+    let mut buffer = vec![MaybeUninit::uninit(); BUFFER_LEN];
+    let (mut reader, mut events) = (Reader::new(fd, &mut buffer), Vec::new());
     loop {
         match reader.next() {
             Ok(event) => {
                 let name = event.file_name().map(|name| name.to_bytes().to_vec()).unwrap_or_default();
-                told.push((event.wd(), event.events(), name));
+                events.push((event.wd(), event.events(), name));
             }
-            Err(error) if told.is_empty() => return Err(error.into()),
-            Err(_) => return Ok(told),
+            Err(error) if events.is_empty() => return Err(error.into()),
+            Err(_) => return Ok(events),
         }
         if reader.is_buffer_empty() {
-            return Ok(told);
+            return Ok(events);
         }
     }
 }
 
 impl Watch {
-    /// Waits for changes, and for those that come with them.
-    async fn gather(&mut self) -> io::Result<()> {
+    /// Waits for the next batch of events, and queues its changes.
+    async fn next_batch(&mut self) -> io::Result<()> {
         if self.folders.is_empty() {
             return Err(io::Error::other("the bucket directory no longer exists"));
         }
-        let system = Arc::clone(&self.system);
-        system.readable().await?.retain_ready();
-        tokio::time::sleep(GATHER).await;
-        let (mut keys, mut new, mut any) = (BTreeSet::new(), Vec::new(), false);
+        let fd = Arc::clone(&self.fd);
+        fd.readable().await?.retain_ready();
+        tokio::time::sleep(DEBOUNCE).await;
+        let (mut keys, mut new, mut needs_listing) = (BTreeSet::new(), Vec::new(), false);
         loop {
-            let mut ready = system.readable().await?;
-            let told = match ready.try_io(|system| read(system.get_ref())) {
-                Ok(told) => told?,
+            let mut ready = fd.readable().await?;
+            let events = match ready.try_io(|fd| read(fd.get_ref())) {
+                Ok(events) => events?,
                 Err(_) => break,
             };
-            for (folder, what, name) in told {
-                any |= self.hear(folder, what, &name, &mut keys, &mut new);
+            for (folder, flags, name) in events {
+                needs_listing |= self.handle_event(folder, flags, &name, &mut keys, &mut new);
             }
-            if keys.len() > MANY {
-                any = true;
+            if keys.len() > MAX_BATCH_KEYS {
+                needs_listing = true;
                 break;
             }
         }
         if !new.is_empty() {
-            let added = add(self.place.clone(), Arc::clone(&self.system), new).await?;
+            let added = add(self.dir.clone(), Arc::clone(&self.fd), new).await?;
             self.folders.extend(added);
-            // What is in them may have been there before they were watched.
-            any = true;
+            // A new folder may have got files before it was watched.
+            needs_listing = true;
         }
-        if keys.len() <= MANY {
+        if keys.len() <= MAX_BATCH_KEYS {
             self.ready.extend(keys.into_iter().map(Change::Object));
         }
-        self.ready.extend(any.then_some(Change::Any));
+        self.ready.extend(needs_listing.then_some(Change::Any));
         Ok(())
     }
 
-    /// Takes one thing that the system says. Returns whether a listing must tell the rest.
-    fn hear(
+    /// Adds an event's key to `keys`, or its new folder to `new`. Returns whether a listing is needed.
+    fn handle_event(
         &mut self,
         folder: i32,
-        what: ReadFlags,
+        flags: ReadFlags,
         name: &[u8],
         keys: &mut BTreeSet<ObjectKey>,
         new: &mut Vec<Folder>,
     ) -> bool {
-        if what.intersects(ReadFlags::IGNORED) {
+        if flags.intersects(ReadFlags::IGNORED) {
             return self.folders.remove(&folder).is_some();
         }
-        let Some((path, prefix)) = self.folders.get(&folder) else { return what.intersects(ReadFlags::QUEUE_OVERFLOW) };
-        if what.intersects(ReadFlags::MOVE_SELF) {
-            // Another folder may take the bucket's place. One further down is told of by the folder that it is in.
-            if *path == self.place.folder() {
+        let Some((path, prefix)) = self.folders.get(&folder) else {
+            return flags.intersects(ReadFlags::QUEUE_OVERFLOW);
+        };
+        if flags.intersects(ReadFlags::MOVE_SELF) {
+            // The bucket's folder may be replaced. The move of a subfolder is also reported by its parent.
+            if *path == self.dir.folder() {
                 self.folders.clear();
             }
             return true;
         }
         let name = Path::new(OsStr::from_bytes(name));
-        if !name.as_os_str().is_empty() && !is_covered(&self.place, (path, prefix), name.as_os_str()) {
+        if !name.as_os_str().is_empty() && !is_covered(&self.dir, path, prefix, name.as_os_str()) {
             return false;
         }
-        let appeared = what.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO);
-        if what.intersects(ReadFlags::ISDIR) {
+        let appeared = flags.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO);
+        if flags.intersects(ReadFlags::ISDIR) {
             if appeared {
                 new.extend(below(prefix, name.as_os_str()).map(|below| (path.join(name), below)));
             }
-            return !what.intersects(ReadFlags::ATTRIB);
+            return !flags.intersects(ReadFlags::ATTRIB);
         }
-        if !appeared && !what.intersects(ReadFlags::CLOSE_WRITE | ReadFlags::ATTRIB) {
+        if !appeared && !flags.intersects(ReadFlags::CLOSE_WRITE | ReadFlags::ATTRIB) {
             return true;
         }
         let key = match prefix.name(name.as_os_str()) {
-            Some(Name::Whole(key)) => ObjectKey::new(key).ok(),
+            Some(Name::Complete(key)) => ObjectKey::new(key).ok(),
             _ => None,
         };
-        match key.filter(|key| self.place.object(key) == path.join(name)) {
+        match key.filter(|key| self.dir.object(key) == path.join(name)) {
             Some(key) => {
-                if key.as_str().starts_with(&self.place.prefix) {
+                if key.as_str().starts_with(&self.dir.prefix) {
                     keys.insert(key);
                 }
                 false
             }
-            // It is no object, and a listing names it.
+            // Not a valid key. A listing reports it as skipped.
             None => true,
         }
     }

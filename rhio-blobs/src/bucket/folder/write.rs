@@ -1,4 +1,5 @@
-//! Writing files: beside their place first, then whole into it.
+//! Writes and deletes files. A file is written to the state directory, synced, and then moved into the bucket
+//! atomically.
 
 use std::fs::{self, File, FileTimes, Metadata};
 use std::io;
@@ -10,105 +11,104 @@ use futures_util::StreamExt as _;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use tokio::io::AsyncWriteExt as _;
 
-use super::Place;
-use super::files::{etag, is_absent, mark, millis, time_of};
+use super::BucketDir;
+use super::read::{etag, fingerprint, is_absent, millis, parse_mtime};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels};
 
-/// A file that nobody has written to for so long belongs to nobody any more.
-const LEFT_BEHIND: Duration = Duration::from_secs(24 * 60 * 60);
+/// A temporary file that has not been modified for this long is abandoned.
+const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A file beside its place, removed when it is not moved there.
+/// A temporary file, which is removed on drop unless it has been moved.
 #[derive(Debug)]
-pub(super) struct Temporary(PathBuf);
+pub(super) struct TempFile(PathBuf);
 
-impl Drop for Temporary {
+impl Drop for TempFile {
     fn drop(&mut self) {
-        // It is not there when all went well.
+        // After a successful write it no longer exists.
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// A name that no other writer has, in this process or another.
-pub(super) fn unique() -> String {
+/// A name that is unique among all writers on this host.
+pub(super) fn unique_id() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let now = millis(SystemTime::now());
     format!("{now:012x}{:08x}{number:06x}", std::process::id())
 }
 
-/// Removes files that were left behind.
+/// Removes abandoned temporary files.
 pub(super) fn sweep(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let written = entry.metadata().and_then(|file| file.modified());
-        if written.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > LEFT_BEHIND)) {
-            // Somebody else may have been faster.
+        if written.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
+            // Another process may have removed it already.
             let _ = fs::remove_file(entry.path());
         }
     }
     Ok(())
 }
 
-/// Makes sure that what a folder lists is on the disk.
+/// Makes a directory's entries durable.
 pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Writes content to a file, from where it stands. Fails unless exactly as much comes as was announced. Each chunk is
-/// also shown to `see`.
+/// Writes content at the file's position, and syncs it. Fails unless it has the declared length. `inspect` gets each
+/// chunk.
 pub(super) async fn write_content(
-    place: &Place,
+    dir: &BucketDir,
     file: &mut tokio::fs::File,
     mut content: Content,
-    mut see: impl FnMut(&[u8]),
+    mut inspect: impl FnMut(&[u8]),
 ) -> Result<(), BucketError> {
     let mut missing = content.len;
     while let Some(chunk) = content.body.next().await {
         let chunk = chunk.map_err(|e| BucketError::Body(e.0))?;
         let too_many = || BucketError::Body(format!("body is longer than the declared {} bytes", content.len));
         missing = missing.checked_sub(chunk.len() as u64).ok_or_else(too_many)?;
-        see(&chunk);
-        file.write_all(&chunk).await.map_err(|e| place.error("write", &e))?;
+        inspect(&chunk);
+        file.write_all(&chunk).await.map_err(|e| dir.error("write", &e))?;
     }
     if missing > 0 {
         return Err(BucketError::Body(format!("body is truncated: {missing} of {} bytes are missing", content.len)));
     }
-    file.flush().await.map_err(|e| place.error("write", &e))?;
-    file.sync_all().await.map_err(|e| place.error("write", &e))
+    file.flush().await.map_err(|e| dir.error("write", &e))?;
+    file.sync_all().await.map_err(|e| dir.error("write", &e))
 }
 
-/// Gives a file the time that its labels tell: its own, or when it was written where it comes from.
+/// Sets a file's mtime from its attributes, or else to the modification time at the source.
 fn set_time(file: &Path, labels: &Labels) -> io::Result<()> {
-    let own = labels.attributes.get(MTIME_ATTRIBUTE).and_then(time_of);
+    let own_time = labels.attributes.get(MTIME_ATTRIBUTE).and_then(parse_mtime);
     let written = || SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(labels.modified?));
-    match own.or_else(written) {
+    match own_time.or_else(written) {
         Some(time) => File::open(file)?.set_times(FileTimes::new().set_modified(time)),
         None => Ok(()),
     }
 }
 
-impl Place {
-    /// A new file beside its place.
-    fn create_temporary(&self) -> io::Result<(File, Temporary)> {
-        let path = self.make_tmp()?.join(unique());
-        Ok((File::create_new(&path)?, Temporary(path)))
+impl BucketDir {
+    fn create_temporary(&self) -> io::Result<(File, TempFile)> {
+        let path = self.make_tmp()?.join(unique_id());
+        Ok((File::create_new(&path)?, TempFile(path)))
     }
 
-    /// Content as a file beside its place, on the disk.
-    pub(super) async fn new_file(&self, content: Content) -> Result<Temporary, BucketError> {
-        let place = self.clone();
-        // Where this future is dropped meanwhile, the file is made all the same, and goes with its guard.
-        let made =
-            tokio::task::spawn_blocking(move || place.create_temporary()).await.map_err(io::Error::other).flatten();
-        let (file, temporary) = made.map_err(|e| self.error("create a file", &e))?;
+    /// Writes content to a synced temporary file.
+    pub(super) async fn write_temporary(&self, content: Content) -> Result<TempFile, BucketError> {
+        let dir = self.clone();
+        // If this future is dropped, the task still creates the file, and its guard then removes it.
+        let created =
+            tokio::task::spawn_blocking(move || dir.create_temporary()).await.map_err(io::Error::other).flatten();
+        let (file, temporary) = created.map_err(|e| self.error("create a file", &e))?;
         let mut file = tokio::fs::File::from_std(file);
         write_content(self, &mut file, content, |_| {}).await?;
         Ok(temporary)
     }
 
-    /// The content of exactly this version as a new file beside its place, on the disk.
-    pub(super) fn copied(&self, key: &ObjectKey, version: &Etag) -> Result<Temporary, BucketError> {
-        let mut from = self.file(key, version)?;
+    /// Copies exactly this version of an object to a synced temporary file.
+    pub(super) fn copy_to_temporary(&self, key: &ObjectKey, version: &Etag) -> Result<TempFile, BucketError> {
+        let mut from = self.open_version(key, version)?;
         let mut copy = || {
             let (mut to, temporary) = self.create_temporary()?;
             io::copy(&mut from, &mut to)?;
@@ -122,10 +122,10 @@ impl Place {
         Ok(temporary)
     }
 
-    /// Moves a file into its place, if the condition holds.
+    /// Moves a file into the bucket, if the condition holds.
     pub(super) fn install(
         &self,
-        file: &Temporary,
+        file: &TempFile,
         key: &ObjectKey,
         labels: &Labels,
         condition: &Condition,
@@ -133,10 +133,10 @@ impl Place {
         self.install_path(&file.0, key, labels, condition, false)
     }
 
-    /// The same for a copy of an application's file.
+    /// Like [`Self::install`], and marks the object as adopted from an application.
     pub(super) fn install_adopted(
         &self,
-        file: &Temporary,
+        file: &TempFile,
         key: &ObjectKey,
         labels: &Labels,
         condition: &Condition,
@@ -144,7 +144,6 @@ impl Place {
         self.install_path(&file.0, key, labels, condition, true)
     }
 
-    /// Moves a file into its place, if the condition holds.
     pub(super) fn install_path(
         &self,
         file: &Path,
@@ -154,71 +153,75 @@ impl Place {
         is_adopted: bool,
     ) -> Result<Etag, BucketError> {
         self.check()?;
-        let looked = set_time(file, labels).and_then(|()| fs::symlink_metadata(file));
-        let new = looked.map_err(|e| self.error("stat the file", &e))?;
-        self.write_note(key, &new, labels, is_adopted)?;
+        let stat_result = set_time(file, labels).and_then(|()| fs::symlink_metadata(file));
+        let new = stat_result.map_err(|e| self.error("stat the file", &e))?;
+        self.write_sidecar(key, &new, labels, is_adopted)?;
         let path = self.object(key);
-        let mut made = 0;
+        let mut created = 0;
         let moved = {
-            let _lock = self.root.places.lock();
-            let moved = self.folders_for(&path, &mut made).and_then(|()| self.move_to(file, &path, condition));
+            let _lock = self.root.install_lock.lock();
+            let moved = self.create_parents(&path, &mut created).and_then(|()| self.move_to(file, &path, condition));
             match &moved {
-                Ok(()) => self.tidy_notes(key, Some(&new)),
+                Ok(()) => self.prune_sidecars(key, Some(&new)),
                 Err(_) => {
-                    self.forget_note(key, &new);
-                    self.remove_empty_folders(&path, made);
+                    self.remove_sidecar(key, &new);
+                    self.remove_empty_folders(&path, created);
                 }
             }
             moved
         };
         moved?;
-        // Folders that are new are in the folder above the highest of them.
+        // Sync each new directory, and the one that contains the topmost.
         path.ancestors()
             .skip(1)
-            .take(made + 1)
+            .take(created + 1)
             .try_for_each(sync_folder)
             .map_err(|e| self.error("fsync the directory", &e))?;
-        // Moving it has changed it. Where somebody was faster, what is there is not ours to name.
-        let there = fs::symlink_metadata(&path).ok().filter(|there| mark(there) == mark(&new)).unwrap_or(new);
-        self.seal_note(key, &there);
-        Ok(etag(&there))
+        // The move has changed the ctime. If another writer has replaced the file already, do not return that file's
+        // version.
+        let existing = fs::symlink_metadata(&path)
+            .ok()
+            .filter(|existing| fingerprint(existing) == fingerprint(&new))
+            .unwrap_or(new);
+        self.bind_sidecar(key, &existing);
+        Ok(etag(&existing))
     }
 
     fn move_to(&self, file: &Path, path: &Path, condition: &Condition) -> Result<(), BucketError> {
-        let there = match fs::symlink_metadata(path) {
-            Ok(there) if there.is_dir() => {
+        let existing = match fs::symlink_metadata(path) {
+            Ok(existing) if existing.is_dir() => {
                 return Err(BucketError::Unsuitable("a directory exists at this path".into()));
             }
-            Ok(there) if !there.is_file() => {
+            Ok(existing) if !existing.is_file() => {
                 return Err(BucketError::Unsuitable("a symbolic link or special file exists at this path".into()));
             }
-            Ok(there) => Some(there),
+            Ok(existing) => Some(existing),
             Err(e) if e.kind() == io::ErrorKind::NotFound => None,
             Err(e) => return Err(self.error("stat the file", &e)),
         };
-        let version = |there: &Metadata| Condition::Is(etag(there));
+        let version = |existing: &Metadata| Condition::Is(etag(existing));
         let holds = match condition {
             Condition::None => true,
-            Condition::Absent => there.is_none(),
-            Condition::Is(_) => there.as_ref().map(version).as_ref() == Some(condition),
+            Condition::Absent => existing.is_none(),
+            Condition::Is(_) => existing.as_ref().map(version).as_ref() == Some(condition),
         };
         if !holds {
             return Err(BucketError::Conflict);
         }
         if *condition == Condition::Absent {
-            // Unlike a rename, a second name never replaces a file that somebody else puts there at this moment.
+            // Unlike a rename, a hard link never replaces a file that another process creates concurrently.
             match fs::hard_link(file, path) {
                 Ok(()) => return fs::remove_file(file).map_err(|e| self.error("remove the temporary file", &e)),
                 Err(e) if e.kind() == io::ErrorKind::AlreadyExists => return Err(BucketError::Conflict),
-                // Not every file system knows second names.
+                // Not every file system supports hard links.
                 Err(_) => {}
             }
         }
         fs::rename(file, path).map_err(|e| self.error("rename the temporary file", &e))
     }
 
-    /// Creates the folders above a file, and counts those that were missing.
-    fn folders_for(&self, path: &Path, made: &mut usize) -> Result<(), BucketError> {
+    /// Creates a file's parent directories, and counts the new ones in `created`.
+    fn create_parents(&self, path: &Path, created: &mut usize) -> Result<(), BucketError> {
         let bucket = self.folder();
         let folders: Vec<_> = path.ancestors().skip(1).take_while(|folder| *folder != bucket).collect();
         for folder in folders.into_iter().rev() {
@@ -230,7 +233,7 @@ impl Place {
                 }
                 Err(e) if is_absent(&e) => {
                     fs::create_dir(folder).map_err(|e| self.error("create a directory", &e))?;
-                    *made += 1;
+                    *created += 1;
                 }
                 Err(e) => return Err(self.error("stat the directory", &e)),
             }
@@ -239,16 +242,16 @@ impl Place {
     }
 
     pub(super) fn forget(&self, key: &ObjectKey) -> Result<(), BucketError> {
-        let _lock = self.root.places.lock();
-        if self.look(key)?.is_none() {
-            self.tidy_notes(key, None);
+        let _lock = self.root.install_lock.lock();
+        if self.stat(key)?.is_none() {
+            self.prune_sidecars(key, None);
         }
         Ok(())
     }
 
     pub(super) fn delete(&self, key: &ObjectKey, version: Option<&Etag>) -> Result<(), BucketError> {
-        let _lock = self.root.places.lock();
-        if self.look(key)?.is_none_or(|found| version.is_some_and(|version| etag(&found) != *version)) {
+        let _lock = self.root.install_lock.lock();
+        if self.stat(key)?.is_none_or(|found| version.is_some_and(|version| etag(&found) != *version)) {
             return Ok(());
         }
         let path = self.object(key);
@@ -256,16 +259,16 @@ impl Place {
             Err(e) if !is_absent(&e) => return Err(self.error("remove the file", &e)),
             _ => {}
         }
-        self.tidy_notes(key, None);
+        self.prune_sidecars(key, None);
         let left = self.remove_empty_folders(&path, usize::MAX);
         sync_folder(&left).map_err(|e| self.error("fsync the directory", &e))
     }
 
-    /// Removes at most so many folders above a file, as far as they are empty, and yields the first that stays.
-    fn remove_empty_folders(&self, path: &Path, most: usize) -> PathBuf {
+    /// Removes up to `max` empty parent directories of a file. Returns the first that remains.
+    fn remove_empty_folders(&self, path: &Path, max: usize) -> PathBuf {
         let bucket = self.folder();
-        for folder in path.ancestors().skip(1).take(most) {
-            // The system refuses to remove a folder with something in it.
+        for folder in path.ancestors().skip(1).take(max) {
+            // `rmdir` fails on a directory that is not empty.
             if folder == bucket || (fs::remove_dir(folder).is_err() && folder.is_dir()) {
                 return folder.to_owned();
             }
