@@ -1,4 +1,4 @@
-//! How fast hashing, serving and fetching are on this machine. `cargo run --release -p rhio-blobs --example throughput`
+//! Measures the throughput of hashing, serving and fetching: `cargo run --release -p rhio-blobs --example throughput`
 
 #![allow(
     clippy::unwrap_used,
@@ -26,12 +26,12 @@ use rhio_blobs::serve::{BlobRequest, read_request, respond};
 #[path = "../tests/transfer/support.rs"]
 mod support;
 
-use support::{Blob, Kept, content, pipe};
+use support::{Blob, RecordingStream, content, pipe};
 
 const SIZE: usize = 256 * 1024 * 1024;
 const ROUNDS: usize = 5;
 
-/// The best of some rounds, in MB/s.
+/// Prints the throughput of the fastest round, in MB/s.
 fn best(name: &str, seconds: impl IntoIterator<Item = f64>) {
     let best = seconds.into_iter().fold(f64::MAX, f64::min);
     println!("{name:<44} {:>8.0} MB/s", SIZE as f64 / best / 1e6);
@@ -72,14 +72,15 @@ fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let request = BlobRequest { hash: blob.hash, ranges: iroh_blobs::protocol::ChunkRanges::all() };
     measure("respond, to nobody", || {
-        runtime.block_on(async { respond(&request, &blob.source, &mut Nobody).await.unwrap() });
+        runtime.block_on(async { respond(&request, &blob.source, &mut Discard).await.unwrap() });
     });
-    let kept = Kept::default();
-    runtime.block_on(async { respond(&request, &blob.source, &mut kept.clone()).await.unwrap() });
-    let response = Bytes::from(kept.take());
+    let recorded = RecordingStream::default();
+    runtime.block_on(async { respond(&request, &blob.source, &mut recorded.clone()).await.unwrap() });
+    let response = Bytes::from(recorded.take());
     measure("fetch, out of memory", || {
         runtime.block_on(async {
-            let mut pieces = fetch(response.clone(), Kept::default(), blob.hash, blob.size(), 0..blob.size());
+            let mut pieces =
+                fetch(response.clone(), RecordingStream::default(), blob.hash, blob.size(), 0..blob.size());
             while let Some(piece) = pieces.next().await {
                 std::hint::black_box(piece.unwrap());
             }
@@ -135,10 +136,10 @@ async fn connect() -> (Peer, Peer) {
     ((provider, accepted), (getter, dialed))
 }
 
-/// Takes everything and keeps nothing.
-struct Nobody;
+/// A stream that discards its input.
+struct Discard;
 
-impl SendStream for Nobody {
+impl SendStream for Discard {
     async fn send_bytes(&mut self, bytes: Bytes) -> io::Result<()> {
         std::hint::black_box(bytes);
         Ok(())

@@ -1,4 +1,4 @@
-//! A server on loopback that answers as a test wants, and remembers what it was asked.
+//! A scripted HTTP server on loopback that records its requests.
 
 use std::sync::Arc;
 
@@ -6,39 +6,38 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A request: its first line, its headers in lower case, and its body.
+/// The request line, the headers with lower-case names, and the body.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct Request {
     pub line: String,
     pub headers: String,
     pub body: String,
 }
 
-impl Asked {
+impl Request {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 }
 
-/// What it answers: a status, further headers that end with `\r\n`, and a body, in which a zero stands for a byte that no text
-/// has.
-pub type Answer = (u16, String, String);
+/// A status, extra headers that each end with `\r\n`, and a body. A NUL in it is sent as 0xff, which is invalid UTF-8.
+pub type Response = (u16, String, String);
 
-type Rule = Box<dyn Fn(&Asked) -> Answer + Send + Sync>;
+type Rule = Box<dyn Fn(&Request) -> Response + Send + Sync>;
 
-pub struct Fake {
+pub struct FakeServer {
     port: u16,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    requests: Arc<Mutex<Vec<Request>>>,
 }
 
-impl Fake {
-    pub async fn start(rule: impl Fn(&Asked) -> Answer + Send + Sync + 'static) -> Self {
+impl FakeServer {
+    pub async fn start(rule: impl Fn(&Request) -> Response + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let (rule, asked): (Rule, Arc<Mutex<Vec<Asked>>>) = (Box::new(rule), Arc::default());
-        let seen = Arc::clone(&asked);
+        let (rule, requests): (Rule, Arc<Mutex<Vec<Request>>>) = (Box::new(rule), Arc::default());
+        let seen = Arc::clone(&requests);
         tokio::spawn(async move {
-            // One request a connection, one after the other.
+            // One request per connection, served sequentially.
             while let Ok((mut client, _)) = listener.accept().await {
                 let Some(request) = read(&mut client).await else { continue };
                 let (status, headers, body) = rule(&request);
@@ -50,25 +49,25 @@ impl Fake {
                 } else {
                     format!("Content-Length: {length}\r\n")
                 };
-                let answer = format!("HTTP/1.1 {status} Test\r\n{headers}{length}Connection: close\r\n\r\n{body}");
-                let answer: Vec<u8> = answer.bytes().map(|byte| if byte == 0 { 0xff } else { byte }).collect();
-                let _ = client.write_all(&answer).await;
+                let response = format!("HTTP/1.1 {status} Test\r\n{headers}{length}Connection: close\r\n\r\n{body}");
+                let response: Vec<u8> = response.bytes().map(|byte| if byte == 0 { 0xff } else { byte }).collect();
+                let _ = client.write_all(&response).await;
                 let _ = client.shutdown().await;
             }
         });
-        Self { port, asked }
+        Self { port, requests }
     }
 
     pub fn url(&self) -> String {
         format!("http://127.0.0.1:{}", self.port)
     }
 
-    pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().clone()
+    pub fn requests(&self) -> Vec<Request> {
+        self.requests.lock().clone()
     }
 }
 
-async fn read(client: &mut TcpStream) -> Option<Asked> {
+async fn read(client: &mut TcpStream) -> Option<Request> {
     let mut bytes = Vec::new();
     let end = loop {
         if client.read_buf(&mut bytes).await.ok()? == 0 {
@@ -85,12 +84,12 @@ async fn read(client: &mut TcpStream) -> Option<Asked> {
         None => line.to_owned(),
     };
     let headers = headers.lines().map(lower).collect::<Vec<_>>().join("\n");
-    let asked = Asked { line: line.to_owned(), headers, body: String::new() };
-    let length = asked.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
+    let request = Request { line: line.to_owned(), headers, body: String::new() };
+    let length = request.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     while bytes.len() < end + length {
         if client.read_buf(&mut bytes).await.ok()? == 0 {
             return None;
         }
     }
-    Some(Asked { body: String::from_utf8_lossy(&bytes[end..]).into_owned(), ..asked })
+    Some(Request { body: String::from_utf8_lossy(&bytes[end..]).into_owned(), ..request })
 }

@@ -1,4 +1,4 @@
-//! Faults happen when they are planned, and only then.
+//! The deprecated fault-injecting bucket injects exactly the planned faults.
 
 #![allow(deprecated, reason = "the module is released, so it must keep working")]
 
@@ -13,8 +13,8 @@ fn down() -> BucketError {
 
 #[tokio::test]
 async fn calls_fail_by_plan() {
-    let place = on_folder().await;
-    let faulty = Faulty::new(place.bucket.clone(), |operation, number| match (operation, number) {
+    let fixture = on_folder().await;
+    let faulty = Faulty::new(fixture.bucket.clone(), |operation, number| match (operation, number) {
         (Operation::Put, 1) => Fault::Before(down()),
         (Operation::Put, 2) => Fault::After(down()),
         (Operation::Put, 3) => Fault::Cut(2),
@@ -27,19 +27,19 @@ async fn calls_fail_by_plan() {
     assert!(matches!(write("3").await, Err(BucketError::Body(_))));
     write("4").await.unwrap();
     write("5").await.unwrap();
-    assert_eq!(get(&*place.bucket, "1").await, None);
-    assert_eq!(get(&*place.bucket, "2").await.unwrap(), b"abcd");
-    assert_eq!(get(&*place.bucket, "3").await, None);
-    assert_eq!(get(&*place.bucket, "4").await.unwrap(), b"a\x9dcd");
-    assert_eq!(get(&*place.bucket, "5").await.unwrap(), b"abcd");
+    assert_eq!(get(&*fixture.bucket, "1").await, None);
+    assert_eq!(get(&*fixture.bucket, "2").await.unwrap(), b"abcd");
+    assert_eq!(get(&*fixture.bucket, "3").await, None);
+    assert_eq!(get(&*fixture.bucket, "4").await.unwrap(), b"a\x9dcd");
+    assert_eq!(get(&*fixture.bucket, "5").await.unwrap(), b"abcd");
     assert_eq!((faulty.calls(Operation::Put), faulty.calls(Operation::Delete)), (5, 0));
 }
 
 #[tokio::test]
-async fn what_is_read_can_be_cut_and_corrupted() {
-    let place = on_folder().await;
-    let etag = put(&*place.bucket, "k", "abcd").await;
-    let faulty = Faulty::new(place.bucket.clone(), |operation, number| match (operation, number) {
+async fn reads_can_be_truncated_and_corrupted() {
+    let fixture = on_folder().await;
+    let etag = put(&*fixture.bucket, "k", "abcd").await;
+    let faulty = Faulty::new(fixture.bucket.clone(), |operation, number| match (operation, number) {
         (Operation::Read, 1) => Fault::Cut(3),
         (Operation::Read, 2) => Fault::Corrupt(0),
         (Operation::Open, 1) => Fault::Corrupt(3),

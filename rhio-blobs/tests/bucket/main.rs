@@ -1,4 +1,4 @@
-//! One suite for every kind of bucket: what holds for a real S3 server holds for folders.
+//! One test suite for every kind of bucket: real S3 servers, scripted servers and folders.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,7 +8,6 @@
     reason = "a test fails by a panic"
 )]
 
-mod answers;
 mod attributes;
 mod conditions;
 mod credentials;
@@ -17,9 +16,10 @@ mod faulty;
 mod folder;
 mod keys;
 mod multipart;
+mod object_lock;
 mod objects;
-mod protected;
 mod reads;
+mod responses;
 mod retry;
 mod s3;
 mod setup;

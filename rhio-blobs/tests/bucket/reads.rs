@@ -7,9 +7,9 @@ use rhio_blobs::bucket::{Bucket, BucketError, Etag};
 use tempfile::TempDir;
 use testkit::ObjectServer;
 
-use crate::fake::{Answer, Fake};
+use crate::fake::{FakeServer, Response};
 use crate::on_servers;
-use crate::setup::{Place, all, config_at, get, key, keys, put};
+use crate::setup::{Fixture, all, config_at, get, key, keys, put};
 
 fn client(endpoint: String, name: &str) -> S3Bucket {
     S3Server::connect(config_at(endpoint)).unwrap().bucket(name).unwrap()
@@ -17,38 +17,38 @@ fn client(endpoint: String, name: &str) -> S3Bucket {
 
 on_servers!(a_listing_stays_below_the_prefix, keys_with_control_characters_are_listed, a_gzip_object_is_read_as_stored);
 
-async fn a_listing_stays_below_the_prefix(place: &Place) {
+async fn a_listing_stays_below_the_prefix(fixture: &Fixture) {
     for name in ["other", "team a/1", "team a/b/2", "team ab"] {
-        put(&*place.bucket, name, name).await;
+        put(&*fixture.bucket, name, name).await;
     }
-    let below = |prefix| client(place.endpoint(), place.bucket.name()).with_prefix(prefix);
+    let below = |prefix| client(fixture.endpoint(), fixture.bucket.name()).with_prefix(prefix);
     assert_eq!(keys(&below("team a/")).await, ["team a/1", "team a/b/2"]);
     assert_eq!(keys(&below("team a")).await, ["team a/1", "team a/b/2", "team ab"]);
     assert!(keys(&below("none/")).await.is_empty());
 }
 
-async fn keys_with_control_characters_are_listed(place: &Place) {
+async fn keys_with_control_characters_are_listed(fixture: &Fixture) {
     // versitygw lists the last three under one name, with equal content.
     let names = [" spaces ", "d\u{1b}/\u{1b}[0m.txt", "k\u{7}", "k\u{1b}", "k\u{fffd}"];
     for name in names {
-        put(&*place.bucket, name, "same").await;
+        put(&*fixture.bucket, name, "same").await;
     }
-    assert_eq!(keys(&*place.bucket).await, names);
-    assert!(place.bucket.is_listed(&key("k\u{1b}")).await.unwrap());
-    assert_eq!(keys(&client(place.endpoint(), place.bucket.name()).with_prefix("d\u{1b}/")).await, [names[1]]);
+    assert_eq!(keys(&*fixture.bucket).await, names);
+    assert!(fixture.bucket.is_listed(&key("k\u{1b}")).await.unwrap());
+    assert_eq!(keys(&client(fixture.endpoint(), fixture.bucket.name()).with_prefix("d\u{1b}/")).await, [names[1]]);
 }
 
-async fn a_gzip_object_is_read_as_stored(place: &Place) {
+async fn a_gzip_object_is_read_as_stored(fixture: &Fixture) {
     let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03\x4b\x04\0\x43\xbe\xb7\xe8\x01\0\0\0";
     let text = "compressible ".repeat(1000);
-    let theirs = testkit::Bucket::new(&place.endpoint(), place.bucket.name());
-    theirs.put_with("gzip", &gzip[..], &[("content-encoding", "gzip"), ("content-type", "text/plain")]).await;
-    theirs.put_with("text", text.clone(), &[("content-type", "text/plain")]).await;
+    let app = testkit::Bucket::new(&fixture.endpoint(), fixture.bucket.name());
+    app.put_with("gzip", &gzip[..], &[("content-encoding", "gzip"), ("content-type", "text/plain")]).await;
+    app.put_with("text", text.clone(), &[("content-type", "text/plain")]).await;
     for (name, stored, encoding) in [("gzip", &gzip[..], Some("gzip")), ("text", text.as_bytes(), None)] {
-        let (object, content) = place.bucket.open(&key(name)).await.unwrap().unwrap();
+        let (object, content) = fixture.bucket.open(&key(name)).await.unwrap().unwrap();
         assert_eq!(object.attributes.get("content-encoding"), encoding);
         assert_eq!(all(content).await.unwrap(), stored);
-        let part = place.bucket.read(&key(name), &object.etag, 3..9).await.unwrap();
+        let part = fixture.bucket.read(&key(name), &object.etag, 3..9).await.unwrap();
         assert_eq!(all(part).await.unwrap(), stored[3..9]);
     }
 }
@@ -96,7 +96,7 @@ async fn a_page_that_ends_with_a_control_character_loses_no_key() {
 
 const OBJECT: &str = "ETag: \"e\"\r\nLast-Modified: Tue, 01 Dec 2020 20:43:11 GMT\r\n";
 
-fn listing(names: &[&str], is_truncated: bool) -> Answer {
+fn listing(names: &[&str], is_truncated: bool) -> Response {
     let entry = |name| {
         let fields = "<LastModified>2020-12-01T20:43:11Z</LastModified><ETag>e</ETag><Size>4</Size>";
         format!("<Contents><Key>{name}</Key>{fields}</Contents>")
@@ -109,21 +109,21 @@ fn listing(names: &[&str], is_truncated: bool) -> Answer {
     )
 }
 
-fn error(status: u16, code: &str) -> Answer {
+fn error(status: u16, code: &str) -> Response {
     (status, String::new(), format!("<Error><Code>{code}</Code></Error>"))
 }
 
 #[tokio::test]
 async fn a_server_that_ignores_the_prefix_shows_nothing_outside_it() {
-    let fake = Fake::start(|_| listing(&["other", "other/..", "team/1"], false)).await;
+    let fake = FakeServer::start(|_| listing(&["other", "other/..", "team/1"], false)).await;
     let page = client(fake.url(), "bucket").with_prefix("team/").list(None).await.unwrap();
     assert_eq!(page.objects.iter().map(|object| object.key.as_str()).collect::<Vec<_>>(), ["team/1"]);
     assert_eq!(page.skipped, []);
 }
 
 #[tokio::test]
-async fn a_listing_tells_a_missing_key_from_a_forbidden_one() {
-    let fake = Fake::start(|asked| match asked.line.split_once("prefix=team%2F") {
+async fn a_listing_distinguishes_a_missing_key_from_a_forbidden_one() {
+    let fake = FakeServer::start(|request| match request.line.split_once("prefix=team%2F") {
         Some((_, rest)) if rest.starts_with("missing") => listing(&[], false),
         Some((_, rest)) if rest.starts_with("short") => listing(&["team/shorter"], true),
         Some((_, rest)) if rest.starts_with("secret") => listing(&["team/secret"], false),
@@ -144,7 +144,7 @@ async fn a_listing_tells_a_missing_key_from_a_forbidden_one() {
 #[tokio::test]
 async fn a_range_is_read_despite_status_200_and_a_misjudged_condition() {
     for status in [412, 501] {
-        let fake = Fake::start(move |asked| match asked.header("if-match") {
+        let fake = FakeServer::start(move |request| match request.header("if-match") {
             Some(_) => error(status, ""),
             None => (200, format!("{OBJECT}Content-Range: bytes 1-2/4\r\n"), "bc".into()),
         });
@@ -160,7 +160,7 @@ async fn a_range_is_read_despite_status_200_and_a_misjudged_condition() {
 
 #[tokio::test]
 async fn a_listing_supplies_the_time_that_a_response_lacks() {
-    let fake = Fake::start(|asked| match asked.line.contains("list-type") {
+    let fake = FakeServer::start(|request| match request.line.contains("list-type") {
         true => listing(&["k"], false),
         false => (200, "ETag: \"e\"\r\n".into(), "abcd".into()),
     });
@@ -172,8 +172,8 @@ async fn a_listing_supplies_the_time_that_a_response_lacks() {
 #[tokio::test]
 async fn transcoding_without_a_trace_is_detected_in_both_directions() {
     for (gzip, plain, encoding) in [("4444", "decompressed", Some("gzip")), ("gz", "4444", None)] {
-        let fake = Fake::start(move |asked| match asked.header("accept-encoding") {
-            _ if asked.line.contains("list-type") => listing(&["k"], false),
+        let fake = FakeServer::start(move |request| match request.header("accept-encoding") {
+            _ if request.line.contains("list-type") => listing(&["k"], false),
             Some("gzip") => (200, format!("{OBJECT}Content-Encoding: gzip\r\n"), gzip.into()),
             _ => (200, OBJECT.into(), plain.into()),
         });
@@ -188,7 +188,7 @@ async fn transcoding_without_a_trace_is_detected_in_both_directions() {
 
 #[tokio::test]
 async fn a_compressed_error_document_is_requested_again() {
-    let fake = Fake::start(|asked| match asked.header("accept-encoding") {
+    let fake = FakeServer::start(|request| match request.header("accept-encoding") {
         Some("gzip") => (403, "Content-Encoding: gzip\r\n".into(), "\0\0".into()),
         _ => error(403, "InvalidObjectState"),
     });
@@ -204,7 +204,7 @@ async fn only_a_lasting_error_opens_an_object_without_its_tags() {
         (403, "ExpiredToken", false),
         (400, "Other", false),
     ] {
-        let fake = Fake::start(move |asked| match asked.line.contains("tagging") {
+        let fake = FakeServer::start(move |request| match request.line.contains("tagging") {
             true => error(status, code),
             false => (200, format!("{OBJECT}x-amz-tagging-count: 1\r\n"), "abcd".into()),
         });

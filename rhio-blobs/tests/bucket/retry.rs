@@ -6,28 +6,28 @@ use futures_util::future::join_all;
 use rhio_blobs::bucket::s3::{S3Bucket, S3Server, S3Stats};
 use rhio_blobs::bucket::{Bucket as _, BucketError, Condition, Etag, Labels, Part, Upload};
 
-use crate::fake::{Answer, Fake};
+use crate::fake::{FakeServer, Response};
 use crate::setup::{all, config_at, key, listed};
 
 const EMPTY_LISTING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
 
-fn connect(fake: &Fake) -> (S3Server, S3Bucket) {
+fn connect(fake: &FakeServer) -> (S3Server, S3Bucket) {
     let server = S3Server::connect(config_at(fake.url())).unwrap();
     let bucket = server.bucket("bucket").unwrap();
     (server, bucket)
 }
 
 /// Sends these responses in order, and repeats the last one.
-async fn scripted(responses: Vec<Answer>) -> Fake {
+async fn scripted(responses: Vec<Response>) -> FakeServer {
     let count = AtomicUsize::new(0);
-    Fake::start(move |_| responses[count.fetch_add(1, Ordering::Relaxed).min(responses.len() - 1)].clone()).await
+    FakeServer::start(move |_| responses[count.fetch_add(1, Ordering::Relaxed).min(responses.len() - 1)].clone()).await
 }
 
-fn ok(body: &str) -> Answer {
+fn ok(body: &str) -> Response {
     (200, String::new(), body.to_owned())
 }
 
-fn error(status: u16, code: &str, message: &str) -> Answer {
+fn error(status: u16, code: &str, message: &str) -> Response {
     (status, String::new(), format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>"))
 }
 
@@ -40,11 +40,11 @@ async fn complete(bucket: &S3Bucket) -> Result<Etag, BucketError> {
 #[tokio::test]
 async fn a_long_listing_retries_only_the_throttled_pages() {
     let count = AtomicUsize::new(1);
-    let fake = Fake::start(move |asked| {
+    let fake = FakeServer::start(move |request| {
         if count.fetch_add(1, Ordering::Relaxed).is_multiple_of(50) {
             return error(503, "SlowDown", "");
         }
-        let token = asked.line.split_once("continuation-token=").map(|(_, rest)| &rest[..3]);
+        let token = request.line.split_once("continuation-token=").map(|(_, rest)| &rest[..3]);
         let page: u32 = token.map_or(0, |token| token.parse().unwrap());
         ok(&format!(
             "<ListBucketResult><IsTruncated>{}</IsTruncated><NextContinuationToken>{:03}</NextContinuationToken>\
@@ -79,7 +79,7 @@ async fn transient_errors_are_retried() {
     ] {
         let fake = scripted(vec![first.clone(), ok(EMPTY_LISTING)]).await;
         let listed = connect(&fake).1.list(None).await;
-        assert!(listed.is_ok() && fake.asked().len() == 2, "{first:?}: {listed:?}");
+        assert!(listed.is_ok() && fake.requests().len() == 2, "{first:?}: {listed:?}");
     }
 }
 
@@ -110,11 +110,11 @@ async fn an_outage_empties_the_retry_budget() {
     let (server, bucket) = connect(&fake);
     let failed = bucket.list(None).await.unwrap_err();
     assert_eq!(failed.to_string(), "bucket 'bucket': InternalError (500)");
-    assert_eq!(fake.asked().len(), 5);
+    assert_eq!(fake.requests().len(), 5);
     join_all((0..40).map(|_| bucket.list(None))).await;
-    assert_eq!((server.stats().retries, fake.asked().len()), (100, 141));
+    assert_eq!((server.stats().retries, fake.requests().len()), (100, 141));
     assert!(bucket.list(None).await.is_err());
-    assert_eq!(fake.asked().len(), 142);
+    assert_eq!(fake.requests().len(), 142);
 }
 
 #[tokio::test]
@@ -151,14 +151,14 @@ async fn a_download_resumes_only_with_the_same_version_and_offset() {
         let fake = scripted(vec![broken.clone(), second]).await;
         let content = connect(&fake).1.read(&key("k"), &Etag("e".into()), 2..8).await.unwrap();
         assert_eq!(all(content).await.ok().as_deref(), expected);
-        let resumed = &fake.asked()[1];
+        let resumed = &fake.requests()[1];
         assert_eq!((resumed.header("range"), resumed.header("if-match")), (Some("bytes=4-7"), Some("\"e\"")));
     }
 }
 
 #[tokio::test]
 async fn a_post_without_a_body_has_a_content_length() {
-    let fake = Fake::start(|asked| match asked.header("content-length") {
+    let fake = FakeServer::start(|request| match request.header("content-length") {
         Some("0") => ok("<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>"),
         _ => error(411, "MissingContentLength", ""),
     });

@@ -1,4 +1,4 @@
-//! What only a server does.
+//! Behavior that is specific to S3 buckets: errors, outages, timeouts and checksums.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use testkit::{ObjectServer, WeedServer};
 use crate::setup::{all, config, config_at, content, get, key, keys, listed, new_name, on_s3, pattern, put, s3_bucket};
 
 #[tokio::test]
-async fn a_missing_bucket_is_missing_for_everything() {
-    let place = on_s3().await;
-    let bucket = s3_bucket(place.weed.as_ref().unwrap(), &new_name());
+async fn every_operation_reports_a_missing_bucket() {
+    let fixture = on_s3().await;
+    let bucket = s3_bucket(fixture.weed.as_ref().unwrap(), &new_name());
     every_call_fails(&*bucket, |e| matches!(e, BucketError::Missing(name) if name == bucket.name())).await;
-    // SeaweedFS looks at conditions first; that the version is not there is true as well.
+    // SeaweedFS evaluates the condition first, and the version is indeed missing too.
     let read = bucket.read(&key("k"), &rhio_blobs::bucket::Etag("e".into()), 0..1).await;
     assert!(matches!(read, Err(BucketError::Missing(_) | BucketError::Changed)), "{read:?}");
 }
 
 #[tokio::test]
-async fn wrong_credentials_are_refused_with_the_servers_words_and_without_the_secret() {
-    let place = on_s3().await;
-    let server = place.weed.as_ref().unwrap();
-    let put_before = put(&*place.bucket, "k", "v").await;
+async fn an_access_error_has_the_servers_code_and_no_secret() {
+    let fixture = on_s3().await;
+    let server = fixture.weed.as_ref().unwrap();
+    let put_before = put(&*fixture.bucket, "k", "v").await;
     let wrong_secret = S3Credentials {
         access_key: server.access_key().into(),
         secret_key: "s3cr3t-that-is-wrong".into(),
@@ -37,18 +37,18 @@ async fn wrong_credentials_are_refused_with_the_servers_words_and_without_the_se
     ] {
         let refused = S3Server::connect(S3Config { login, ..config(server) }).unwrap();
         assert!(!format!("{refused:?}").contains("s3cr3t"));
-        let bucket = refused.bucket(place.bucket.name()).unwrap();
+        let bucket = refused.bucket(fixture.bucket.name()).unwrap();
         every_call_fails(&bucket, |e| {
             let text = e.to_string();
             assert!(!text.contains("s3cr3t") && !text.contains("X-Amz") && !text.contains("://"), "{text}");
-            matches!(e, BucketError::Forbidden { why: said, .. } if *said == why) && text.contains(code)
+            matches!(e, BucketError::Forbidden { why: actual, .. } if *actual == why) && text.contains(code)
         })
         .await;
     }
-    assert_eq!(place.bucket.head(&key("k")).await.unwrap().unwrap().etag, put_before);
+    assert_eq!(fixture.bucket.head(&key("k")).await.unwrap().unwrap().etag, put_before);
 }
 
-/// Does everything that can be done with a bucket.
+/// Calls each bucket operation, and checks its error.
 async fn every_call_fails(bucket: &dyn Bucket, expected: impl Fn(&BucketError) -> bool) {
     let key = key("k");
     let labels = Labels::default();
@@ -88,7 +88,7 @@ async fn a_server_that_is_down_is_unavailable_and_comes_back() {
     .await;
     server.restart().await;
     assert_eq!(get(&*bucket, "k").await.unwrap(), b"v");
-    // Connections that the server closed when it ended in order are not noticed by requests.
+    // Requests succeed although a graceful restart has closed the pooled connections.
     server.restart().await;
     for _ in 0..3 {
         assert_eq!(keys(&*bucket).await, ["k"]);
@@ -96,7 +96,7 @@ async fn a_server_that_is_down_is_unavailable_and_comes_back() {
 }
 
 #[tokio::test]
-async fn a_server_that_ends_in_the_middle_ends_what_is_read_and_written() {
+async fn a_server_crash_fails_reads_and_writes_in_flight() {
     let mut server = WeedServer::start().await;
     let name = new_name();
     server.create_bucket(&name).await;
@@ -126,7 +126,7 @@ async fn a_server_that_ends_in_the_middle_ends_what_is_read_and_written() {
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_is_not_waited_for() {
+async fn requests_to_a_frozen_server_time_out() {
     let mut server = WeedServer::start().await;
     let name = new_name();
     server.create_bucket(&name).await;
@@ -140,51 +140,51 @@ async fn a_server_that_does_not_answer_is_not_waited_for() {
     every_call_fails(&bucket, |e| matches!(e, BucketError::Unavailable { reason, .. } if reason.contains("no byte")))
         .await;
     let big = bucket.put(&key("big"), content(bytes.clone()), &Labels::default(), &Condition::None).await;
-    // In parts it may get further.
+    // A multipart upload may succeed where the PUT timed out.
     assert!(matches!(&big, Err(BucketError::NotAtOnce(reason)) if reason.contains("no byte")), "{big:?}");
     let error = all(reading).await.unwrap_err();
     assert!(error.0.contains("sent nothing"), "{error}");
     server.resume();
     testkit::eventually!(Duration::from_secs(10), "the server to answer", listed(&bucket).await);
     assert!(get(&*s3_bucket(&server, &name), "kept").await.unwrap() == bytes);
-    // What was cut off was either done as a whole or not at all.
+    // An interrupted write was applied completely or not at all.
     let objects = listed(&bucket).await.unwrap();
     assert!(objects.iter().all(|object| object.key != key("big") || object.size == bytes.len() as u64), "{objects:?}");
 }
 
 #[tokio::test]
 async fn an_object_that_is_replaced_while_it_is_read_is_never_mixed() {
-    let place = on_s3().await;
+    let fixture = on_s3().await;
     let (old, new) = (pattern(24 << 20, 1), pattern(24 << 20, 2));
-    let etag = put(&*place.bucket, "k", old.clone()).await;
-    let reading = place.bucket.read(&key("k"), &etag, 0..old.len() as u64).await.unwrap();
-    put(&*place.bucket, "k", new).await;
-    // All of the old one, or an error.
+    let etag = put(&*fixture.bucket, "k", old.clone()).await;
+    let reading = fixture.bucket.read(&key("k"), &etag, 0..old.len() as u64).await.unwrap();
+    put(&*fixture.bucket, "k", new).await;
+    // The read returns the whole old version, or fails.
     if let Ok(bytes) = all(reading).await {
         assert!(bytes == old);
     }
-    assert!(matches!(place.bucket.read(&key("k"), &etag, 0..1).await, Err(BucketError::Changed)));
+    assert!(matches!(fixture.bucket.read(&key("k"), &etag, 0..1).await, Err(BucketError::Changed)));
 }
 
 #[tokio::test]
-async fn others_find_what_was_written_and_the_other_way_round() {
-    let place = on_s3().await;
-    let theirs = place.weed.as_ref().unwrap().bucket(place.bucket.name());
+async fn objects_interoperate_with_another_client() {
+    let fixture = on_s3().await;
+    let app = fixture.weed.as_ref().unwrap().bucket(fixture.bucket.name());
     let labels = crate::setup::labels(true);
-    place.bucket.put(&key("ours é"), content("1"), &labels, &Condition::None).await.unwrap();
-    let (headers, size) = theirs.head("ours é").await.unwrap();
+    fixture.bucket.put(&key("ours é"), content("1"), &labels, &Condition::None).await.unwrap();
+    let (headers, size) = app.head("ours é").await.unwrap();
     assert_eq!(size, 1);
     assert_eq!(headers["x-amz-meta-rhio-hash"], "ab".repeat(32));
     assert_eq!(headers["x-amz-meta-colour"], "deep  red");
-    theirs.put_with("theirs", "22", &[("x-amz-meta-rhio-hash", "no hash"), ("x-amz-meta-a", "é")]).await;
-    let object = place.bucket.head(&key("theirs")).await.unwrap().unwrap();
+    app.put_with("theirs", "22", &[("x-amz-meta-rhio-hash", "no hash"), ("x-amz-meta-a", "é")]).await;
+    let object = fixture.bucket.head(&key("theirs")).await.unwrap().unwrap();
     assert_eq!((object.size, object.origin), (2, None));
     assert_eq!(object.attributes.get("x-amz-meta-a"), Some("é"));
 }
 
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
-async fn what_a_server_calls_an_object_may_prove_nothing() {
+async fn an_etag_that_is_not_an_md5_verifies_nothing() {
     for (options, checked) in [(&[][..], true), (&["--data-integrity-etag"][..], false)] {
         let server = ObjectServer::versity(options).await;
         server.create_bucket("bucket").await;
@@ -193,7 +193,8 @@ async fn what_a_server_calls_an_object_may_prove_nothing() {
         let written = bucket.put(&key("small"), content("v"), &labels, &Condition::None).await.unwrap();
         assert_eq!(written.checked, checked, "{written:?}");
         let upload = bucket.begin(&key("large"), &labels).await.unwrap();
-        // An upload of unknown size declares no CRC, so only an MD5 ETag verifies a part, whether it is held or streamed.
+        // An upload of unknown size declares no CRC, so only an MD5 ETag verifies a part, whether it is buffered or
+        // streamed.
         for (number, len) in [(1, 5 << 20), (2, 17 << 20)] {
             let part = bucket.put_part(&upload, number, 0, content(pattern(len, number.into()))).await.unwrap();
             assert_eq!(part.checked, checked, "{part:?}");
@@ -207,40 +208,40 @@ async fn what_a_server_calls_an_object_may_prove_nothing() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_known_before_says_whether_a_large_object_was_kept() {
-    let place = on_s3().await;
+async fn an_expected_etag_verifies_a_streamed_put() {
+    let fixture = on_s3().await;
     let bytes = pattern(17 << 20, 1);
     let put = async |name: &str| {
         let labels = Labels { name: Some(Etag(name.to_owned())), ..Labels::default() };
-        place.bucket.put(&key("k"), content(bytes.clone()), &labels, &Condition::None).await
+        fixture.bucket.put(&key("k"), content(bytes.clone()), &labels, &Condition::None).await
     };
     let unnamed =
-        place.bucket.put(&key("k"), content(bytes.clone()), &Labels::default(), &Condition::None).await.unwrap();
+        fixture.bucket.put(&key("k"), content(bytes.clone()), &Labels::default(), &Condition::None).await.unwrap();
     assert!(unnamed.checked);
     assert_eq!(put(&unnamed.what.0).await.unwrap(), unnamed);
-    assert!(put("it can be no sum").await.unwrap().checked, "then it is summed here");
-    let is_kept = async |likely: &str| {
+    assert!(put("it can be no sum").await.unwrap().checked, "the MD5 is computed locally");
+    let is_verified = async |likely: &str| {
         let labels = Labels { likely_name: Some(Etag(likely.to_owned())), ..Labels::default() };
-        place.bucket.put(&key("k"), content(bytes.clone()), &labels, &Condition::None).await.unwrap().checked
+        fixture.bucket.put(&key("k"), content(bytes.clone()), &labels, &Condition::None).await.unwrap().checked
     };
-    assert!(is_kept(&unnamed.what.0).await && !is_kept(&"0".repeat(32)).await);
-    // The server takes the content for a broken one.
+    assert!(is_verified(&unnamed.what.0).await && !is_verified(&"0".repeat(32)).await);
+    // The server rejects the content because its MD5 differs.
     assert!(matches!(put(&"0".repeat(32)).await, Err(BucketError::NotAtOnce(_))));
 }
 
 #[tokio::test]
-async fn a_small_object_is_summed_where_its_name_only_looks_like_a_sum() {
-    let place = on_s3().await;
+async fn a_buffered_put_recomputes_a_wrong_expected_md5() {
+    let fixture = on_s3().await;
     for name in ["5d41402abc4b2a76b9719d911017c592", "0123456789abcdef0123456789abcdef"] {
         let named = Labels { name: Some(Etag(name.to_owned())), ..crate::setup::labels(true) };
-        let written = place.bucket.put(&key("k"), content("hello"), &named, &Condition::None).await.unwrap();
+        let written = fixture.bucket.put(&key("k"), content("hello"), &named, &Condition::None).await.unwrap();
         assert_eq!((&*written.what.0, written.checked), ("5d41402abc4b2a76b9719d911017c592", true));
-        assert_eq!(place.bucket.head(&key("k")).await.unwrap().unwrap().is_as_written, Some(true));
+        assert_eq!(fixture.bucket.head(&key("k")).await.unwrap().unwrap().is_as_written, Some(true));
     }
 }
 
 #[test]
-fn endpoints_and_names_that_make_no_sense_are_refused() {
+fn invalid_endpoints_names_and_certificates_are_rejected() {
     for endpoint in ["", "localhost:9000", "ftp://host", "http://", "http://user:pw@host", "http://host/?a=b"] {
         let server = S3Server::connect(S3Config::new(endpoint, "r"));
         assert!(matches!(server, Err(S3Error::Endpoint)), "{endpoint}");

@@ -1,4 +1,4 @@
-//! Buckets to test, and what is done with them all the time.
+//! Fixtures and helpers for the bucket tests.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,26 +14,25 @@ use tempfile::TempDir;
 use testkit::{ObjectServer, WeedServer};
 use tokio::sync::Mutex;
 
-/// A new bucket with what it is in, which lives as long as this.
-pub struct Place {
+/// A new bucket, and the server or folder that holds it.
+pub struct Fixture {
     pub bucket: Arc<dyn Bucket>,
     pub weed: Option<Arc<WeedServer>>,
     pub folder: Option<TempDir>,
     pub other: Option<Arc<ObjectServer>>,
 }
 
-impl Place {
-    /// Where its server listens.
+impl Fixture {
     pub fn endpoint(&self) -> String {
         let weed = self.weed.as_ref().map(|weed| weed.endpoint());
         weed.or_else(|| self.other.as_ref().map(|other| other.endpoint())).expect("a server")
     }
 }
 
-/// A server that the tests running at this moment share: it ends with the last of them.
-struct Common<S>(Mutex<Weak<S>>);
+/// A server that concurrent tests share. It stops when the last of them ends.
+struct SharedServer<S>(Mutex<Weak<S>>);
 
-impl<S> Common<S> {
+impl<S> SharedServer<S> {
     const fn new() -> Self {
         Self(Mutex::const_new(Weak::new()))
     }
@@ -55,7 +54,7 @@ pub fn config(server: &WeedServer) -> S3Config {
     config_at(server.endpoint())
 }
 
-/// For any of our servers. They take the same credentials.
+/// All test servers accept the same credentials.
 pub fn config_at(endpoint: String) -> S3Config {
     let (access_key, secret_key) = (testkit::S3_ACCESS_KEY.into(), testkit::S3_SECRET_KEY.into());
     let login = S3Login::Keys(S3Credentials { access_key, secret_key, session_token: None });
@@ -69,43 +68,43 @@ pub fn new_name() -> String {
 }
 
 pub fn s3_bucket(server: &WeedServer, name: &str) -> Arc<dyn Bucket> {
-    Arc::new(S3Server::connect(config(server)).expect("the configuration is good").bucket(name).expect("a good name"))
+    Arc::new(S3Server::connect(config(server)).expect("a valid configuration").bucket(name).expect("a valid name"))
 }
 
-pub async fn on_s3() -> Place {
-    static SERVER: Common<WeedServer> = Common::new();
+pub async fn on_s3() -> Fixture {
+    static SERVER: SharedServer<WeedServer> = SharedServer::new();
     let weed = SERVER.get(WeedServer::start()).await;
     let name = new_name();
     weed.create_bucket(&name).await;
-    Place { bucket: s3_bucket(&weed, &name), weed: Some(weed), folder: None, other: None }
+    Fixture { bucket: s3_bucket(&weed, &name), weed: Some(weed), folder: None, other: None }
 }
 
-async fn on_other(server: Arc<ObjectServer>) -> Place {
+async fn on_other(server: Arc<ObjectServer>) -> Fixture {
     let name = new_name();
     testkit::Bucket::new(&server.endpoint(), &name).create().await;
-    let bucket = S3Server::connect(config_at(server.endpoint())).expect("a good configuration").bucket(&name);
-    Place { bucket: Arc::new(bucket.expect("a good name")), weed: None, folder: None, other: Some(server) }
+    let bucket = S3Server::connect(config_at(server.endpoint())).expect("a valid configuration").bucket(&name);
+    Fixture { bucket: Arc::new(bucket.expect("a valid name")), weed: None, folder: None, other: Some(server) }
 }
 
-pub async fn on_versity() -> Place {
-    static SERVER: Common<ObjectServer> = Common::new();
+pub async fn on_versity() -> Fixture {
+    static SERVER: SharedServer<ObjectServer> = SharedServer::new();
     on_other(SERVER.get(ObjectServer::versity(&[])).await).await
 }
 
-pub async fn on_minio() -> Place {
-    static SERVER: Common<ObjectServer> = Common::new();
+pub async fn on_minio() -> Fixture {
+    static SERVER: SharedServer<ObjectServer> = SharedServer::new();
     on_other(SERVER.get(ObjectServer::minio()).await).await
 }
 
-pub async fn on_folder() -> Place {
+pub async fn on_folder() -> Fixture {
     let folder = tempfile::tempdir().expect("a temporary folder");
     std::fs::create_dir(folder.path().join("bucket")).expect("the bucket's folder");
     let root = FolderRoot::open(folder.path());
-    let bucket = Arc::new(root.bucket("bucket").expect("a good name"));
-    Place { bucket, weed: None, folder: Some(folder), other: None }
+    let bucket = Arc::new(root.bucket("bucket").expect("a valid name"));
+    Fixture { bucket, weed: None, folder: Some(folder), other: None }
 }
 
-/// Makes a test for each kind of bucket of functions that take a [`Place`].
+/// Generates a test for each kind of bucket from functions that take a [`Fixture`].
 #[macro_export]
 macro_rules! on_all {
     ($($name:ident),+ $(,)?) => {
@@ -117,7 +116,7 @@ macro_rules! on_all {
     };
 }
 
-/// The same for each kind of S3 server.
+/// Like `on_all`, for S3 servers only.
 #[macro_export]
 macro_rules! on_servers {
     ($($name:ident),+ $(,)?) => {
@@ -139,18 +138,18 @@ macro_rules! on_servers {
 }
 
 pub fn key(text: &str) -> ObjectKey {
-    ObjectKey::new(text).expect("a good key")
+    ObjectKey::new(text).expect("a valid key")
 }
 
 pub fn content(bytes: impl Into<Bytes>) -> Content {
     Content::from_bytes(bytes.into())
 }
 
-/// What comes of content.
+/// The items of a scripted body.
 pub type Chunks<'a> = Vec<Result<&'a [u8], &'a str>>;
 
-/// Content that says it has `len` bytes, and what really comes.
-pub fn odd_content(len: u64, chunks: Chunks<'_>) -> Content {
+/// Content that declares `len` bytes and yields `chunks`.
+pub fn scripted_content(len: u64, chunks: Chunks<'_>) -> Content {
     let chunks: Vec<_> = chunks
         .into_iter()
         .map(|chunk| chunk.map(Bytes::copy_from_slice).map_err(|e| BodyError(e.to_owned())))
@@ -161,7 +160,7 @@ pub fn odd_content(len: u64, chunks: Chunks<'_>) -> Content {
 pub async fn put(bucket: &dyn Bucket, name: &str, bytes: impl Into<Bytes>) -> Etag {
     let written = bucket.put(&key(name), content(bytes), &Labels::default(), &Condition::None).await;
     let written = written.unwrap_or_else(|e| panic!("cannot put {name:?}: {e}"));
-    assert!(written.checked, "{name:?} has a checksum that agrees");
+    assert!(written.checked, "{name:?} is verified by its checksum");
     written.what
 }
 
@@ -179,7 +178,7 @@ pub async fn all(content: Content) -> Result<Vec<u8>, BodyError> {
 pub async fn get(bucket: &dyn Bucket, name: &str) -> Option<Vec<u8>> {
     let object = bucket.head(&key(name)).await.unwrap_or_else(|e| panic!("cannot head {name:?}: {e}"))?;
     let content = bucket.read(&key(name), &object.etag, 0..object.size).await;
-    Some(all(content.unwrap_or_else(|e| panic!("cannot read {name:?}: {e}"))).await.expect("all of it"))
+    Some(all(content.unwrap_or_else(|e| panic!("cannot read {name:?}: {e}"))).await.expect("the whole content"))
 }
 
 /// Every object of a listing.
@@ -213,13 +212,13 @@ pub fn labels(origin: bool) -> Labels {
         ("x-amz-meta-n.1_a-b", "1"),
     ];
     let pairs: BTreeMap<_, _> = pairs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let attributes = Attributes::all(pairs).expect("good attributes");
+    let attributes = Attributes::all(pairs).expect("valid attributes");
     let digest = attributes.digest();
     let origin = origin.then(|| Origin { hash: "ab".repeat(32), author: "01".repeat(32), attributes: digest });
     Labels { attributes, origin, ..Labels::default() }
 }
 
-/// Bytes that differ everywhere.
+/// Pseudorandom bytes.
 pub fn pattern(len: usize, seed: u64) -> Bytes {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut bytes = Vec::with_capacity(len + 8);

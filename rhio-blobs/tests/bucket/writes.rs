@@ -7,9 +7,9 @@ use rhio_blobs::bucket::s3::{S3Bucket, S3Server, WriteOptions};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Upload};
 use rhio_core::object::Attributes;
 
-use crate::fake::{Answer, Asked, Fake};
+use crate::fake::{FakeServer, Request, Response};
 use crate::on_servers;
-use crate::setup::{Place, config_at, content, get, key, pattern, put};
+use crate::setup::{Fixture, config_at, content, get, key, pattern, put};
 
 on_servers!(an_upload_resumes_with_or_without_declared_crcs);
 
@@ -21,24 +21,24 @@ fn connect(endpoint: String, name: &str) -> S3Bucket {
     S3Server::connect(config_at(endpoint)).unwrap().bucket(name).unwrap()
 }
 
-fn refusal(status: u16, code: &str) -> Answer {
+fn refusal(status: u16, code: &str) -> Response {
     (status, String::new(), format!("<Error><Code>{code}</Code><Message>Refused.</Message></Error>"))
 }
 
 /// A server that accepts what `reject` lets through. Only the key `old` exists, with the ETag `e`.
-async fn server(reject: impl Fn(&Asked) -> Option<Answer> + Send + Sync + 'static) -> (Fake, S3Bucket) {
-    let fake = Fake::start(move |asked| {
-        if let Some(refusal) = reject(asked) {
+async fn server(reject: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static) -> (FakeServer, S3Bucket) {
+    let fake = FakeServer::start(move |request| {
+        if let Some(refusal) = reject(request) {
             return refusal;
         }
         let mut headers = "ETag: \"e\"\r\nLast-Modified: Tue, 15 Nov 1994 12:45:26 GMT\r\n".to_owned();
-        headers.extend(asked.header(CRC).map(|crc| format!("{CRC}: {crc}\r\n")));
-        let (root, inner) = match asked.line.split(' ').next().unwrap() {
-            "GET" if asked.line.contains("list-type") => ("ListBucketResult", "<IsTruncated>false</IsTruncated>"),
-            "GET" | "HEAD" if !asked.line.contains("/old ") => return refusal(404, "NoSuchKey"),
-            "POST" if asked.line.contains("?uploads") => ("InitiateMultipartUploadResult", "<UploadId>u</UploadId>"),
+        headers.extend(request.header(CRC).map(|crc| format!("{CRC}: {crc}\r\n")));
+        let (root, inner) = match request.line.split(' ').next().unwrap() {
+            "GET" if request.line.contains("list-type") => ("ListBucketResult", "<IsTruncated>false</IsTruncated>"),
+            "GET" | "HEAD" if !request.line.contains("/old ") => return refusal(404, "NoSuchKey"),
+            "POST" if request.line.contains("?uploads") => ("InitiateMultipartUploadResult", "<UploadId>u</UploadId>"),
             "POST" => ("CompleteMultipartUploadResult", "<ETag>e</ETag>"),
-            "PUT" if asked.header("x-amz-copy-source").is_some() => ("CopyObjectResult", "<ETag>e</ETag>"),
+            "PUT" if request.header("x-amz-copy-source").is_some() => ("CopyObjectResult", "<ETag>e</ETag>"),
             _ => return (200, headers, String::new()),
         };
         (200, headers, format!("<{root}>{inner}</{root}>"))
@@ -48,15 +48,15 @@ async fn server(reject: impl Fn(&Asked) -> Option<Answer> + Send + Sync + 'stati
     (fake, bucket)
 }
 
-fn writes(fake: &Fake) -> Vec<Asked> {
-    fake.asked().into_iter().filter(is_write).collect()
+fn writes(fake: &FakeServer) -> Vec<Request> {
+    fake.requests().into_iter().filter(is_write).collect()
 }
 
-fn is_write(asked: &Asked) -> bool {
-    asked.line.starts_with("PUT") || asked.line.starts_with("POST")
+fn is_write(request: &Request) -> bool {
+    request.line.starts_with("PUT") || request.line.starts_with("POST")
 }
 
-fn last_write(fake: &Fake) -> Asked {
+fn last_write(fake: &FakeServer) -> Request {
     writes(fake).pop().unwrap()
 }
 
@@ -78,9 +78,9 @@ async fn upload(bucket: &S3Bucket, name: &str, part_size: usize, condition: &Con
 
 #[tokio::test]
 async fn a_head_replaces_conditions_that_are_not_implemented() {
-    let (fake, bucket) = server(|asked| {
-        let is_conditional = asked.header("if-none-match").or(asked.header("if-match")).is_some();
-        (is_write(asked) && is_conditional).then(|| refusal(501, "NotImplemented"))
+    let (fake, bucket) = server(|request| {
+        let is_conditional = request.header("if-none-match").or(request.header("if-match")).is_some();
+        (is_write(request) && is_conditional).then(|| refusal(501, "NotImplemented"))
     })
     .await;
     let put = async |name, condition| bucket.put(&key(name), content("v"), &tagged(), &condition).await;
@@ -102,7 +102,8 @@ async fn a_head_replaces_conditions_that_are_not_implemented() {
 
 #[tokio::test]
 async fn rejected_tags_cost_neither_the_condition_nor_the_metadata() {
-    let (fake, bucket) = server(|asked| asked.header("x-amz-tagging").map(|_| refusal(501, "NotImplemented"))).await;
+    let (fake, bucket) =
+        server(|request| request.header("x-amz-tagging").map(|_| refusal(501, "NotImplemented"))).await;
     bucket.put(&key("new"), content("v"), &tagged(), &Condition::Absent).await.unwrap();
     let stored = last_write(&fake);
     assert_eq!((stored.header("if-none-match"), stored.header("x-amz-meta-a")), (Some("*"), Some("1")));
@@ -115,8 +116,8 @@ async fn rejected_tags_cost_neither_the_condition_nor_the_metadata() {
 
 #[tokio::test]
 async fn if_match_loses_its_quotes_only_where_the_etag_matches() {
-    let (fake, bucket) = server(|asked| {
-        let etags = [asked.header("if-match"), asked.header("x-amz-copy-source-if-match")];
+    let (fake, bucket) = server(|request| {
+        let etags = [request.header("if-match"), request.header("x-amz-copy-source-if-match")];
         etags.into_iter().flatten().any(|etag| etag != "e").then(|| refusal(412, "PreconditionFailed"))
     })
     .await;
@@ -134,15 +135,16 @@ async fn if_match_loses_its_quotes_only_where_the_etag_matches() {
 
 #[tokio::test]
 async fn a_condition_that_always_fails_is_reported_as_the_servers_fault() {
-    let (_fake, bucket) = server(|asked| is_write(asked).then(|| refusal(412, "PreconditionFailed"))).await;
+    let (_fake, bucket) = server(|request| is_write(request).then(|| refusal(412, "PreconditionFailed"))).await;
     let error = bucket.put(&key("old"), content("v"), &tagged(), &Condition::Is(etag())).await.unwrap_err();
     assert!(error.to_string().contains("rejects If-Match although the object's ETag matches"), "{error}");
 }
 
 #[tokio::test]
-async fn a_copy_goes_without_the_optional_header_that_is_rejected() {
+async fn a_copy_omits_only_the_rejected_header() {
     for header in ["x-amz-tagging-directive", "x-amz-copy-source-if-match", "if-match"] {
-        let (fake, bucket) = server(move |asked| asked.header(header).map(|_| refusal(501, "NotImplemented"))).await;
+        let (fake, bucket) =
+            server(move |request| request.header(header).map(|_| refusal(501, "NotImplemented"))).await;
         let (old, condition) = (key("old"), Condition::Is(etag()));
         for _ in 0..2 {
             bucket.copy((&old, &etag()), &old, &tagged(), &condition).await.unwrap();
@@ -157,7 +159,7 @@ async fn a_copy_goes_without_the_optional_header_that_is_rejected() {
 
 #[tokio::test]
 async fn a_body_limit_lowers_the_request_size_down_to_the_smallest_part() {
-    let (_fake, bucket) = server(|asked| is_write(asked).then(|| (413, String::new(), "<html>".to_owned()))).await;
+    let (_fake, bucket) = server(|request| is_write(request).then(|| (413, String::new(), "<html>".to_owned()))).await;
     let zeros = |mib| content(vec![0; mib * MIB]);
     for (mib, limit) in [(20, 16), (12, 8)] {
         let result = bucket.put(&key("new"), zeros(mib), &tagged(), &Condition::Absent).await;
@@ -185,8 +187,11 @@ async fn a_rejected_part_number_lowers_the_part_limit() {
 #[tokio::test]
 async fn a_part_has_a_crc_only_if_its_upload_declared_one() {
     for (part_size, is_supported, has_crc) in [(8, true, true), (17, true, false), (8, false, false)] {
-        let (fake, bucket) = server(move |asked| {
-            asked.header("x-amz-checksum-algorithm").filter(|_| !is_supported).map(|_| refusal(400, "InvalidArgument"))
+        let (fake, bucket) = server(move |request| {
+            request
+                .header("x-amz-checksum-algorithm")
+                .filter(|_| !is_supported)
+                .map(|_| refusal(400, "InvalidArgument"))
         })
         .await;
         upload(&bucket, "new", part_size * MIB, &Condition::None).await.unwrap();
@@ -199,13 +204,13 @@ async fn a_part_has_a_crc_only_if_its_upload_declared_one() {
     }
 }
 
-async fn an_upload_resumes_with_or_without_declared_crcs(place: &Place) {
+async fn an_upload_resumes_with_or_without_declared_crcs(fixture: &Fixture) {
     let first = pattern(5 * MIB, 1);
     for (name, part_size) in [("declared", 5 << 20), ("undeclared", 1 << 30)] {
-        let upload = place.bucket.begin_sized(&key(name), &Labels::default(), part_size).await.unwrap();
-        assert!(place.bucket.put_part(&upload, 1, 0, content(first.clone())).await.unwrap().checked);
+        let upload = fixture.bucket.begin_sized(&key(name), &Labels::default(), part_size).await.unwrap();
+        assert!(fixture.bucket.put_part(&upload, 1, 0, content(first.clone())).await.unwrap().checked);
 
-        let restarted = connect(place.endpoint(), place.bucket.name());
+        let restarted = connect(fixture.endpoint(), fixture.bucket.name());
         let mut parts = restarted.parts(&upload).await.unwrap();
         parts.push(restarted.put_part(&upload, 2, 5 << 20, content("end")).await.unwrap().what);
         restarted.complete(&upload, &parts, &Condition::Absent).await.unwrap();
@@ -220,7 +225,7 @@ fn options(storage_class: &str) -> WriteOptions {
 }
 
 #[tokio::test]
-async fn options_go_with_every_request_that_creates_an_object() {
+async fn options_are_sent_with_every_request_that_creates_an_object() {
     for (class, class_of_probes) in [("STANDARD_IA", Some("STANDARD_IA")), ("DEEP_ARCHIVE", None)] {
         let (fake, bucket) = server(|_| None).await;
         let bucket = bucket.with_options(options(class));
@@ -262,8 +267,8 @@ async fn an_encrypted_put_is_verified_only_by_its_own_crc() {
 }
 
 #[tokio::test]
-async fn a_put_goes_without_a_crc_that_is_rejected() {
-    let (fake, bucket) = server(|asked| asked.header(CRC).map(|_| refusal(400, "InvalidRequest"))).await;
+async fn a_put_omits_a_rejected_crc() {
+    let (fake, bucket) = server(|request| request.header(CRC).map(|_| refusal(400, "InvalidRequest"))).await;
     let bucket = bucket.with_options(options("STANDARD"));
     assert!(!bucket.put(&key("new"), content("v"), &tagged(), &Condition::Absent).await.unwrap().checked);
     let stored = last_write(&fake);
@@ -273,7 +278,7 @@ async fn a_put_goes_without_a_crc_that_is_rejected() {
 
 #[tokio::test]
 async fn encryption_is_never_dropped() {
-    let (fake, bucket) = server(|asked| asked.header(ENCRYPTION).map(|_| refusal(501, "NotImplemented"))).await;
+    let (fake, bucket) = server(|request| request.header(ENCRYPTION).map(|_| refusal(501, "NotImplemented"))).await;
     let bucket = bucket.with_options(options("STANDARD"));
     let error = bucket.put(&key("new"), content("v"), &tagged(), &Condition::Absent).await.unwrap_err();
     assert!(error.to_string().contains("NotImplemented (501)"), "{error}");
@@ -286,7 +291,7 @@ async fn encryption_is_never_dropped() {
 async fn probes_stay_under_the_prefix() {
     for prefix in ["site/a/", "site/a"] {
         // Denied writes make each probe try every folder.
-        let (fake, bucket) = server(|asked| is_write(asked).then(|| refusal(403, "AccessDenied"))).await;
+        let (fake, bucket) = server(|request| is_write(request).then(|| refusal(403, "AccessDenied"))).await;
         let bucket = bucket.with_prefix(prefix);
         let name = key(&format!("{prefix}x/y//z"));
         assert!(bucket.check_key(&name, 1).await.is_err());
@@ -294,7 +299,7 @@ async fn probes_stay_under_the_prefix() {
         bucket.check_nested(&name).await.unwrap();
         let writes = writes(&fake);
         assert!(writes.len() >= 6, "{writes:?}");
-        for Asked { line, .. } in writes {
+        for Request { line, .. } in writes {
             assert!(line.starts_with(&format!("PUT /bucket/{prefix}")) && line.contains("/.rhio-probe"), "{line}");
         }
     }
@@ -304,9 +309,9 @@ async fn probes_stay_under_the_prefix() {
 async fn an_object_is_relabelled_only_if_its_storage_class_stays() {
     let class = Arc::new(Mutex::new("STANDARD"));
     let stored = Arc::clone(&class);
-    let (_fake, bucket) = server(move |asked| {
+    let (_fake, bucket) = server(move |request| {
         let headers = format!("ETag: \"e\"\r\nx-amz-storage-class: {}\r\n", stored.lock());
-        asked.line.starts_with("HEAD").then(|| (200, headers, String::new()))
+        request.line.starts_with("HEAD").then(|| (200, headers, String::new()))
     })
     .await;
     assert!(bucket.can_relabel(&key("old")).await.unwrap());
@@ -317,12 +322,12 @@ async fn an_object_is_relabelled_only_if_its_storage_class_stays() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_object_is_relabelled_once_versioning_is_enabled() {
-    let place = crate::setup::on_s3().await;
-    put(&*place.bucket, "earlier", "v").await;
-    assert!(place.bucket.can_relabel(&key("earlier")).await.unwrap());
-    testkit::Bucket::new(&place.endpoint(), place.bucket.name()).keep_versions().await;
-    put(&*place.bucket, "later", "v").await;
+    let fixture = crate::setup::on_s3().await;
+    put(&*fixture.bucket, "earlier", "v").await;
+    assert!(fixture.bucket.can_relabel(&key("earlier")).await.unwrap());
+    testkit::Bucket::new(&fixture.endpoint(), fixture.bucket.name()).keep_versions().await;
+    put(&*fixture.bucket, "later", "v").await;
     for name in ["earlier", "later"] {
-        assert!(!place.bucket.can_relabel(&key(name)).await.unwrap(), "{name}");
+        assert!(!fixture.bucket.can_relabel(&key(name)).await.unwrap(), "{name}");
     }
 }

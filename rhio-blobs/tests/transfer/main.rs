@@ -1,4 +1,4 @@
-//! Blobs on their way: what a provider sends and what a getter makes of it.
+//! Tests of blob transfer between a provider and a getter.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,5 +11,5 @@
 mod dishonest;
 mod provider;
 mod quic;
+mod round_trip;
 mod support;
-mod whole;

@@ -13,16 +13,16 @@ use rhio_blobs::hashing::GROUP;
 use rhio_blobs::serve::{BlobRequest, RequestError, Sent, ServeError, read_request, respond};
 use rhio_core::id::BlobHash;
 
-use crate::support::{Blob, Kept, Memory, PIECE, content, pipe};
+use crate::support::{Blob, MemoryBucket, PIECE_LEN, RecordingStream, content, pipe};
 
 async fn response(blob: &Blob, ranges: &ChunkRanges) -> (Result<Sent, ServeError>, Vec<u8>) {
     let request = BlobRequest { hash: blob.hash, ranges: ranges.clone() };
-    let mut kept = Kept::default();
-    let result = respond(&request, &blob.source, &mut kept).await;
-    (result, kept.take())
+    let mut recorded = RecordingStream::default();
+    let result = respond(&request, &blob.source, &mut recorded).await;
+    (result, recorded.take())
 }
 
-/// What bao-tree's own encoder makes of it.
+/// The response that bao-tree's own encoder produces.
 fn expected(blob: &Blob, ranges: &ChunkRanges) -> Vec<u8> {
     let outboard = PostOrderMemOutboard::create(&blob.data, BlockSize::from_chunk_log(4));
     let mut bytes = blob.size().to_le_bytes().to_vec();
@@ -34,7 +34,7 @@ async fn check(blob: &Blob, ranges: &ChunkRanges) {
     let (sent, bytes) = response(blob, ranges).await;
     assert!(bytes == expected(blob, ranges), "{ranges:?} of {} bytes", blob.size());
     assert_eq!(sent.unwrap().total, bytes.len() as u64);
-    // One read for each stretch of groups, and no group twice.
+    // One read for each contiguous range of groups, and no group twice.
     let reads = blob.bucket.reads.lock().split_off(0);
     assert!(reads.windows(2).all(|pair| pair[0].end < pair[1].start), "{reads:?} for {ranges:?}");
     let whole = |offset: u64| offset.is_multiple_of(GROUP as u64) || offset == blob.size();
@@ -140,7 +140,7 @@ async fn wrong_content_is_noticed_before_it_is_sent() {
         let (result, bytes) = response(&blob, &ChunkRanges::all()).await;
         assert!(matches!(result, Err(ServeError::Content { offset: at }) if at == offset), "byte {index}: {result:?}");
         assert!(good.starts_with(&bytes), "byte {index}");
-        // Groups that are sent in part are verified whole where their parents are made, else as far as they are sent.
+        // A partly sent group is verified completely if its parents are computed, and otherwise as far as it is sent.
         let (result, bytes) = response(&blob, &part).await;
         assert!(good_part.starts_with(&bytes), "byte {index}");
         if (3 * KIB..92 * KIB).contains(&index) {
@@ -152,7 +152,7 @@ async fn wrong_content_is_noticed_before_it_is_sent() {
 #[tokio::test]
 async fn an_object_that_changes_ends_the_response() {
     let data = content(40 * GROUP);
-    let mut memory = Memory::new(data.clone());
+    let mut memory = MemoryBucket::new(data.clone());
     memory.replaced_at = Some(20 * GROUP as u64);
     let blob = Blob::with(data, memory);
     let (result, bytes) = response(&blob, &ChunkRanges::all()).await;
@@ -169,7 +169,7 @@ async fn an_object_that_changes_ends_the_response() {
 async fn another_blob_than_the_sources_is_refused() {
     let blob = Blob::new(content(5));
     let request = BlobRequest { hash: BlobHash::from_bytes([1; 32]), ranges: ChunkRanges::all() };
-    let result = respond(&request, &blob.source, &mut Kept::default()).await;
+    let result = respond(&request, &blob.source, &mut RecordingStream::default()).await;
     assert!(matches!(result, Err(ServeError::OtherBlob)), "{result:?}");
 }
 
@@ -180,12 +180,12 @@ async fn a_peer_that_does_not_read_stops_the_reading() {
     let (mut send, recv) = pipe(64 * 1024);
     let source = blob.source.clone();
     let task = tokio::spawn(async move { respond(&request, &source, &mut send).await });
-    // This runtime has one thread, so each turn lets every task run that can.
+    // The runtime has one thread, so each yield runs every ready task.
     for _ in 0..10_000 {
         tokio::task::yield_now().await;
     }
-    let taken = blob.bucket.taken.load(Ordering::Relaxed);
-    assert!(taken >= 64 * 1024 && taken < 20 * PIECE as u64, "{taken} bytes were read ahead");
+    let bytes_read = blob.bucket.bytes_read.load(Ordering::Relaxed);
+    assert!(bytes_read >= 64 * 1024 && bytes_read < 20 * PIECE_LEN as u64, "{bytes_read} bytes were read ahead");
     drop(recv);
     let result = task.await.unwrap();
     assert!(matches!(result, Err(ServeError::Send(_))), "{result:?}");

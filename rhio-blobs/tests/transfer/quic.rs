@@ -1,4 +1,4 @@
-//! Over QUIC: what the streams' real ends, resets and losses look like.
+//! Transfers over real QUIC streams, with their ends, resets and connection losses.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use rhio_blobs::fetch::{Fetch, FetchError, fetch};
 use rhio_blobs::hashing::GROUP;
 use rhio_blobs::serve::{ServeError, read_request, respond};
 
-use crate::support::{Blob, Memory, content};
+use crate::support::{Blob, MemoryBucket, content};
 
 const ALPN: &[u8] = b"rhio-test/blobs";
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -47,7 +47,7 @@ async fn accept(pair: &Pair) -> (SendStream, RecvStream) {
     pair.provider.accept_bi().await.unwrap()
 }
 
-/// Drains a fetch: bytes and the end.
+/// Drains a fetch. Returns the bytes and the error, if any.
 async fn drain(mut pieces: Fetch) -> (Vec<u8>, Option<FetchError>) {
     let drained = async {
         let mut bytes = Vec::new();
@@ -63,7 +63,7 @@ async fn drain(mut pieces: Fetch) -> (Vec<u8>, Option<FetchError>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blob_arrives_whole_and_the_stream_ends_well() {
+async fn a_blob_arrives_whole_and_the_stream_finishes_cleanly() {
     let pair = connect().await;
     for size in [0, 1, GROUP, 20 * 1024 * 1024 + 77] {
         let blob = Blob::new(content(size));
@@ -83,11 +83,11 @@ async fn a_blob_arrives_whole_and_the_stream_ends_well() {
 }
 
 #[tokio::test]
-async fn a_provider_that_gives_up_is_an_early_end_or_a_reset_with_its_code() {
+async fn a_failing_provider_causes_an_early_end_or_a_reset() {
     let pair = connect().await;
     let data = content(100 * GROUP);
     for code in [None, Some(77)] {
-        let mut memory = Memory::new(data.clone());
+        let mut memory = MemoryBucket::new(data.clone());
         memory.replaced_at = Some(50 * GROUP as u64);
         let blob = Blob::with(data.clone(), memory);
         let provider = async {
@@ -128,7 +128,7 @@ async fn an_end_in_the_middle_of_a_group_is_an_early_end() {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_closed_tells_its_code() {
+async fn a_closed_connection_reports_its_code() {
     let pair = connect().await;
     let blob = Blob::new(content(GROUP));
     let provider = async {
@@ -143,7 +143,7 @@ async fn a_connection_that_is_closed_tells_its_code() {
 }
 
 #[tokio::test]
-async fn many_small_blobs_come_at_once() {
+async fn many_small_blobs_are_fetched_concurrently() {
     let pair = connect().await;
     let blobs: Vec<Blob> = (0..200).map(|size| Blob::new(content(size * 301))).collect();
     let provider = async {
@@ -161,16 +161,16 @@ async fn many_small_blobs_come_at_once() {
     tokio::join!(provider, getter);
 }
 
-/// Whoever changes its mind has not asked for anything, least of all in a way that is not allowed.
+/// A cancelled fetch must not look like a malformed request.
 #[tokio::test]
-async fn a_fetch_that_is_dropped_before_it_asks_is_no_request() {
+async fn a_fetch_dropped_before_its_request_resets_the_stream() {
     let (pair, blob) = (connect().await, Blob::new(content(GROUP)));
     let (mut send, recv) = pair.getter.open_bi().await.unwrap();
-    // As a frame that goes before it.
+    // Stands for a frame that precedes the request.
     send.write_all(b"x").await.unwrap();
-    let (_send, mut asked) = accept(&pair).await;
-    asked.read_exact(&mut [0]).await.unwrap();
+    let (_send, mut incoming) = accept(&pair).await;
+    incoming.read_exact(&mut [0]).await.unwrap();
     drop(fetch(recv, send, blob.hash, blob.size(), 0..blob.size()));
-    let request = tokio::time::timeout(DEADLINE, read_request(&mut asked)).await.unwrap();
+    let request = tokio::time::timeout(DEADLINE, read_request(&mut incoming)).await.unwrap();
     assert!(matches!(request, Err(ServeError::Receive(_))), "{request:?}");
 }

@@ -1,4 +1,4 @@
-//! What the tests of this folder and the throughput example share: a bucket in memory that can misbehave, and streams.
+//! An in-memory bucket and streams, shared by these tests and the throughput example.
 
 #![allow(dead_code, reason = "each user needs another part of it")]
 
@@ -26,8 +26,8 @@ use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 
-/// Bytes of a piece as the bucket reads them: no multiple of a group, so that pieces and groups overlap.
-pub const PIECE: usize = 50_000;
+/// The size of the bucket's reads. It is not a multiple of a group, so that reads straddle groups.
+pub const PIECE_LEN: usize = 50_000;
 
 /// Content without repetition.
 pub fn content(size: usize) -> Bytes {
@@ -36,31 +36,31 @@ pub fn content(size: usize) -> Bytes {
     bytes.into()
 }
 
-/// One object. Everything but reading it is not there.
+/// A read-only bucket with one object.
 #[derive(Debug)]
-pub struct Memory {
+pub struct MemoryBucket {
     pub content: Mutex<Bytes>,
-    /// Reading fails in the middle, before this offset: what a bucket does that notices that the object is replaced.
+    /// A read fails before this offset, as if the object was replaced.
     pub replaced_at: Option<u64>,
     /// The ranges that were read.
     pub reads: Mutex<Vec<Range<u64>>>,
-    /// Bytes that were taken from the bodies.
-    pub taken: Arc<AtomicU64>,
+    /// The bytes that readers have consumed.
+    pub bytes_read: Arc<AtomicU64>,
 }
 
-impl Memory {
+impl MemoryBucket {
     pub fn new(content: Bytes) -> Self {
-        let (reads, taken) = (Mutex::default(), Arc::default());
-        Self { content: Mutex::new(content), replaced_at: None, reads, taken }
+        let (reads, bytes_read) = (Mutex::default(), Arc::default());
+        Self { content: Mutex::new(content), replaced_at: None, reads, bytes_read }
     }
 }
 
-fn absent<T>() -> Result<T, BucketError> {
+fn unsupported<T>() -> Result<T, BucketError> {
     Err(BucketError::Unsuitable("this bucket can only be read".to_owned()))
 }
 
 #[async_trait]
-impl Bucket for Memory {
+impl Bucket for MemoryBucket {
     fn name(&self) -> &str {
         "memory"
     }
@@ -81,29 +81,29 @@ impl Bucket for Memory {
         let whole = self.content.lock().clone();
         let content = whole.slice(range.start as usize..range.end as usize);
         let mut pieces = Vec::new();
-        for start in (range.start..range.end).step_by(PIECE) {
-            let end = range.end.min(start + PIECE as u64);
+        for start in (range.start..range.end).step_by(PIECE_LEN) {
+            let end = range.end.min(start + PIECE_LEN as u64);
             if self.replaced_at.is_some_and(|at| at < end) {
                 pieces.push(Err(BodyError("the object has changed".to_owned())));
                 break;
             }
             pieces.push(Ok(content.slice((start - range.start) as usize..(end - range.start) as usize)));
         }
-        let taken = self.taken.clone();
+        let bytes_read = self.bytes_read.clone();
         let body = futures_util::stream::iter(pieces).inspect(move |piece| {
-            taken.fetch_add(piece.as_ref().map_or(0, Bytes::len) as u64, Ordering::Relaxed);
+            bytes_read.fetch_add(piece.as_ref().map_or(0, Bytes::len) as u64, Ordering::Relaxed);
         });
         Ok(Content { len: range.end - range.start, body: Box::pin(body) })
     }
 
     async fn list(&self, _: Option<&str>) -> Result<Page, BucketError> {
-        absent()
+        unsupported()
     }
     async fn head(&self, _: &ObjectKey) -> Result<Option<Object>, BucketError> {
-        absent()
+        unsupported()
     }
     async fn put(&self, _: &ObjectKey, _: Content, _: &Labels, _: &Condition) -> Result<Written<Etag>, BucketError> {
-        absent()
+        unsupported()
     }
     async fn copy(
         &self,
@@ -112,28 +112,28 @@ impl Bucket for Memory {
         _: &Labels,
         _: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        absent()
+        unsupported()
     }
     async fn delete(&self, _: &ObjectKey) -> Result<(), BucketError> {
-        absent()
+        unsupported()
     }
     async fn begin(&self, _: &ObjectKey, _: &Labels) -> Result<Upload, BucketError> {
-        absent()
+        unsupported()
     }
     async fn put_part(&self, _: &Upload, _: u32, _: u64, _: Content) -> Result<Written<Part>, BucketError> {
-        absent()
+        unsupported()
     }
     async fn parts(&self, _: &Upload) -> Result<Vec<Part>, BucketError> {
-        absent()
+        unsupported()
     }
     async fn complete(&self, _: &Upload, _: &[Part], _: &Condition) -> Result<Written<Etag>, BucketError> {
-        absent()
+        unsupported()
     }
     async fn abort(&self, _: &Upload) -> Result<(), BucketError> {
-        absent()
+        unsupported()
     }
     async fn uploads(&self, _: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
-        absent()
+        unsupported()
     }
 }
 
@@ -145,7 +145,7 @@ pub fn etag() -> Etag {
 pub struct Blob {
     pub data: Bytes,
     pub hash: BlobHash,
-    pub bucket: Arc<Memory>,
+    pub bucket: Arc<MemoryBucket>,
     pub source: BlobLocation,
     pub store: OutboardStore,
     pub dir: tempfile::TempDir,
@@ -153,11 +153,11 @@ pub struct Blob {
 
 impl Blob {
     pub fn new(data: Bytes) -> Self {
-        let bucket = Memory::new(data.clone());
+        let bucket = MemoryBucket::new(data.clone());
         Self::with(data, bucket)
     }
 
-    pub fn with(data: Bytes, bucket: Memory) -> Self {
+    pub fn with(data: Bytes, bucket: MemoryBucket) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = OutboardStore::open(dir.path()).unwrap();
         let mut hasher = Hasher::new(store.draft());
@@ -212,17 +212,17 @@ pub fn pipe(buffer: usize) -> (AsyncWriteSendStream<Pipe>, AsyncReadRecvStream<P
     (AsyncWriteSendStream::new(Pipe(send)), AsyncReadRecvStream::new(Pipe(recv)))
 }
 
-/// Keeps what is sent.
+/// A stream that records what is sent.
 #[derive(Clone, Debug, Default)]
-pub struct Kept(pub Arc<Mutex<Vec<u8>>>);
+pub struct RecordingStream(pub Arc<Mutex<Vec<u8>>>);
 
-impl Kept {
+impl RecordingStream {
     pub fn take(&self) -> Vec<u8> {
         std::mem::take(&mut self.0.lock())
     }
 }
 
-impl SendStream for Kept {
+impl SendStream for RecordingStream {
     async fn send_bytes(&mut self, bytes: Bytes) -> io::Result<()> {
         self.send(&bytes).await
     }

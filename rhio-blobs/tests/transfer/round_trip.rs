@@ -1,4 +1,4 @@
-//! A provider and a getter together, and each of them with iroh-blobs' own other side.
+//! Transfers between rhio's provider and getter, and from the provider to iroh-blobs' own getter.
 
 use std::ops::Range;
 
@@ -13,9 +13,9 @@ use rhio_blobs::hashing::{GROUP, MAX_SIZE};
 use rhio_blobs::serve::{read_request, respond};
 use rhio_core::id::BlobHash;
 
-use crate::support::{Blob, Kept, content, pipe};
+use crate::support::{Blob, RecordingStream, content, pipe};
 
-/// Fetches a range while a provider answers; all the pieces.
+/// Fetches a range from a provider, and returns the pieces.
 async fn transfer(blob: &Blob, range: Range<u64>) -> Vec<Bytes> {
     let (send_request, mut recv_request) = pipe(1024);
     let (mut send, recv) = pipe(48 * 1024);
@@ -47,12 +47,13 @@ async fn every_part_of_every_size_arrives() {
             ranges.push(start..size.min(start + 64 * 1024));
             ranges.push(start..size.min(start + GROUP as u64));
         }
-        let mut kept = rhio_blobs::memory::InMemory::new(size);
-        assert!(kept.add(&blob.data));
-        let held = [None, Some(std::sync::Arc::new(kept))];
-        for (range, held) in ranges.iter().flat_map(|range| held.iter().map(move |held| (range.clone(), held.clone())))
+        let mut recorded = rhio_blobs::memory::InMemory::new(size);
+        assert!(recorded.add(&blob.data));
+        let in_memory = [None, Some(std::sync::Arc::new(recorded))];
+        for (range, in_memory) in
+            ranges.iter().flat_map(|range| in_memory.iter().map(move |in_memory| (range.clone(), in_memory.clone())))
         {
-            blob.source.content = held;
+            blob.source.content = in_memory;
             let pieces = transfer(&blob, range.clone()).await;
             assert_eq!(pieces.concat(), blob.data[range.start as usize..range.end as usize], "{range:?} of {size}");
             let most = 64 * 1024 + GROUP;
@@ -108,7 +109,7 @@ async fn iroh_blobs_getter_understands_our_provider() {
 }
 
 #[tokio::test]
-async fn ranges_that_make_no_sense_are_refused_before_anything_is_sent() {
+async fn invalid_ranges_are_refused_before_anything_is_sent() {
     let group = GROUP as u64;
     let cases = [
         (5 * group, 0..0),
@@ -123,11 +124,11 @@ async fn ranges_that_make_no_sense_are_refused_before_anything_is_sent() {
         (u64::MAX, 0..u64::MAX),
     ];
     for (size, range) in cases {
-        let kept = Kept::default();
-        let mut stream = fetch(Bytes::new(), kept.clone(), BlobHash::from_bytes([1; 32]), size, range.clone());
+        let recorded = RecordingStream::default();
+        let mut stream = fetch(Bytes::new(), recorded.clone(), BlobHash::from_bytes([1; 32]), size, range.clone());
         let expected = FetchError::Range { start: range.start, end: range.end, size };
         assert_eq!(stream.next().await, Some(Err(expected)));
         assert_eq!(stream.next().await, None);
-        assert!(kept.take().is_empty());
+        assert!(recorded.take().is_empty());
     }
 }
