@@ -1,4 +1,4 @@
-//! What the workers for messages use.
+//! The resources that all stream publications and subscriptions share.
 
 use std::sync::Arc;
 
@@ -26,7 +26,6 @@ pub trait BlobQueue: Send + Sync {
     fn enqueue<'a>(&'a self, author: PublicKey, records: &'a [Outgoing]) -> BoxFuture<'a, Result<(), StateError>>;
 }
 
-/// The local NATS, and what publications and subscriptions of messages share.
 pub struct Context {
     pub me: PublicKey,
     pub key: SigningKey,
@@ -55,7 +54,8 @@ impl Context {
         self.client.server_id()
     }
 
-    /// Identifies what holds the state stream's acknowledged writes: one run of a server, or a replica set.
+    /// Identifies what stores the state stream's acknowledged writes: one run of a server, or a replica set.
+    // rename: state_host_id
     pub fn keeper(&self) -> String {
         self.state.keeper(self.server_id())
     }

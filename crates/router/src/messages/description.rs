@@ -1,4 +1,5 @@
-//! What an author reports about its source streams. It is JSON on the wire, and unknown fields are ignored.
+//! An author's description of its source streams, which subscribers request. It is JSON, and unknown fields are
+//! ignored.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +11,9 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Consumers per described stream.
+/// The maximum number of consumers in a described stream.
 pub const MAX_CONSUMERS: usize = 256;
-/// Filters, and subjects, per described stream.
+/// The maximum number of filters, and of subjects, in a described stream.
 const MAX_SUBJECTS: usize = 4096;
 
 /// The source streams of a subscription.
@@ -22,15 +23,14 @@ pub struct Description {
     pub streams: Vec<DescribedStream>,
 }
 
-/// One source stream.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DescribedStream {
     pub name: String,
-    /// Of its live logs, as in `X-Rhio-Source`.
+    /// The stream incarnation of its live logs, as in `X-Rhio-Source`.
     pub incarnation: String,
-    /// Of the publications that the subscriber may read.
+    /// The filters of the publications that the subscriber may read.
     pub filters: Vec<String>,
-    /// The subjects that it captures within those.
+    /// The stream's subjects within those filters.
     pub subjects: Vec<String>,
     /// The settings that a destination copies. Flags that are off are absent.
     pub config: Map<String, Value>,
@@ -58,7 +58,6 @@ pub struct DescribedStream {
     pub is_truncated: bool,
 }
 
-/// One log of a source stream.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DescribedLog {
     pub id: String,

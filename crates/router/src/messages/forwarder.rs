@@ -39,13 +39,13 @@ mod parts;
 /// How long no omissions are requested after a timeout. A dead author's connection lingers, and must not delay every session.
 const QUERY_BACKOFF: Duration = Duration::from_secs(10);
 
-/// One reader's view of the log.
+/// One subscriber's view of a forwarded log.
 struct Forwarded {
     /// The subscription with the longest replica.
     subscription: Arc<Subscription>,
     granted: GrantedLog,
     selection: Selection,
-    /// Each subscription's part; first those that cover the reader's filter.
+    /// Each subscription's part, starting with those that cover the subscriber's filter.
     parts: Vec<Part>,
     state: Arc<StateStore>,
     replication: Arc<replication::context::Context>,
@@ -60,7 +60,7 @@ struct Payloads {
     omissions: OmissionCache,
 }
 
-/// Forwards a log until the reader leaves or loses access, or the author starts to recover it.
+/// Forwards a log until the subscriber leaves or loses access, or the author starts to recover it.
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
@@ -69,20 +69,20 @@ pub async fn serve(
     (filter, floors): (Filter, Vec<Floor>),
 ) -> Result<(), SessionError> {
     let unavailable = || SessionError::Refused(CloseCode::Unavailable);
-    let (first, held) = replicas.first().ok_or_else(unavailable)?;
-    let covered = held.descriptor.filter().ok_or_else(unavailable)?.clone();
+    let (first, replica) = replicas.first().ok_or_else(unavailable)?;
+    let covered = replica.descriptor.filter().ok_or_else(unavailable)?.clone();
     let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(first.author)).await;
-    let (halt, _moving) = entering.map_err(|_| unavailable())?;
+    let (halt, _forwarding) = entering.map_err(|_| unavailable())?;
     let mut parts = Vec::with_capacity(replicas.len());
-    for replica in replicas {
-        parts.extend(Part::open(cx, replica, &covered).await?);
+    for (subscription, replica) in replicas {
+        parts.extend(Part::open(cx, subscription, replica, &covered).await?);
     }
     let has_all = |part: &Part| [&filter, &covered].into_iter().any(|all| part.subscription.filter.covers(all));
     parts.sort_by_key(|part| !has_all(part));
     let longest = parts.iter().min_by_key(|part| Reverse(part.last())).ok_or_else(unavailable)?;
     let subscription = Arc::clone(&longest.subscription);
     let source = Forwarded {
-        granted: GrantedLog::new(&cx.replication, Arc::clone(&longest.held), subscription.stop.clone()),
+        granted: GrantedLog::new(&cx.replication, Arc::clone(&longest.replica), subscription.stop.clone()),
         selection: Selection::new(filter, floors, &covered),
         state: Arc::clone(&cx.state),
         replication: Arc::clone(&cx.replication),
@@ -99,7 +99,7 @@ pub async fn serve(
     }
 }
 
-/// The indexes of the records that are neither held nor omitted.
+/// The indexes of the records that are neither stored nor omitted.
 fn gone(selected: &[Selected]) -> Vec<usize> {
     selected.iter().enumerate().filter(|(_, slot)| **slot == Selected::Gone).map(|(index, _)| index).collect()
 }
@@ -109,7 +109,7 @@ impl Forwarded {
         Upstream { author: self.subscription.author, provider: self.subscription.provider() }
     }
 
-    /// The author's current omission and the slots under it, if that leaves fewer gaps than `selected` has.
+    /// The author's current omission and the resulting selection, if that leaves fewer gaps than `selected` has.
     async fn close_gaps(
         &self,
         cache: &mut OmissionCache,
@@ -122,9 +122,9 @@ impl Forwarded {
         if missing.is_empty() || timed_out.lock().is_some_and(|at| at.elapsed() < QUERY_BACKOFF) {
             return None;
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let signed = Box::pin(cache.get(&self.replication, self.upstream(), operation, filter, &missing)).await;
-        if begun.elapsed() >= QUERY_TIMEOUT {
+        if started.elapsed() >= QUERY_TIMEOUT {
             *timed_out.lock() = Some(Instant::now());
         }
         let signed = signed?;
@@ -204,15 +204,15 @@ impl ServedLog for Forwarded {
             if !part.has(operation.seq()).await {
                 continue;
             }
-            let left_out = if part.held.subject == *self.subject() {
+            let raw_omission = if part.replica.subject == *self.subject() {
                 Some(omission.cloned().unwrap_or_default())
             } else {
                 part.omission(&self.state, operation).await?
             };
-            let Some(left_out) = left_out else { continue };
-            let signed = part.said(operation, left_out);
+            let Some(raw_omission) = raw_omission else { continue };
+            let signed = part.verify_omission(operation, raw_omission);
             let wanted = lacking(operation, &selected, signed.as_ref());
-            records.append(&mut part.records(&self.state, reader, (operation, &wanted)).await?);
+            records.append(&mut part.records(&self.state, reader, operation, &wanted).await?);
             records.sort_unstable_by_key(|record| record.position);
             omitted = omitted
                 .or(signed.filter(|signed| signed.statement().concerns(operation.hash(), self.selection.filter())));

@@ -1,4 +1,4 @@
-//! What a subscription's sessions report for its receipts.
+//! Passes commits and polls from a subscription's sessions to the task that maintains its receipts.
 
 use std::collections::HashMap;
 
@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use crate::replication::audit_queue::AuditQueue;
 
-/// Most separate deltas of one log. An audit or a replay makes up for those that are dropped.
+/// The maximum number of unmerged deltas for one log. An audit or a replay makes up for dropped ones.
 const MAX_DELTAS: usize = 8;
 
-/// The reports since they were last taken.
+/// The reports since the last [`Journal::take`].
 #[derive(Debug, Default)]
 pub struct Reports {
     /// By the subject of the log's replica.
@@ -46,8 +46,8 @@ impl Journal {
         self.changed.notify_one();
     }
 
-    pub fn polled(&self, look: &Look) {
-        self.reports.lock().polled = Some(((look.first.0, look.last.0, look.messages), Instant::now()));
+    pub fn polled(&self, state: &Look) {
+        self.reports.lock().polled = Some(((state.first.0, state.last.0, state.messages), Instant::now()));
         self.changed.notify_one();
     }
 

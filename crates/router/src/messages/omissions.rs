@@ -15,7 +15,8 @@ use tracing::debug;
 use super::context::Context;
 use super::publication::Publication;
 
-/// The encoded omissions for these operations of `log`. `None` if one is not this node's, or the source cannot tell.
+/// The encoded omissions for these operations of `log`. `None` if one is not this node's, or the source cannot prove
+/// the gaps.
 pub async fn sign(
     cx: &Context,
     publication: &Publication,
@@ -28,7 +29,7 @@ pub async fn sign(
     let wanted = filter.intersection(&log_filter)?;
     let reading = async {
         let absent = find_absent(cx, &publication.stream, &wanted, &operations).await?;
-        // Read last, so that a message trimmed during the scan does not pass for a deleted one.
+        // Read last, so that a message trimmed during the scan is not mistaken for a deleted one.
         Ok::<_, SourceError>((absent, source.bounds().await?))
     };
     let (absent, bounds) = reading

@@ -1,6 +1,7 @@
-//! The mass delete that a prune holds, and its confirmation. No IO.
+//! Holds back a prune that would delete most keys of a KV bucket, until an operator confirms it. No IO.
 //!
-//! A confirmation covers exactly the revisions that were held, so it cannot authorize a later mass delete. A restart forgets it.
+//! A confirmation covers exactly the revisions that were held, so it cannot authorize a later mass delete. It is lost
+//! on restart.
 
 use rhio_core::ranges::Ranges;
 

@@ -1,4 +1,4 @@
-//! A publication of messages: what it is about, and what its tasks share.
+//! A stream publication: its settings, and the state that its worker shares with sessions, commands and status.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -32,39 +32,34 @@ pub mod live_log;
 /// The logs of one publication.
 #[derive(Clone, Debug, Default)]
 pub struct Logs {
-    /// Logs that nothing is added to any more, oldest first.
+    /// The closed logs, oldest first.
     pub closed: Vec<LogState>,
-    /// The one that is being written; `None` while it can't be.
+    /// The log that is being written; `None` while the publisher is recovering or has failed.
     pub live: Option<Arc<LiveLog>>,
-    /// How the stream was identified when these logs were found.
+    /// The source stream's identity when these logs were recovered.
     pub lineage: Arc<Lineage>,
 }
 
-/// One publication.
 #[derive(Debug)]
 pub struct Publication {
-    /// The subjects.
     pub filter: Filter,
-    /// The stream that they are read from.
+    /// The source stream.
     pub stream: String,
     logs: watch::Sender<Logs>,
-    charter: Mutex<Option<Arc<SignedGrant>>>,
+    grant: Mutex<Option<Arc<SignedGrant>>>,
     signatures: Mutex<Signatures>,
     consumers: Mutex<ConsumerPatterns>,
-    /// Who may read it, and who does now.
+    /// The access rule, and the connected subscribers.
     pub readership: Readership,
-    /// Most readers that this node serves itself, when others can serve the rest.
+    /// The maximum number of subscribers that this node serves itself, if replicas can serve the rest.
     max_direct: AtomicU32,
     pub redirects: Redirector,
     pub foreign_authors: ForeignAuthors,
-    /// What an operator sees of it.
     pub status: EntryStatus,
-    /// Ends its task.
     pub stop: CancellationToken,
 }
 
 impl Publication {
-    /// A publication without a log yet.
     pub fn new(filter: Filter, stream: String, readers: Readers, stop: CancellationToken) -> Self {
         let id = format!("publication:subject:{filter}:{stream}");
         let span = error_span!(parent: None, "publication", publication = %id, %stream, subject = %filter);
@@ -73,7 +68,7 @@ impl Publication {
             filter,
             stream,
             logs: watch::Sender::default(),
-            charter: Mutex::default(),
+            grant: Mutex::default(),
             signatures: Mutex::default(),
             consumers: Mutex::default(),
             readership: Readership::new(readers),
@@ -85,10 +80,9 @@ impl Publication {
         }
     }
 
-    /// Changes who may read it.
     pub fn set_readers(&self, readers: Readers) {
         self.readership.allow(readers);
-        // Sessions look again.
+        // Wake the sessions, so that they check access again.
         self.logs.send_modify(|_| ());
     }
 
@@ -97,22 +91,20 @@ impl Publication {
         !matches!(self.readership.rule(), Readers::Listed(keys) if keys.len() <= 1)
     }
 
-    /// Changes how many readers this node serves itself.
     pub fn set_max_direct(&self, max: u32) {
         self.max_direct.store(max, Ordering::Relaxed);
     }
 
-    /// How many readers this node serves itself.
     pub fn max_direct(&self) -> u32 {
         self.max_direct.load(Ordering::Relaxed)
     }
 
-    /// What is asked of apps' signatures from now on.
+    /// Sets the policy for applications' signatures.
+    // rename: set_signatures
     pub fn demand(&self, signatures: Signatures) {
         *self.signatures.lock() = signatures;
     }
 
-    /// What is asked of apps' signatures.
     pub fn signatures(&self) -> Signatures {
         *self.signatures.lock()
     }
@@ -126,7 +118,7 @@ impl Publication {
         *self.consumers.lock() = consumers;
     }
 
-    /// Why its `consumers` do not suit this source; `None` if they do, or it has none.
+    /// Why the `consumers` setting conflicts with this source; `None` if it does not, or is empty.
     pub fn consumers_conflict(&self, source: &SourceStream) -> Option<Diagnostic> {
         if !source.is_queue() || self.consumers.lock().is_empty() {
             return None;
@@ -134,34 +126,32 @@ impl Publication {
         Diagnostic::consumers_on_queue(&source.info())
     }
 
-    /// Its logs, now and whenever they change.
     pub fn logs(&self) -> watch::Receiver<Logs> {
         self.logs.subscribe()
     }
 
-    /// Replaces its logs.
     pub fn set_logs(&self, logs: Logs) {
         self.logs.send_replace(logs);
     }
 
-    /// What others are told that they may do with it; `None` until that was said.
+    /// The current forwarding grant; `None` until one is issued.
+    // rename: grant
     pub fn charter(&self) -> Option<Arc<SignedGrant>> {
-        self.charter.lock().clone()
+        self.grant.lock().clone()
     }
 
-    /// Says it anew.
-    pub fn set_charter(&self, charter: Arc<SignedGrant>) {
-        *self.charter.lock() = Some(charter);
-        // Whoever watches hears it at once.
+    pub fn set_grant(&self, grant: Arc<SignedGrant>) {
+        *self.grant.lock() = Some(grant);
+        // Wake the watches, so that they send it at once.
         self.logs.send_modify(|_| ());
     }
 
-    /// The log is not being written for now.
+    /// Withdraws the live log until the publisher has recovered.
     pub fn suspend(&self) {
         self.logs.send_modify(|logs| logs.live = None);
     }
 
-    /// Whether one of its logs has this name.
+    /// Whether this is its live log or one of its closed logs.
     pub fn has(&self, log: LogId) -> bool {
         let logs = self.logs.borrow();
         logs.live.as_ref().is_some_and(|live| live.log == log) || logs.closed.iter().any(|c| c.descriptor.id() == log)

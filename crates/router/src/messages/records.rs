@@ -1,4 +1,4 @@
-//! The JSON records of stream identity in the state stream.
+//! The small JSON records that stream publishers and subscribers keep in the state stream, and their subjects.
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// A [`Position`] as stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+// rename: StoredPosition
 pub(crate) struct Mark {
     seq: u64,
     time: u64,
@@ -28,7 +29,7 @@ impl From<Mark> for Position {
     }
 }
 
-/// Writes to a queue of which one was rejected or dropped, while later ones may be stored.
+/// A range of writes to a queue in which one was rejected or dropped, while later ones may be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rejection {
     /// Everything up to here is stored.
@@ -47,9 +48,9 @@ pub(crate) struct Alias {
 }
 
 impl Alias {
-    /// Stores this alias unless another task has stored one since `note` was read. Returns the one that counts.
-    pub async fn store(self, state: &StateStore, subject: &StateSubject, note: Note) -> Result<Self, StateError> {
-        match state.write_record(note, &self).await {
+    /// Stores this alias unless another task has stored one since `handle` was read. Returns the stored alias.
+    pub async fn store(self, state: &StateStore, subject: &StateSubject, handle: Note) -> Result<Self, StateError> {
+        match state.write_record(handle, &self).await {
             Err(refused @ StateError::Refused { .. }) => state.record(subject).await?.1.ok_or(refused),
             written => written.map(|()| self),
         }
@@ -80,7 +81,7 @@ pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) ->
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
 
-/// What a queue's format 1 log lists. That stands for all its subscribers, so the author takes the subscriber's place.
+/// What a queue's format 1 log lists. That applies to all its subscribers, so the subject has the author's key instead.
 pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer: log.author, subjects: key("") }
 }

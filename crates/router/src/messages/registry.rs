@@ -1,4 +1,4 @@
-//! The running publications and subscriptions of messages.
+//! The registry of running stream publications and subscriptions, in which peers' requests are looked up.
 
 use std::sync::Arc;
 
@@ -48,9 +48,8 @@ impl Registry {
         self.subscriptions.borrow().iter().filter_map(|of| Some((Arc::clone(of), of.held.find(log)?))).collect()
     }
 
-    /// Those under which a subscription's filter finds anything: first what this node may read, then what it may not.
-    /// Of what it may read, one that another covers on the same stream is left out: its messages come through the
-    /// wider one.
+    /// The publications that overlap a filter: those that this subscriber may read, and those that it may not. A
+    /// readable one is omitted if a wider one on the same stream covers it.
     pub fn matching(&self, filter: &Filter, reader: &PublicKey) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
         let list = self.publications.borrow();
         let matching = list.iter().filter(|p| p.filter.overlaps(filter)).cloned();

@@ -1,4 +1,4 @@
-//! A subscription to messages: what its worker shares with status, commands and the forwarder.
+//! A stream subscription: its settings, and the state that its worker shares with status, commands and the forwarder.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -37,9 +37,9 @@ pub struct ResyncReport {
     /// Whether any log was compared with the destination.
     pub has_compared: bool,
     pub restored: u64,
-    /// Left out, because they would follow a newer message of their subject.
+    /// Skipped, because they would follow a newer message of their subject.
     pub outdated: u64,
-    /// Left out, because they exceed the destination's limits.
+    /// Skipped, because they exceed the destination's limits.
     pub over_limit: u64,
 }
 
@@ -51,7 +51,6 @@ pub struct Discards {
     pub degrades_health: bool,
 }
 
-/// One subscription.
 #[derive(Debug)]
 pub struct Subscription {
     /// The author's subjects.
@@ -59,7 +58,7 @@ pub struct Subscription {
     /// The same subjects in the destination stream.
     pub local_filter: Filter,
     pub subjects: SubjectMap,
-    /// The part of `filter` that it writes itself.
+    /// The part of `filter` that it writes itself. Overlapping subscriptions write the rest.
     pub scope: Scope,
     /// The destination stream.
     pub stream: String,
@@ -72,6 +71,7 @@ pub struct Subscription {
     pub resynced: watch::Sender<Option<(u64, Result<ResyncReport, Diagnostic>)>>,
     pub stop: CancellationToken,
     /// Its replicas of the author's logs.
+    // rename: replicas
     pub held: LogReplicas,
     /// The subscribers that it forwards to.
     pub readership: Readership,
@@ -92,7 +92,7 @@ struct Shared {
     unmatched: Option<(Diagnostic, SystemTime)>,
     /// A session has found `allow_batched` on the destination.
     was_batched: bool,
-    /// Why it is not in use, and since when.
+    /// Why batching is not in use, and since when.
     unbatched: Option<(&'static str, SystemTime)>,
 }
 
@@ -126,7 +126,8 @@ impl Subscription {
         subscription
     }
 
-    /// Whether it can go on as this entry of the same author.
+    /// Whether it can keep running for this configuration entry of the same author.
+    // rename: matches_config
     pub fn is(&self, entry: &SubscribeSubject, scope: &Scope) -> bool {
         (&self.scope, &self.stream, &self.subjects, self.start) == (scope, &entry.stream, &entry.subjects, entry.start)
             && self.writes == entry.writes
@@ -171,7 +172,7 @@ impl Subscription {
         self.shared.lock().discards.clone()
     }
 
-    /// Sets or clears that. A new finding is logged if it degrades health.
+    /// Sets or clears the finding. A new one is logged if it degrades health.
     pub fn set_discards(&self, finding: Option<Diagnostic>, degrades_health: bool) {
         let before = self.discards();
         let is_new = |found: &&Diagnostic| before.as_ref().is_none_or(|before| before.diagnostic != **found);
@@ -222,8 +223,10 @@ impl Subscription {
         }
     }
 
-    /// Shows how far a log is committed.
-    pub fn show_end(&self, log: LogId, Tail { head, through, total }: Tail) {
+    /// Reports in the status how far a log is committed.
+    // rename: report_end
+    pub fn show_end(&self, log: LogId, tail: Tail) {
+        let Tail { head, through, total } = tail;
         let total = Count { messages: total.items, bytes: total.bytes };
         let end = LogEnd { log, head, total, source: head.map(|_| through.seq.0) };
         self.status.set_end(end, head.map(|_| UNIX_EPOCH + Duration::from_nanos(through.time)));
@@ -239,13 +242,14 @@ impl Subscription {
         log.filter().and_then(|filter| self.to_local(filter)).unwrap_or_else(|| self.local_filter.clone())
     }
 
-    /// These watermarks and those for what its primaries write, in local subjects.
+    /// These watermarks, and those for the subjects that overlapping subscriptions write, in local subjects.
+    // rename: local_watermarks
     pub fn local_floors(&self, floors: &[Floor]) -> Vec<Floor> {
         let to_local = |floor: Floor| Some(Floor { filter: self.to_local(&floor.filter)?, ..floor });
         floors.iter().cloned().chain(self.scope.floors()).filter_map(to_local).collect()
     }
 
-    /// Gives verified records their local subjects.
+    /// Maps verified records to their local subjects.
     pub fn map_records(&self, records: &mut [Outgoing]) {
         for record in records.iter_mut().filter(|_| !self.subjects.is_identity()) {
             if let Some(local) = self.subjects.to_local(&record.parts.subject) {
@@ -259,12 +263,12 @@ impl Subscription {
         self.stream == stream && self.local_filter.overlaps(subjects)
     }
 
-    /// Names its checkpoints. A re-created stream, or another mapping, has none and is filled from the start.
+    /// The id of its checkpoints. A re-created stream or another mapping has a new id, and so is filled from the start.
     pub fn cursor_id(&self, stream_id: u64) -> String {
         self.cursor_id_under(&self.scope, stream_id)
     }
 
-    /// The same for another scope.
+    /// Like [`Self::cursor_id`], for another scope.
     pub fn cursor_id_under(&self, scope: &Scope, stream_id: u64) -> String {
         let mut text = format!("{} {stream_id} {scope}", self.stream);
         if !self.subjects.is_identity() {

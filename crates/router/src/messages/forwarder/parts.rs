@@ -1,4 +1,4 @@
-//! The parts of a forwarded log: each local subscription has the records that match its filter.
+//! Reads a forwarded log's records from the local subscriptions. Each has the part that matches its filter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::replication::session_error::SessionError;
 /// How long to wait for an operation that another subscription already has.
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What one subscription has of the log.
+/// One subscription's part of the log.
 pub(super) struct Part {
     pub(super) subscription: Arc<Subscription>,
-    pub(super) held: Arc<LogReplica>,
+    pub(super) replica: Arc<LogReplica>,
     replicas: Replicas,
 }
 
@@ -35,13 +35,14 @@ impl Part {
     /// `None` if the destination stream is gone.
     pub(super) async fn open(
         cx: &Context,
-        (subscription, held): (Arc<Subscription>, Arc<LogReplica>),
+        subscription: Arc<Subscription>,
+        replica: Arc<LogReplica>,
         covered: &Filter,
     ) -> Result<Option<Self>, SourceError> {
-        let about = (held.descriptor.incarnation(), covered.clone());
+        let about = (replica.descriptor.incarnation(), covered.clone());
         match Replicas::open(&cx.client, &subscription.stream, &subscription.local_filter, about).await {
             Ok(replicas) => {
-                Ok(Some(Self { replicas: replicas.mapped(subscription.subjects.clone()), subscription, held }))
+                Ok(Some(Self { replicas: replicas.mapped(subscription.subjects.clone()), subscription, replica }))
             }
             Err(SourceError::Missing(_)) => Ok(None),
             Err(error) => Err(error),
@@ -50,14 +51,14 @@ impl Part {
 
     /// The last committed operation.
     pub(super) fn last(&self) -> Option<OpSeq> {
-        self.held.end().borrow().head.map(|head| head.seq)
+        self.replica.end().borrow().head.map(|head| head.seq)
     }
 
     /// Whether the operation is committed. Waits briefly if it is the next one.
     pub(super) async fn has(&self, seq: OpSeq) -> bool {
         let is_next = self.last().map_or(OpSeq(0), OpSeq::next) == seq;
         if is_next && !self.subscription.stop.is_cancelled() {
-            let mut end = self.held.end();
+            let mut end = self.replica.end();
             let arrived = |end: &Tail| end.head.is_some_and(|head| head.seq >= seq);
             let _ = tokio::time::timeout(SIBLING_TIMEOUT, end.wait_for(arrived)).await;
         }
@@ -70,16 +71,16 @@ impl Part {
         state: &StateStore,
         operation: &Operation,
     ) -> Result<Option<Bytes>, StateError> {
-        let Some(stored) = state.find(&self.held.subject, operation.seq()).await? else { return Ok(None) };
-        let index = stored.operations(state)?.iter().position(|held| held.hash() == operation.hash());
+        let Some(stored) = state.find(&self.replica.subject, operation.seq()).await? else { return Ok(None) };
+        let index = stored.operations(state)?.iter().position(|stored| stored.hash() == operation.hash());
         Ok(index.map(|index| stored.commit.omission(index).cloned().unwrap_or_default()))
     }
 
     /// Verifies that the author signed this omission for this operation and subscription.
-    pub(super) fn said(&self, operation: &Operation, omission: Bytes) -> Option<SignedOmission> {
+    pub(super) fn verify_omission(&self, operation: &Operation, omission: Bytes) -> Option<SignedOmission> {
         let signed = SignedOmission::read(omission).ok()?;
-        let is_about = signed.statement().concerns(operation.hash(), &self.subscription.filter);
-        (is_about && signed.by() == operation.author()).then_some(signed)
+        let applies = signed.statement().concerns(operation.hash(), &self.subscription.filter);
+        (applies && signed.by() == operation.author()).then_some(signed)
     }
 
     /// The wanted records that are present and unaltered.
@@ -87,13 +88,14 @@ impl Part {
         &self,
         state: &StateStore,
         reader: &mut Option<ReplicaReader>,
-        (operation, wanted): (&Operation, &[ManifestEntry]),
+        operation: &Operation,
+        wanted: &[ManifestEntry],
     ) -> Result<Vec<SourceRecord>, SessionError> {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
         if reader.is_none() {
-            *reader = Some(self.replicas.read(self.place(state, operation.seq()).await?));
+            *reader = Some(self.replicas.read(self.start_of(state, operation.seq()).await?));
         }
         let mut records = match reader {
             Some(reader) => reader.records(wanted).await?,
@@ -104,9 +106,9 @@ impl Part {
         Ok(records)
     }
 
-    /// The destination sequence number after which an operation's records are.
-    async fn place(&self, state: &StateStore, seq: OpSeq) -> Result<LocalSeq, StateError> {
-        let subject = &self.held.subject;
+    /// The destination sequence after which an operation's records are stored.
+    async fn start_of(&self, state: &StateStore, seq: OpSeq) -> Result<LocalSeq, StateError> {
+        let subject = &self.replica.subject;
         let Some(stored) = state.find(subject, seq).await? else { return Ok(LocalSeq(0)) };
         let first = stored.operations(state)?.first().map(Operation::seq);
         let Some(before) = first.and_then(|first| first.0.checked_sub(1)) else { return Ok(LocalSeq(0)) };
@@ -122,9 +124,9 @@ pub(super) fn lacking(
     selected: &[Selected],
     omission: Option<&SignedOmission>,
 ) -> Vec<ManifestEntry> {
-    let is_left_out = |index| omission.is_some_and(|omission| omission.statement().has(index));
+    let is_omitted = |index| omission.is_some_and(|omission| omission.statement().has(index));
     let entries = operation.records().iter().zip(selected).enumerate();
-    let lacking = entries.filter(|(index, (_, slot))| **slot == Selected::Gone && !is_left_out(*index));
+    let lacking = entries.filter(|(index, (_, slot))| **slot == Selected::Gone && !is_omitted(*index));
     lacking.map(|(_, (entry, _))| *entry).collect()
 }
 
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_author_has_left_out_or_another_part_has_is_not_looked_for() {
+    fn omitted_and_already_supplied_records_are_not_read() {
         let key = SigningKey::from_bytes(&[7; 32]);
         let record = CanonicalRecord::encode("s.x", b"", b"").unwrap();
         let entry =

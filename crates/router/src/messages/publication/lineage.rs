@@ -1,4 +1,4 @@
-//! What a publication knows about the origin of its source stream.
+//! The identity of a publication's source stream, and the messages that a failback has copied back into it.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use serde::{Deserialize, Serialize};
@@ -16,8 +16,9 @@ pub struct Lineage {
 /// Messages that this node published from an earlier stream, and that a failback has copied back from a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Returned {
-    /// The earlier stream, as their `X-Rhio-Source` header names it.
-    pub life: String,
+    /// The earlier stream's incarnation, from their `X-Rhio-Source` header.
+    #[serde(rename = "life")]
+    pub incarnation: String,
     /// The lowest sequence that one of them had there.
     pub from: u64,
     /// The sequence of the first of them in the present stream.
@@ -29,12 +30,13 @@ pub struct Returned {
 impl Returned {
     /// The stream id for a log about these messages when the real one is unknown or in use. It is earlier than any real one.
     pub fn substitute_id(&self) -> u64 {
-        u64::from_str_radix(&self.life, 16).unwrap_or_default() >> 8
+        u64::from_str_radix(&self.incarnation, 16).unwrap_or_default() >> 8
     }
 
     /// Whether a log may list these messages.
     pub fn is_in(&self, log: &LogDescriptor) -> bool {
-        log.incarnation() == self.life || log.source().is_some_and(|source| source.created == self.substitute_id())
+        log.incarnation() == self.incarnation
+            || log.source().is_some_and(|source| source.created == self.substitute_id())
     }
 }
 

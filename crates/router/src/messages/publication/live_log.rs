@@ -1,4 +1,4 @@
-//! A log that is being written: its durable end, and the ring of its most recent batches.
+//! The log that a publication is writing: its durable end, and a ring buffer of recent batches that sessions send from.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,73 +17,71 @@ use rhio_nats::source::SourceStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
 
-/// Bytes that a ring holds, at most; a single larger batch is held too.
-const RING_BYTES: usize = 6 * 1024 * 1024;
-/// How long a ring keeps a batch while those of other publications need the room.
-const STALE: Duration = Duration::from_secs(5);
-/// How long after sealing a batch is sent from the ring without another read of the source stream.
-const FRESH: Duration = Duration::from_secs(5);
-/// What a batch takes beside its operation and its records, and a record beside its bytes.
-const BATCH_COST: usize = 512;
-const RECORD_COST: usize = 96;
+/// The maximum size of a ring, in bytes. It also holds a single larger batch.
+const MAX_RING_BYTES: usize = 6 * 1024 * 1024;
+/// The age at which a batch is evicted while memory for rings is short.
+const EVICTION_AGE: Duration = Duration::from_secs(5);
+/// How long after signing a batch may be sent from the ring without another read of the source stream.
+const MAX_SEND_AGE: Duration = Duration::from_secs(5);
+/// The memory overhead of a batch and of a record, in bytes.
+const BATCH_OVERHEAD: usize = 512;
+const RECORD_OVERHEAD: usize = 96;
 
-/// A batch that was sealed.
+/// A signed batch in the ring.
 #[derive(Debug)]
-pub struct Recent {
-    /// The operation.
+pub struct CachedBatch {
     pub operation: Arc<Operation>,
-    /// Its records.
     pub records: Vec<SourceRecord>,
     bytes: usize,
-    sealed: Instant,
+    signed_at: Instant,
 }
 
-impl Recent {
-    fn new(sealed: SignedBatch) -> Self {
-        let records: usize = sealed.records.iter().map(|r| RECORD_COST + r.record.as_bytes().len()).sum();
-        let bytes = BATCH_COST + sealed.operation.raw().len() + records;
-        Self { operation: Arc::new(sealed.operation), records: sealed.records, bytes, sealed: Instant::now() }
+impl CachedBatch {
+    fn new(batch: SignedBatch) -> Self {
+        let records: usize = batch.records.iter().map(|r| RECORD_OVERHEAD + r.record.as_bytes().len()).sum();
+        let bytes = BATCH_OVERHEAD + batch.operation.raw().len() + records;
+        Self { operation: Arc::new(batch.operation), records: batch.records, bytes, signed_at: Instant::now() }
     }
 }
 
-/// The most recent batches.
+/// The most recent batches, oldest first.
 #[derive(Debug)]
 struct Ring {
-    batches: VecDeque<Arc<Recent>>,
-    /// The sum of theirs. There may be thousands, so they are not added up at every look.
+    batches: VecDeque<Arc<CachedBatch>>,
+    /// The total size of the batches, cached because there may be thousands.
     bytes: usize,
     memory: Allotment,
 }
 
 impl Ring {
-    /// Bytes that it may hold now.
+    /// The current size limit, in bytes.
     fn limit(&self) -> usize {
-        self.memory.limit().min(RING_BYTES)
+        self.memory.limit().min(MAX_RING_BYTES)
     }
 
-    /// The standstill timeout. It grows with the number of rings, because their sessions take turns on one connection.
-    fn standstill(&self) -> Duration {
-        let turns = u32::try_from(RING_BYTES / self.memory.part()).unwrap_or(u32::MAX);
-        STANDSTILL.saturating_mul(turns).clamp(STANDSTILL, MAX_STANDSTILL)
+    /// The stall timeout. It grows with the number of rings, because their sessions share one connection.
+    fn stall_timeout(&self) -> Duration {
+        let turns = u32::try_from(MAX_RING_BYTES / self.memory.part()).unwrap_or(u32::MAX);
+        STALL_TIMEOUT.saturating_mul(turns).clamp(STALL_TIMEOUT, MAX_STALL_TIMEOUT)
     }
 
-    fn push(&mut self, recent: Arc<Recent>) {
+    fn push(&mut self, recent: Arc<CachedBatch>) {
         self.bytes += recent.bytes;
         let limit = self.limit();
-        self.drop_while(|bytes, _| bytes > limit);
+        self.evict_while(|bytes, _| bytes > limit);
         self.batches.push_back(recent);
     }
 
-    /// Drops the oldest batch as long as that is wanted for it, given the bytes of all.
-    fn drop_while(&mut self, is_wanted: impl Fn(usize, &Recent) -> bool) {
-        while let Some(oldest) = self.batches.pop_front_if(|oldest| is_wanted(self.bytes, oldest)) {
+    /// Evicts the oldest batch while `should_evict`, which also gets the ring's size, returns `true`.
+    fn evict_while(&mut self, should_evict: impl Fn(usize, &CachedBatch) -> bool) {
+        while let Some(oldest) = self.batches.pop_front_if(|oldest| should_evict(self.bytes, oldest)) {
             self.bytes -= oldest.bytes;
         }
         self.memory.hold(self.bytes);
     }
 
-    /// Whether a batch of this size would push out the operation `next`, or a later one.
-    fn would_drop(&self, next: OpSeq, added: usize) -> bool {
+    /// Whether a batch of this size would evict the operation `next`, or a later one.
+    fn would_evict(&self, next: OpSeq, added: usize) -> bool {
         // A single large record exceeds the batch target, so the last batch counts as an estimate too.
         let added = added.max(self.batches.back().map_or(0, |batch| batch.bytes));
         let excess = (self.bytes + added).saturating_sub(self.limit());
@@ -102,31 +100,30 @@ impl Ring {
     }
 }
 
-/// How long a session that stands still holds the sealer up: see [`Ring::standstill`].
-const STANDSTILL: Duration = Duration::from_millis(250);
-const MAX_STANDSTILL: Duration = Duration::from_secs(3);
-/// How long after it began a session may hold the sealer up.
-const HEAD_START: Duration = Duration::from_secs(60);
+/// How long a stalled session may delay the signer; see [`Ring::stall_timeout`].
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
+const MAX_STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after its start a session may delay the signer.
+const MAX_PACING_TIME: Duration = Duration::from_secs(60);
 
-/// The session that is furthest.
+/// The position of the fastest session.
 ///
-/// While a subscriber catches up, a sealer that runs ahead of it would drop batches from the ring that are then read
-/// from the stream a second time. So for a while it waits for the fastest session, as long as that one moves.
+/// While a subscriber catches up, a signer that runs ahead would evict batches that then have to be read from the
+/// stream again. So for a limited time it waits for the fastest session, as long as that makes progress.
 #[derive(Debug)]
 struct Pace {
     next: OpSeq,
-    moved: Instant,
-    begun: Instant,
+    advanced_at: Instant,
+    started: Instant,
 }
 
-/// How far a log is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogProgress {
-    /// Its durable end.
+    /// The durable end of the log.
     pub tail: Tail,
-    /// Messages that wait in the source stream; `None` while unknown.
+    /// The unread messages in the source stream; `None` while unknown.
     pub pending: Option<u64>,
-    /// Messages have left that count and are not in the durable log yet.
+    /// Some messages have been read, but are not in the durable log yet.
     pub is_signing: bool,
 }
 
@@ -140,30 +137,27 @@ impl LogProgress {
 /// A log that is being written.
 #[derive(Debug)]
 pub struct LiveLog {
-    /// What it is about.
     pub descriptor: LogDescriptor,
-    /// Its name.
     pub log: LogId,
-    /// The stream that it describes.
     pub source: SourceStream,
     progress: watch::Sender<LogProgress>,
     ring: Mutex<Ring>,
     pace: Mutex<Option<Pace>>,
     paced: Notify,
     committed: watch::Sender<Committed>,
-    /// Of a queue: a subscriber has committed every record of the operations before this one.
+    /// For a queue: a subscriber has committed every record of the operations before this one.
     delivered: AtomicU64,
     /// The source sequence up to which every message is skipped, signed or being signed.
     read_through: AtomicU64,
-    /// A subscriber holds what this node does not: the log must be recovered. It is another object then, so that several who
-    /// say so have it recovered once.
+    /// Notified if a subscriber has operations that this node has lost. Recovery replaces the `LiveLog`, so several
+    /// such subscribers cause one recovery.
     pub behind: Notify,
-    /// A subscriber holds something else than this node: the log must be closed.
+    /// Notified if a subscriber has conflicting operations. The log must then be closed.
     pub diverged: Notify,
 }
 
 impl LiveLog {
-    /// A log that ends at `tail`, with nothing in its ring, for which it has this `memory`.
+    /// A log that ends at `tail`, with an empty ring that is limited by `memory`.
     pub fn new(descriptor: LogDescriptor, source: SourceStream, tail: Tail, memory: Allotment) -> Self {
         Self {
             log: descriptor.id(),
@@ -181,70 +175,70 @@ impl LiveLog {
         }
     }
 
-    /// Its durable end, now and whenever it moves.
     pub fn progress(&self) -> watch::Receiver<LogProgress> {
         self.progress.subscribe()
     }
 
     /// Adds a batch that the state stream has acknowledged, and wakes the sessions.
-    pub fn release(&self, sealed: SignedBatch, is_signing: bool) {
-        let recent = Arc::new(Recent::new(sealed));
+    pub fn release(&self, batch: SignedBatch, is_signing: bool) {
+        let recent = Arc::new(CachedBatch::new(batch));
         let tail = Tail::after(&recent.operation);
         let mut pace = self.pace.lock();
-        // A session that had nothing to send did not stand still.
+        // A session that had nothing to send was not stalled.
         if let Some(pace) = pace.as_mut().filter(|pace| pace.next == recent.operation.seq()) {
-            pace.moved = recent.sealed;
+            pace.advanced_at = recent.signed_at;
         }
         drop(pace);
         self.ring.lock().push(recent);
         self.progress.send_modify(|progress| (progress.tail, progress.is_signing) = (tail, is_signing));
     }
 
-    /// Lets go of old batches when memory for rings is short: those of publications that rest would keep it for ever.
-    pub fn make_room(&self) {
+    /// Evicts old batches while memory for rings is short. Otherwise idle publications would never release theirs.
+    pub fn evict_stale(&self) {
         let mut ring = self.ring.lock();
         if ring.memory.is_tight() {
-            ring.drop_while(|_, oldest| oldest.sealed.elapsed() > STALE);
+            ring.evict_while(|_, oldest| oldest.signed_at.elapsed() > EVICTION_AGE);
         }
     }
 
-    /// A session has sent everything before `next`, or begins there.
-    pub fn note_sent(&self, next: OpSeq) {
-        let (now, standstill) = (Instant::now(), self.ring.lock().standstill());
+    /// Records that a session has sent everything before `next`, or starts there.
+    pub fn record_sent(&self, next: OpSeq) {
+        let (now, stall_timeout) = (Instant::now(), self.ring.lock().stall_timeout());
         {
             let mut pace = self.pace.lock();
-            match pace.as_mut().filter(|pace| pace.moved.elapsed() < standstill) {
-                Some(pace) if next > pace.next => (pace.next, pace.moved) = (next, now),
+            match pace.as_mut().filter(|pace| pace.advanced_at.elapsed() < stall_timeout) {
+                Some(pace) if next > pace.next => (pace.next, pace.advanced_at) = (next, now),
                 Some(_) => return,
                 None => {
-                    let begun = pace.as_ref().map_or(now, |pace| pace.begun);
-                    *pace = Some(Pace { next, moved: now, begun });
+                    let started = pace.as_ref().map_or(now, |pace| pace.started);
+                    *pace = Some(Pace { next, advanced_at: now, started });
                 }
             }
         }
         self.paced.notify_one();
     }
 
-    /// Whether sealing records that take `held` bytes would drop a batch from the ring that the fastest session has yet to send.
-    pub fn is_ahead(&self, held: usize) -> bool {
-        let standstill = self.ring.lock().standstill();
-        let moving = |pace: &&Pace| pace.moved.elapsed() < standstill && pace.begun.elapsed() < HEAD_START;
+    /// Whether signing `queued` bytes of records would evict a batch that the fastest session has not sent yet.
+    pub fn is_ahead(&self, queued: usize) -> bool {
+        let stall_timeout = self.ring.lock().stall_timeout();
+        let moving =
+            |pace: &&Pace| pace.advanced_at.elapsed() < stall_timeout && pace.started.elapsed() < MAX_PACING_TIME;
         let next = self.pace.lock().as_ref().filter(moving).map(|pace| pace.next);
-        // A batch takes more in the ring than its records did in the sealer.
-        let added = BATCH_COST + 2 * held.min(TARGET_BATCH_LEN);
-        held > 0 && next.is_some_and(|next| self.ring.lock().would_drop(next, added))
+        // A batch needs more memory in the ring than its records did in the signer.
+        let added = BATCH_OVERHEAD + 2 * queued.min(TARGET_BATCH_LEN);
+        queued > 0 && next.is_some_and(|next| self.ring.lock().would_evict(next, added))
     }
 
-    /// Waits until the fastest session has moved, or it is time to check whether it stands still.
+    /// Waits until the fastest session makes progress, or may have stalled.
     pub async fn wait_for_pace(&self) {
-        let _ = tokio::time::timeout(STANDSTILL, self.paced.notified()).await;
+        let _ = tokio::time::timeout(STALL_TIMEOUT, self.paced.notified()).await;
     }
 
-    /// Sets how many messages wait in the source stream, and whether others are being signed.
+    /// Sets the number of unread messages in the source stream, and whether others are being signed.
     pub fn set_pending(&self, pending: u64, is_signing: bool) {
         self.progress.send_if_modified(|progress| {
             (progress.pending, progress.is_signing) = (Some(pending), is_signing);
-            // Nobody needs to wake up for this; it is read when something else happens.
+            // No wake-up: watchers read the value with the next change.
             false
         });
     }
@@ -261,21 +255,21 @@ impl LiveLog {
         progress.tail.through.seq >= seq || is_read && !progress.is_signing
     }
 
-    /// A batch from the ring.
-    pub fn recent(&self, seq: OpSeq) -> Option<Arc<Recent>> {
+    pub fn recent(&self, seq: OpSeq) -> Option<Arc<CachedBatch>> {
         let ring = self.ring.lock();
         let index = usize::try_from(seq.0.checked_sub(ring.start()?.0)?).ok()?;
         ring.batches.get(index).cloned()
     }
 
-    /// A batch that may be sent from the ring in a session that began at `begun`.
+    /// A batch that may be sent from the ring in a session that began at `started`.
     ///
-    /// Nothing tells the ring when a message is erased at the source. So it serves only what counts as in flight: a batch that was
-    /// just sealed, while the subscriber was connected. Any other is read from the stream again, except one that has left a queue
-    /// because another subscriber took it.
-    pub fn sendable(&self, seq: OpSeq, begun: Instant) -> Option<Arc<Recent>> {
-        let is_taken = seq.0 < self.delivered.load(Ordering::Relaxed);
-        self.recent(seq).filter(|recent| is_taken || recent.sealed >= begun && recent.sealed.elapsed() < FRESH)
+    /// The ring is not notified when a message is erased at the source. So it serves only batches that count as in
+    /// flight: those that were just signed, while the subscriber was connected. Any other is read from the stream
+    /// again, unless it has left a queue because another subscriber committed it.
+    pub fn sendable(&self, seq: OpSeq, started: Instant) -> Option<Arc<CachedBatch>> {
+        let is_delivered = seq.0 < self.delivered.load(Ordering::Relaxed);
+        self.recent(seq)
+            .filter(|recent| is_delivered || recent.signed_at >= started && recent.signed_at.elapsed() < MAX_SEND_AGE)
     }
 
     /// Records that a subscriber has committed an operation of this log, or of a closed one before it.

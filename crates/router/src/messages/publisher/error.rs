@@ -1,4 +1,4 @@
-//! Why a publisher stopped signing.
+//! The errors that end a publisher's session, and their error codes.
 
 use rhio_core::messages::publisher::ingest::recovery::Recovery;
 use rhio_nats::source::SourceError;
@@ -7,16 +7,13 @@ use thiserror::Error;
 
 use crate::status::diagnostic::ErrorCode;
 
-/// Why a publisher stopped signing.
 #[derive(Debug, Error)]
 pub enum PublishError {
-    /// The source's stream.
     #[error(transparent)]
     Source(#[from] SourceError),
-    /// The state stream.
     #[error(transparent)]
     State(StateError),
-    /// Another process with this key.
+    /// Another process with this key has written to the log.
     #[error("another process with the same private key is writing this log; backing off")]
     OtherWriter,
     /// The NATS connection is blocked.

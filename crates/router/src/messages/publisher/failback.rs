@@ -25,15 +25,13 @@ use crate::messages::publication::lineage::{Lineage, Returned};
 use crate::messages::records;
 use crate::runtime::clock::{now_micros, now_millis};
 
-/// Earlier streams whose returned messages are published.
-const MAX_LIVES: usize = 8;
-/// Logs per earlier stream. Each reuse of its sequences needs another.
+/// The maximum number of earlier stream incarnations whose returned messages are published.
+const MAX_INCARNATIONS: usize = 8;
+/// The maximum number of logs for one incarnation. Each reuse of its sequences needs another.
 const MAX_LOGS: usize = 3;
 
-/// Finds the returned messages in a stream, and signs those that none of `logs` lists. `logs` are latest first.
-///
-/// # Errors
-/// When NATS does not reply, or a mirror is still copying them.
+/// Finds the returned messages in a stream, and signs those that none of `logs` lists. `logs` are latest first. Fails
+/// while a mirror is still copying them.
 pub(super) async fn prepare(
     cx: &Context,
     publication: &Publication,
@@ -41,10 +39,10 @@ pub(super) async fn prepare(
     logs: &[KnownLog],
 ) -> Result<Lineage, PublishError> {
     let mut lineage = Lineage { created: source.created(), id: source.id(), returned: Vec::new() };
-    // A queue would keep them for ever, because only the live log acknowledges.
+    // A queue would never drop them, because only the live log acknowledges.
     let Some(oldest) = source.oldest().filter(|_| !source.is_queue()) else { return Ok(lineage) };
     let subject = records::returned(&publication.stream, source.id(), &publication.filter);
-    let (note, known) = cx.state.record::<Vec<Returned>>(&subject).await?;
+    let (handle, known) = cx.state.record::<Vec<Returned>>(&subject).await?;
     lineage.returned = known.unwrap_or_default();
 
     let mut logs = logs.to_vec();
@@ -70,28 +68,25 @@ pub(super) async fn prepare(
 
     let mut backfill = Backfill { cx, publication, source, logs };
     let mut found = Vec::new();
-    for (returned, is_listed) in backfill.survey().await? {
+    for (returned, is_listed) in backfill.scan().await? {
         if is_listed || backfill.sign(&returned).await? {
             found.push(returned);
         }
     }
     if found != lineage.returned {
-        cx.state.write_record(note, &found).await?;
+        cx.state.write_record(handle, &found).await?;
     }
     Ok(Lineage { returned: found, ..lineage })
 }
 
-/// The earlier stream and the position that a message names, if it carries this node's key.
+/// The stream incarnation and position in a message's headers, if it carries this node's key.
 fn origin<'a>(message: &'a Scanned, me: &str) -> Option<(&'a [u8], Position)> {
     headers::get(&message.headers, headers::PUBLIC_KEY).filter(|author| *author == me.as_bytes())?;
     headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)
 }
 
 /// Whether a key's value, written at the other site during the failover, was replaced by a returned one. It must not be
-/// published: it would arrive after the newer value.
-///
-/// # Errors
-/// When NATS does not reply.
+/// published, because it would arrive after the newer value.
 pub(super) async fn is_superseded(source: &SourceStream, subject: &[u8], me: PublicKey) -> Result<bool, SourceError> {
     let Ok(subject) = std::str::from_utf8(subject) else { return Ok(false) };
     let is_key = subject.starts_with("$KV.") || subject.starts_with("$O.") && subject.split('.').nth(2) == Some("M");
@@ -108,7 +103,7 @@ struct Backfill<'a> {
 
 /// A log that is being signed.
 struct Signing {
-    sealer: Signer,
+    signer: Signer,
     state_seq: u64,
     last: Position,
 }
@@ -119,21 +114,23 @@ impl Backfill<'_> {
         self.logs.iter().filter(|log| returned.is_in(&log.descriptor)).map(|log| log.through).collect()
     }
 
-    /// Scans the stream's headers. Returns the returned messages by earlier stream, and whether the logs list them all.
-    async fn survey(&self) -> Result<Vec<(Returned, bool)>, PublishError> {
+    /// Scans the stream's headers. Returns the returned messages by incarnation, and whether the logs list them all.
+    async fn scan(&self) -> Result<Vec<(Returned, bool)>, PublishError> {
         let me = self.cx.me.to_string();
-        let mut lives: Vec<(Returned, Vec<Position>, Position, bool)> = Vec::new();
+        let mut incarnations: Vec<(Returned, Vec<Position>, Position, bool)> = Vec::new();
         let mut walk = self.source.walk(&self.publication.filter, (1, self.source.range().1.0), true);
         while let Some(message) = walk.next().await.map_err(SourceError::from)? {
-            let Some((life, position)) = origin(&message, &me) else { continue };
-            if lives.len() < MAX_LIVES && !lives.iter().any(|(known, ..)| known.life.as_bytes() == life) {
-                let life = String::from_utf8_lossy(life).into_owned();
-                let returned = Returned { life, from: position.seq.0, first: message.seq, last: message.seq };
+            let Some((incarnation, position)) = origin(&message, &me) else { continue };
+            if incarnations.len() < MAX_INCARNATIONS
+                && !incarnations.iter().any(|(known, ..)| known.incarnation.as_bytes() == incarnation)
+            {
+                let incarnation = String::from_utf8_lossy(incarnation).into_owned();
+                let returned = Returned { incarnation, from: position.seq.0, first: message.seq, last: message.seq };
                 let tails = self.tails(&returned);
-                lives.push((returned, tails, position, true));
+                incarnations.push((returned, tails, position, true));
             }
             if let Some((known, tails, _, is_listed)) =
-                lives.iter_mut().find(|(known, ..)| known.life.as_bytes() == life)
+                incarnations.iter_mut().find(|(known, ..)| known.incarnation.as_bytes() == incarnation)
             {
                 (known.from, known.last) = (known.from.min(position.seq.0), message.seq);
                 *is_listed &= tails.iter().any(|tail| precedes(position, *tail));
@@ -141,8 +138,8 @@ impl Backfill<'_> {
         }
         drop(walk);
         let mut found = Vec::new();
-        for (returned, _, first, is_listed) in lives {
-            // Beside its original, a message has come back through a replication loop and not through a failback.
+        for (returned, _, first, is_listed) in incarnations {
+            // If its original is still here, a message came back through a replication loop and not through a failback.
             if first.seq.0 >= returned.first || self.source.time_of(first.seq).await? != Some(first.time) {
                 found.push((returned, is_listed));
             }
@@ -150,22 +147,22 @@ impl Backfill<'_> {
         Ok(found)
     }
 
-    /// Signs the messages of one earlier stream that no log lists. Returns whether any log is about them now.
+    /// Signs the messages of one incarnation that no log lists. Returns whether any log covers them now.
     async fn sign(&mut self, returned: &Returned) -> Result<bool, PublishError> {
         let (me, tails, id) = (self.cx.me.to_string(), self.tails(returned), self.stream_id(returned).await);
         let mut walk = self.source.walk(&self.publication.filter, (returned.first, returned.last), false);
-        let (mut signing, mut begun, mut count) = (None::<Signing>, 0, 0_u64);
+        let (mut signing, mut started_logs, mut count) = (None::<Signing>, 0, 0_u64);
         while let Some(message) = walk.next().await.map_err(SourceError::from)? {
-            let is_unlisted = |(life, position): (&[u8], Position)| {
-                life == returned.life.as_bytes() && !tails.iter().any(|tail| precedes(position, *tail))
+            let is_unlisted = |(incarnation, position): (&[u8], Position)| {
+                incarnation == returned.incarnation.as_bytes() && !tails.iter().any(|tail| precedes(position, *tail))
             };
             let unlisted = origin(&message, &me).filter(|origin| is_unlisted(*origin));
-            let Some(record) = unlisted.and_then(|_| restore(&message, &message.subject, &returned.life)) else {
+            let Some(record) = unlisted.and_then(|_| restore(&message, &message.subject, &returned.incarnation)) else {
                 continue;
             };
             let position = record.position;
             if let Some(log) = signing.as_mut().filter(|log| position.seq <= log.last.seq) {
-                if position.time <= log.last.time || begun == MAX_LOGS {
+                if position.time <= log.last.time || started_logs == MAX_LOGS {
                     continue;
                 }
                 self.flush(log).await?;
@@ -174,13 +171,13 @@ impl Backfill<'_> {
             let log = match &mut signing {
                 Some(log) => log,
                 None => {
-                    begun += 1;
-                    signing.insert(self.begin(id).await?)
+                    started_logs += 1;
+                    signing.insert(self.start_log(id).await?)
                 }
             };
-            log.sealer.deliver(record);
+            log.signer.deliver(record);
             (log.last, count) = (position, count + 1);
-            if !log.sealer.has_capacity() {
+            if !log.signer.has_capacity() {
                 self.flush(log).await?;
             }
         }
@@ -200,7 +197,7 @@ impl Backfill<'_> {
     /// applies to the new log. The present stream's id cannot be used: the live log's messages would count as delivered.
     async fn stream_id(&self, returned: &Returned) -> u64 {
         let find = |logs: &[KnownLog]| {
-            logs.iter().find(|log| log.descriptor.incarnation() == returned.life).map(KnownLog::stream_id)
+            logs.iter().find(|log| log.descriptor.incarnation() == returned.incarnation).map(KnownLog::stream_id)
         };
         let id = match find(&self.logs) {
             None => find(&identity::subscribers_logs(self.cx, self.publication).await),
@@ -209,23 +206,23 @@ impl Backfill<'_> {
         id.filter(|id| *id != self.source.id()).unwrap_or_else(|| returned.substitute_id())
     }
 
-    async fn begin(&self, id: u64) -> Result<Signing, PublishError> {
+    async fn start_log(&self, id: u64) -> Result<Signing, PublishError> {
         let Self { cx, publication, .. } = self;
         let latest = cx.state.descriptors(cx.me).await?.last().map(|log| log.epoch);
         let about = Source { stream: publication.stream.clone(), created: id, filter: publication.filter.clone() };
         let descriptor = LogDescriptor::messages(cx.me, next_epoch(now_millis(), latest), about);
         cx.state.put_descriptor(&descriptor).await?;
         let last = Position { seq: SourceSeq(0), time: 0 };
-        Ok(Signing { sealer: Signer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
+        Ok(Signing { signer: Signer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
     }
 
     async fn flush(&self, log: &mut Signing) -> Result<(), PublishError> {
         let state = &self.cx.state;
-        let subject = state.own(log.sealer.log());
-        while let Some(operation) = log.sealer.sign_batch(now_micros()) {
+        let subject = state.own(log.signer.log());
+        while let Some(operation) = log.signer.sign_batch(now_micros()) {
             let commit = Commit::own(operation.raw().clone());
-            log.state_seq = state.append_own(log.sealer.descriptor(), &subject, &commit, log.state_seq).await?;
-            log.sealer.appended();
+            log.state_seq = state.append_own(log.signer.descriptor(), &subject, &commit, log.state_seq).await?;
+            log.signer.appended();
             failpoint::hit("returned-signed");
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Writes a publication's charter: who may read it, until when others may forward it, which logs there are, and what this
-//! node no longer has of them.
+//! Issues a publication's forwarding grant: who may read it, until when replicas may forward it, which logs it has, and
+//! which of their records the source still retains.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,31 +24,31 @@ use crate::replication::grant_issuer::{GrantIssuer, Terms};
 use crate::runtime::poll_timer::max_maintenance_delay;
 use crate::runtime::supervisor::Job;
 
-/// Where closed logs end in what the stream has kept. That does not change any more.
-type Kept = BTreeMap<LogId, SourceSeq>;
+/// Caches the last record of each closed log that the source has not lost. That never changes.
+type RetainedEnds = BTreeMap<LogId, SourceSeq>;
 
-/// Keeps the charter of a publication up to date, until that is stopped.
+/// Keeps a publication's grant up to date until the publication stops.
 pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> Job {
     Box::pin(async move {
         tokio::select! {
             () = publication.stop.cancelled() => {}
-            () = keep(&cx, &publication) => {}
+            () = maintain(&cx, &publication) => {}
         }
     })
 }
 
-async fn keep(cx: &Context, publication: &Publication) {
+async fn maintain(cx: &Context, publication: &Publication) {
     cx.replication.grants.loaded().await;
     let (stream, filter) = (publication.stream.clone(), publication.filter.clone());
     let mut issuer = GrantIssuer::new(&cx.replication, Offer::Messages { stream, filter });
     let mut changes = publication.logs();
     let mut refreshes = cx.replication.grants.refresh_requests();
-    let mut kept = Kept::new();
+    let mut retained_ends = RetainedEnds::new();
     loop {
         let logs = changes.borrow_and_update().clone();
         let terms = match &logs.live {
             Some(live) => {
-                let terms = terms(cx, publication, (&logs, live), &mut kept).await;
+                let terms = terms(cx, publication, &logs, live, &mut retained_ends).await;
                 let span = publication.status.span();
                 terms
                     .inspect_err(|error| {
@@ -63,13 +63,13 @@ async fn keep(cx: &Context, publication: &Publication) {
             None => None,
         };
         let is_read = terms.is_some();
-        let charter = match terms {
+        let grant = match terms {
             Some(terms) => issuer.issue(&cx.replication, terms),
-            // Who was taken off must get nothing from others either, also while NATS is away.
+            // A removed subscriber must lose access at replicas too, even while NATS is unreachable.
             None => issuer.amend(&cx.replication, publication.charter(), &publication.readership.rule()),
         };
-        if let Some(charter) = charter {
-            publication.set_charter(charter);
+        if let Some(grant) = grant {
+            publication.set_grant(grant);
         }
         // The session's polls show when the stream drops messages.
         let first = || logs.live.as_ref().and_then(|live| live.source.polled_first());
@@ -86,7 +86,7 @@ async fn keep(cx: &Context, publication: &Publication) {
     }
 }
 
-/// Waits until a replica asks for a fresh grant of this publication, or such a request may have been dropped.
+/// Waits until a replica requests a fresh grant of this publication, or such a request may have been dropped.
 async fn refresh_requested(requests: &mut broadcast::Receiver<LogId>, publication: &Publication) {
     while requests.recv().await.is_ok_and(|log| !publication.has(log)) {}
 }
@@ -94,8 +94,9 @@ async fn refresh_requested(requests: &mut broadcast::Receiver<LogId>, publicatio
 async fn terms(
     cx: &Context,
     publication: &Publication,
-    (logs, live): (&Logs, &LiveLog),
-    kept: &mut Kept,
+    logs: &Logs,
+    live: &LiveLog,
+    retained_ends: &mut RetainedEnds,
 ) -> Result<Terms, PublishError> {
     let first = live.source.bounds().await?.first;
     let created = |descriptor: &LogDescriptor| descriptor.source().map_or(0, |source| source.created);
@@ -103,43 +104,48 @@ async fn terms(
     for closed in &logs.closed {
         let is_of_this_stream = created(&closed.descriptor) == live.source.id();
         let returned = logs.lineage.returned_in(&closed.descriptor).filter(|returned| returned.last >= first.0);
-        // Of an earlier life of the stream, only returned messages are left.
-        let held = if let Some(returned) = returned {
+        // Of an earlier stream incarnation, only returned messages are left.
+        let (from, to) = if let Some(returned) = returned {
             let from = SourceSeq(returned.from);
             (if is_of_this_stream { from.min(first) } else { from }, SourceSeq(u64::MAX))
         } else if is_of_this_stream {
-            (first, kept_of(closed, live, kept).await?)
+            (first, retained_end(closed, live, retained_ends).await?)
         } else {
             (SourceSeq(u64::MAX), SourceSeq(u64::MAX))
         };
-        all.push(log_terms(cx, &closed.descriptor, Some(closed.head), held).await?);
+        all.push(log_terms(cx, &closed.descriptor, Some(closed.head), from, to).await?);
     }
-    all.push(log_terms(cx, &live.descriptor, None, (first, SourceSeq(u64::MAX))).await?);
+    all.push(log_terms(cx, &live.descriptor, None, first, SourceSeq(u64::MAX)).await?);
     Ok(Terms { readers: publication.readership.rule(), logs: all })
 }
 
-/// The last of a closed log's records that the stream has not forgotten.
-async fn kept_of(closed: &LogState, live: &LiveLog, kept: &mut Kept) -> Result<SourceSeq, PublishError> {
+/// The last record of a closed log that the source has not lost in a rollback.
+async fn retained_end(
+    closed: &LogState,
+    live: &LiveLog,
+    retained_ends: &mut RetainedEnds,
+) -> Result<SourceSeq, PublishError> {
     let log = closed.descriptor.id();
-    if let Some(known) = kept.get(&log) {
+    if let Some(known) = retained_ends.get(&log) {
         return Ok(*known);
     }
     let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
     let to = match tail_record(&SourceStreamEnd(&live.source), tail).await? {
         TailRecord::Forgotten(through) if through != Position::default() => through.seq,
-        // It has kept them, or can't be asked: then nothing is said.
+        // None were lost, or the source cannot show it, so set no limit.
         _ => SourceSeq(u64::MAX),
     };
-    kept.insert(log, to);
+    retained_ends.insert(log, to);
     Ok(to)
 }
 
-/// What is said of one log, of whose records the stream holds those in between.
+/// The terms of a log whose records from `from` through `to` the source retains.
 async fn log_terms(
     cx: &Context,
     descriptor: &LogDescriptor,
     closed: Option<Option<Head>>,
-    (from, to): (SourceSeq, SourceSeq),
+    from: SourceSeq,
+    to: SourceSeq,
 ) -> Result<LogTerms, PublishError> {
     let created = descriptor.source().map_or(0, |source| source.created);
     let oldest = cx.state.first(&cx.state.own(descriptor.id()), 1).await?;

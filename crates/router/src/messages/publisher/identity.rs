@@ -1,4 +1,5 @@
-//! Recognises a source stream whose `Created` time has changed.
+//! Recognises a source stream whose `Created` time has changed, as after a restore, by comparing it with the signed
+//! logs.
 
 use std::cmp::Reverse;
 
@@ -21,11 +22,11 @@ use crate::messages::publication::Publication;
 use crate::messages::records::{self, Alias};
 use crate::runtime::clock::now_nanos;
 
-/// Logs that a stream is compared with, latest first.
+/// The maximum number of logs that a stream is compared with, latest first.
 const MAX_LOGS: usize = 32;
-/// Messages that are read from the start of a stream.
+/// The number of messages that are read from the start of a stream.
 const HEAD_LEN: usize = 1024;
-/// Messages among those that are looked up in a log.
+/// How many of those are looked up in a log.
 const SAMPLES: usize = 8;
 
 /// A log of this node that is not empty.
@@ -46,9 +47,9 @@ impl KnownLog {
 /// The first messages of a stream under a filter.
 #[derive(Debug, Default)]
 pub(super) struct StreamHead {
-    /// Some that did not come through rhio.
-    natives: Vec<Position>,
-    /// Some carry this node's own key.
+    /// A sample of those that were published locally.
+    local: Vec<Position>,
+    /// Whether any carries this node's own key.
     pub has_returned: bool,
 }
 
@@ -60,7 +61,7 @@ impl StreamHead {
             let Some(message) = walk.next().await? else { break };
             match headers::get(&message.headers, headers::PUBLIC_KEY) {
                 Some(author) => head.has_returned |= author == me.as_bytes(),
-                None if head.natives.len() < SAMPLES => head.natives.push(message.position()),
+                None if head.local.len() < SAMPLES => head.local.push(message.position()),
                 None => {}
             }
         }
@@ -68,7 +69,7 @@ impl StreamHead {
     }
 }
 
-/// This node's logs about streams of this name, latest first.
+/// This node's logs of streams with this name, latest first.
 pub(super) async fn own_logs(cx: &Context, stream: &str) -> Result<Vec<KnownLog>, PublishError> {
     let mut logs = Vec::new();
     for descriptor in cx.state.descriptors(cx.me).await?.into_iter().rev() {
@@ -82,10 +83,10 @@ pub(super) async fn own_logs(cx: &Context, stream: &str) -> Result<Vec<KnownLog>
     Ok(logs)
 }
 
-/// The logs about the publication's stream that its subscribers hold, latest first.
+/// The logs of the publication's stream that its subscribers have, latest first.
 pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) -> Vec<KnownLog> {
     let mut logs = Vec::new();
-    for state in lost_logs::held_by_readers(cx, publication, lost_logs::RECOVERY_TIMEOUT).await {
+    for state in lost_logs::query_subscribers(cx, publication, lost_logs::RECOVERY_TIMEOUT).await {
         let is_ours = state.descriptor.source().is_some_and(|source| source.stream == publication.stream);
         if is_ours && state.descriptor.author == cx.me && state.head.is_some() {
             logs.push(KnownLog { descriptor: state.descriptor, through: state.through });
@@ -99,22 +100,19 @@ pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) ->
 /// The id that is stored for a stream's `Created` time.
 pub(super) struct StoredAlias {
     subject: StateSubject,
-    note: Note,
+    handle: Note,
     pub id: Option<u64>,
 }
 
 impl StoredAlias {
     pub async fn load(cx: &Context, stream: &str, created: u64) -> Result<Self, PublishError> {
         let subject = records::source_alias(stream, created);
-        let (note, alias) = cx.state.record::<Alias>(&subject).await?;
-        Ok(Self { subject, note, id: alias.map(|alias| alias.id) })
+        let (handle, alias) = cx.state.record::<Alias>(&subject).await?;
+        Ok(Self { subject, handle, id: alias.map(|alias| alias.id) })
     }
 }
 
 /// Gives the stream the id under which `logs`, this node's [own](own_logs), know it.
-///
-/// # Errors
-/// When NATS does not reply.
 pub(super) async fn resolve(
     cx: &Context,
     publication: &Publication,
@@ -122,7 +120,7 @@ pub(super) async fn resolve(
     logs: &[KnownLog],
 ) -> Result<SourceStream, PublishError> {
     let created = source.created();
-    let StoredAlias { subject, note, id } = StoredAlias::load(cx, &publication.stream, created).await?;
+    let StoredAlias { subject, handle, id } = StoredAlias::load(cx, &publication.stream, created).await?;
     if let Some(id) = id {
         return Ok(source.with_id(id));
     }
@@ -135,7 +133,7 @@ pub(super) async fn resolve(
     }
     for (index, log) in logs.iter().take(MAX_LOGS).enumerate() {
         if compare(cx, &source, log, index == 0).await?.is_same_stream() {
-            let alias = Alias { id: log.stream_id(), since: now_nanos() }.store(&cx.state, &subject, note).await?;
+            let alias = Alias { id: log.stream_id(), since: now_nanos() }.store(&cx.state, &subject, handle).await?;
             info!(
                 parent: publication.status.span(),
                 code = "source_stream_recognized",
@@ -167,7 +165,7 @@ async fn compare(
     let Some(filter) = log.descriptor.filter() else { return Ok(evidence) };
     let head = StreamHead::read(source, filter, cx.me).await?;
     evidence.has_returned = head.has_returned;
-    for message in head.natives.into_iter().filter(|message| precedes(*message, tail)) {
+    for message in head.local.into_iter().filter(|message| precedes(*message, tail)) {
         if oldest.as_ref().is_none_or(|oldest| oldest.seq().0 > 0 && message.seq < oldest.first().seq) {
             evidence.samples.push(Listing::Pruned);
             continue;

@@ -1,6 +1,6 @@
-//! Finds own logs that the state stream has forgotten altogether, as after NATS was set back to a backup.
+//! Recovers whole logs that the state stream has lost, as after NATS was restored from a backup.
 //!
-//! Whoever has read them knows them. A reader that comes later would never hear of them, nor that it lacks anything.
+//! Their subscribers still have them. Without recovery, a later subscriber would miss their messages unnoticed.
 
 use std::time::Duration;
 
@@ -19,22 +19,19 @@ use rhio_net::stream::{self, StreamError};
 use tracing::{debug, info, warn};
 
 use super::error::PublishError;
-use super::recovery::{SourceStreamEnd, own_end, take_back};
+use super::recovery::{SourceStreamEnd, own_end, reclaim};
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::replication::recovery::first_operation;
 
-/// Most logs that are asked for at once: anybody who may read could name any number.
-const MOST: usize = 4;
-/// How long readers have to answer.
-const GRACE: Duration = Duration::from_secs(2);
-/// The same after a restore without the state stream, when their answers prevent duplicates.
+/// The maximum number of logs that are recovered at once, because a subscriber could report any number.
+const MAX_RECOVERED_LOGS: usize = 4;
+/// The timeout for subscribers to report their logs.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout after a restore without the state stream, when the responses prevent duplicates.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks readers for logs of a publication that are not known here, and takes them back.
-///
-/// # Errors
-/// When NATS does not answer.
+/// Queries the subscribers for logs of a publication that are missing here, and recovers them.
 pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream) -> Result<(), PublishError> {
     let known = cx.state.descriptors(cx.me).await?;
     let ours = |log: &&LogDescriptor| {
@@ -42,24 +39,24 @@ pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream
         source.is_some_and(|source| source.stream == publication.stream && source.filter == publication.filter)
     };
     let newest = known.iter().filter(ours).map(|log| log.epoch).max();
-    let mut is_noted = false;
+    let mut is_confirmed = false;
     for log in known.iter().filter(ours) {
-        is_noted |= cx.state.noted_server(log.id()).await?.is_some_and(|(server, _)| server == cx.keeper());
+        is_confirmed |= cx.state.noted_server(log.id()).await?.is_some_and(|(server, _)| server == cx.keeper());
     }
-    if is_noted || newest.is_none() {
-        // Nothing was forgotten since, or everything: then it begins anew.
+    if is_confirmed || newest.is_none() {
+        // Either nothing was lost since the last check, or everything was and a new log starts.
         return Ok(());
     }
-    let mut forgotten: Vec<LogDescriptor> = Vec::new();
-    for LogState { descriptor: log, .. } in held_by_readers(cx, publication, GRACE).await {
-        // Older ones were dropped on purpose.
-        if ours(&&log) && Some(log.epoch) > newest && !forgotten.contains(&log) {
-            forgotten.push(log);
+    let mut lost: Vec<LogDescriptor> = Vec::new();
+    for LogState { descriptor: log, .. } in query_subscribers(cx, publication, QUERY_TIMEOUT).await {
+        // Older logs were dropped on purpose.
+        if ours(&&log) && Some(log.epoch) > newest && !lost.contains(&log) {
+            lost.push(log);
         }
     }
-    forgotten.sort_by_key(|log| log.epoch);
-    forgotten.truncate(MOST);
-    if forgotten.is_empty() {
+    lost.sort_by_key(|log| log.epoch);
+    lost.truncate(MAX_RECOVERED_LOGS);
+    if lost.is_empty() {
         return Ok(());
     }
     let mut logs = Vec::new();
@@ -67,11 +64,11 @@ pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream
         let (tail, state_seq) = own_end(cx, descriptor).await?.unwrap_or_default();
         logs.push(KnownLog { descriptor: descriptor.clone(), tail, state_seq });
     }
-    // The state stream has lost the end of its newest log too, and the next log starts behind that end.
+    // The state stream has lost the end of its newest log too, and the next log starts after that end.
     if let Some(newest) = logs.last_mut() {
-        take_back(cx, publication, newest).await?;
+        reclaim(cx, publication, newest).await?;
     }
-    for descriptor in forgotten {
+    for descriptor in lost {
         let previous = logs.iter().rfind(|log| log.tail.head.is_some() && log.descriptor.same_origin(&descriptor));
         let previous = previous.map(|log| log.tail).unwrap_or_default();
         logs.extend(restore(cx, publication, source, previous, descriptor).await?);
@@ -79,8 +76,8 @@ pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream
     Ok(())
 }
 
-/// Takes back a log that follows the one that ends at `previous`. A log behind a gap is left out, because subscribers would skip
-/// the gap. The next log then covers both.
+/// Recovers a log that follows the one that ends at `previous`. A log after a gap is skipped, because subscribers would
+/// skip the gap too. The next log then covers both.
 async fn restore(
     cx: &Context,
     publication: &Publication,
@@ -96,7 +93,7 @@ async fn restore(
         }
         cx.state.put_descriptor(&descriptor).await?;
         let mut found = KnownLog { descriptor, tail: Tail::default(), state_seq: 0 };
-        take_back(cx, publication, &mut found).await?;
+        reclaim(cx, publication, &mut found).await?;
         if found.tail.head.is_some() {
             warn!(
                 parent: span,
@@ -118,9 +115,9 @@ async fn restore(
     Ok(None)
 }
 
-/// The first message of an own log, from any reader that returns it.
+/// The first message of one of this node's logs, from any subscriber that returns it.
 async fn first_position(cx: &Context, publication: &Publication, log: LogId) -> Option<Position> {
-    let connections = readers(cx, publication).filter_map(|peer| cx.replication.links.get(&peer));
+    let connections = subscribers(cx, publication).filter_map(|peer| cx.replication.links.get(&peer));
     let mut responses: FuturesUnordered<_> =
         connections.map(|connection| first_operation(&cx.replication, connection, log)).collect();
     while let Some(response) = responses.next().await {
@@ -142,22 +139,26 @@ async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: P
     Ok(source.walk(filter, between, true).next().await?.is_some_and(|message| message.time <= next.time))
 }
 
-fn readers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
+fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
     cx.replication.links.known().into_iter().filter(|peer| *peer != cx.me && publication.readership.admits(peer))
 }
 
-/// This node's logs under the publication's filter, as the readers that answer in time hold them.
-pub(super) async fn held_by_readers(cx: &Context, publication: &Publication, timeout: Duration) -> Vec<LogState> {
-    let answers = join_all(readers(cx, publication).map(|peer| async move {
+/// This node's logs under the publication's filter, from the subscribers that respond in time.
+pub(super) async fn query_subscribers(cx: &Context, publication: &Publication, timeout: Duration) -> Vec<LogState> {
+    let responses = join_all(subscribers(cx, publication).map(|peer| async move {
         let interest = Interest::Messages(publication.filter.clone());
-        let asking = async { held_by(&cx.replication.links.reach(&peer).await, cx.me, interest).await };
-        tokio::time::timeout(timeout, asking).await.ok().and_then(Result::ok).unwrap_or_default()
+        let query = async { query_logs(&cx.replication.links.reach(&peer).await, cx.me, interest).await };
+        tokio::time::timeout(timeout, query).await.ok().and_then(Result::ok).unwrap_or_default()
     }));
-    answers.await.into_iter().flatten().collect()
+    responses.await.into_iter().flatten().collect()
 }
 
-/// The logs that a node holds of this author's.
-async fn held_by(connection: &Connection, author: PublicKey, interest: Interest) -> Result<Vec<LogState>, StreamError> {
+/// Requests the list of an author's logs that a peer has.
+async fn query_logs(
+    connection: &Connection,
+    author: PublicKey,
+    interest: Interest,
+) -> Result<Vec<LogState>, StreamError> {
     let (mut writer, mut reader) = stream::open(connection).await?;
     writer.send(&Frame::Seek { author, interest }).await?;
     loop {

@@ -4,7 +4,6 @@
 //! batch in a ring; [`rhio_core::messages::publisher::ingest`] decides what it signs, acknowledges and counts as lost. [`served_log`] sends from
 //! the ring, or re-reads the source stream for a subscriber that is further behind.
 
-mod blocked;
 pub mod error;
 pub mod failback;
 pub mod grant;

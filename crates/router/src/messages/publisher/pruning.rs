@@ -1,4 +1,4 @@
-//! Drops what an author's logs need no more.
+//! Prunes an author's logs: drops the operations whose messages have left the source stream.
 
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_nats::source::SourceStream;
@@ -9,41 +9,35 @@ use super::identity::StoredAlias;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 
-/// Prunes the publication's logs before anything is written: a state stream that is full takes nothing, and what would prune it
-/// later does not begin without that.
-///
-/// # Errors
-/// When NATS does not answer.
-pub(super) async fn make_room(
+/// Prunes the publication's logs before anything is written. A full state stream rejects writes, so the session that
+/// prunes periodically could never start.
+pub(super) async fn free_storage(
     cx: &Context,
     publication: &Publication,
     source: &SourceStream,
 ) -> Result<(), PublishError> {
     cx.state.release_reserve().await;
     let id = StoredAlias::load(cx, &publication.stream, source.created()).await?.id.unwrap_or(source.id());
-    let first_held = source.bounds().await?.first;
+    let first_retained = source.bounds().await?.first;
     for log in cx.state.descriptors(cx.me).await? {
-        let is_of_this = log.source().is_some_and(|about| {
+        let is_ours = log.source().is_some_and(|about| {
             about.stream == publication.stream && about.filter == publication.filter && about.created == id
         });
         let subject = cx.state.own(log.id());
-        let last = if is_of_this { cx.state.last(&subject).await? } else { None };
+        let last = if is_ours { cx.state.last(&subject).await? } else { None };
         let head = last.map(|stored| stored.operations(&cx.state)).transpose()?;
         if let Some(head) = head.and_then(|operations| operations.last().map(|operation| operation.seq())) {
-            prune_log(&cx.state, &subject, first_held, head).await?;
+            prune_log(&cx.state, &subject, first_retained, head).await?;
         }
     }
     Ok(())
 }
 
-/// Drops operations whose records the stream no longer holds. The last one stays: it is where the log ends.
-///
-/// # Errors
-/// When NATS does not answer.
+/// Drops the operations whose records have left the stream. The last one stays, because it marks the end of the log.
 pub(super) async fn prune_log(
     state: &StateStore,
     subject: &LogSubject,
-    first_held: SourceSeq,
+    first_retained: SourceSeq,
     head: OpSeq,
 ) -> Result<(), PublishError> {
     let read = async |seq: OpSeq| -> Result<Option<(u64, OpSeq, SourceSeq)>, PublishError> {
@@ -52,7 +46,7 @@ pub(super) async fn prune_log(
         Ok(operation.map(|op| (stored.seq, op.seq(), op.through().seq)))
     };
     let Some((oldest, first, last)) = read(OpSeq(0)).await? else { return Ok(()) };
-    if last >= first_held {
+    if last >= first_retained {
         return Ok(());
     }
     // Invariant: everything at or before `low` is prunable, `high` is kept.
@@ -60,7 +54,7 @@ pub(super) async fn prune_log(
     while low + 1 < high {
         let middle = low + (high - low) / 2;
         match read(OpSeq(middle)).await? {
-            Some((_, _, last)) if last < first_held => low = middle,
+            Some((_, _, last)) if last < first_retained => low = middle,
             Some((seq, _, _)) => (high, keep) = (middle, Some(seq)),
             None => break,
         }

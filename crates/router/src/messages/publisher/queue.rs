@@ -1,4 +1,5 @@
-//! The reads and writes behind [`rhio_core::messages::queue`], for a work-queue or interest stream.
+//! The IO for publishing a work-queue or interest stream; [`rhio_core::messages::queue`] makes the decisions. It also
+//! checks and reports stranded messages, which no subscriber is known to have stored.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ use crate::messages::records;
 use crate::replication::receipts::chain::ChainCheck;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// The state stream and the queue, for a lookup.
+/// The state stream and the queue, in which a redelivered message is looked up.
 pub(super) struct Streams {
     pub state: Arc<StateStore>,
     pub live: Arc<LiveLog>,
@@ -97,9 +98,9 @@ fn drained_subject(log: &LogDescriptor) -> Option<StateSubject> {
 pub(super) async fn store_drained(state: &StateStore, log: &LogDescriptor, seen: &Drained) {
     let Some(subject) = drained_subject(log) else { return };
     let storing = async {
-        let (note, stored) = state.record::<Drained>(&subject).await?;
+        let (handle, stored) = state.record::<Drained>(&subject).await?;
         match stored.unwrap_or_default().extended(seen) {
-            Some(drained) => state.write_record(note, &drained).await,
+            Some(drained) => state.write_record(handle, &drained).await,
             None => Ok(()),
         }
     };
@@ -108,7 +109,8 @@ pub(super) async fn store_drained(state: &StateStore, log: &LogDescriptor, seen:
     }
 }
 
-pub(super) fn diagnose(Stall { count, oldest, subject }: Stall<'_>) -> Diagnostic {
+pub(super) fn diagnose(stall: Stall<'_>) -> Diagnostic {
+    let Stall { count, oldest, subject } = stall;
     let subject = String::from_utf8_lossy(subject);
     let message = format!(
         "{count} queued messages are waiting for a subscriber and block the messages after them; the oldest is \
@@ -117,7 +119,8 @@ pub(super) fn diagnose(Stall { count, oldest, subject }: Stall<'_>) -> Diagnosti
     Diagnostic::new(ErrorCode::QueueHeldUp, message)
 }
 
-pub(super) fn diagnose_stranded(Stall { count, oldest, subject }: Stall<'_>) -> Diagnostic {
+pub(super) fn diagnose_stranded(stall: Stall<'_>) -> Diagnostic {
+    let Stall { count, oldest, subject } = stall;
     let subject = String::from_utf8_lossy(subject);
     let message = format!(
         "{count} messages stay queued because subscribers have passed them and none is known to have stored them; the \
@@ -126,7 +129,7 @@ pub(super) fn diagnose_stranded(Stall { count, oldest, subject }: Stall<'_>) -> 
     Diagnostic::new(ErrorCode::QueueStranded, message)
 }
 
-/// What can clear stranded messages.
+/// The evidence that can clear stranded messages.
 #[derive(Default)]
 pub(super) struct StrandedCheck {
     /// The subscribers' receipts, each with its log's epoch.

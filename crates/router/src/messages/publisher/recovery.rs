@@ -1,4 +1,7 @@
-//! Lets [`rhio_core::messages::publisher::signer::find_log`] look at the state stream, the source's stream and the readers.
+//! Finds the log to continue after a start or a failure, and reclaims lost operations from subscribers.
+//!
+//! [`rhio_core::messages::publisher::signer::find_log`] decides. This module gives it access to the state stream, the
+//! source stream and the subscribers.
 
 use std::time::Duration;
 
@@ -24,13 +27,10 @@ use crate::runtime::clock::now_micros;
 
 pub use rhio_core::messages::publisher::signer::Writable as Recovered;
 
-/// How long readers have to answer before the log is closed rather than continued.
-const GRACE: Duration = Duration::from_secs(5);
+/// The timeout for connecting to a subscriber. If one is unreachable, the log is closed instead of continued.
+const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Finds the log to continue, or begins one.
-///
-/// # Errors
-/// When NATS does not answer.
+/// Finds the log to continue, or starts a new one.
 pub async fn find_log(
     cx: &Context,
     publication: &Publication,
@@ -103,11 +103,11 @@ async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &
     Ok(false)
 }
 
-/// This node's logs in its state stream, and the readers of one publication.
+/// This node's logs in its state stream, and the subscribers of one publication.
 struct Logs<'a> {
     cx: &'a Context,
     publication: &'a Publication,
-    /// Who vouched for the state stream when recovery began.
+    /// The server run or replica set that stored the state stream when recovery began.
     server: String,
     is_queue: bool,
 }
@@ -151,61 +151,56 @@ impl OwnLogs for Logs<'_> {
     }
 
     async fn take_back(&self, log: &mut KnownLog) -> Result<bool, PublishError> {
-        take_back(self.cx, self.publication, log).await
+        reclaim(self.cx, self.publication, log).await
     }
 }
 
-/// The end of an own log and the sequence of its last commit; `None` when it is empty.
+/// The end of one of this node's logs, and the state sequence of its last commit; `None` if it is empty.
 pub(super) async fn own_end(cx: &Context, log: &LogDescriptor) -> Result<Option<(Tail, u64)>, PublishError> {
     let Some(last) = cx.state.last(&cx.state.own(log.id())).await? else { return Ok(None) };
     Ok(last.operations(&cx.state)?.last().map(|operation| (Tail::after(operation), last.seq)))
 }
 
-/// Whether somebody may have read this until lately who may not any more.
-async fn has_struck_off(cx: &Context, publication: &Publication) -> bool {
+/// Whether a subscriber may have lost access since the last grant.
+async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
     let (stream, filter) = (publication.stream.clone(), publication.filter.clone());
-    if tokio::time::timeout(GRACE, cx.replication.grants.loaded()).await.is_err() {
+    if tokio::time::timeout(REACH_TIMEOUT, cx.replication.grants.loaded()).await.is_err() {
         return true;
     }
-    let said = cx.replication.grants.get(cx.me, Offer::Messages { stream, filter }.name());
-    said.is_some_and(|charter| !charter.statement().admission.is_kept_by(&publication.readership.rule()))
+    let previous_grant = cx.replication.grants.get(cx.me, Offer::Messages { stream, filter }.name());
+    previous_grant.is_some_and(|grant| !grant.statement().admission.is_kept_by(&publication.readership.rule()))
 }
 
-/// Asks every reader for operations that this node signed and forgot, and appends them again. Returns whether every
-/// reader has answered.
-pub(super) async fn take_back(
-    cx: &Context,
-    publication: &Publication,
-    log: &mut KnownLog,
-) -> Result<bool, PublishError> {
-    let readers: Vec<PublicKey> = cx
+/// Requests from every subscriber the operations that this node has signed and lost, and appends them again. Returns
+/// whether every subscriber has responded.
+pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut KnownLog) -> Result<bool, PublishError> {
+    let subscribers: Vec<PublicKey> = cx
         .replication
         .links
         .known()
         .into_iter()
         .filter(|peer| *peer != cx.me && publication.readership.admits(peer))
         .collect();
-    // Readers that are not listed can't be asked, nor those that were struck off since: they may hold what is forgotten here.
-    let mut all = !publication.readership.is_open() && !has_struck_off(cx, publication).await;
-    let links: Vec<_> =
-        futures_util::future::join_all(readers.iter().map(|peer| async move {
-            (*peer, tokio::time::timeout(GRACE, cx.replication.links.reach(peer)).await.ok())
-        }))
-        .await;
-    let begun = Instant::now();
-    // Each of them holds still until its stream is dropped.
-    let mut asked = Vec::new();
+    // Unlisted and removed subscribers cannot be queried, and may have operations that were lost here.
+    let mut all_responded = !publication.readership.is_open() && !has_revoked_access(cx, publication).await;
+    let links: Vec<_> = futures_util::future::join_all(subscribers.iter().map(|peer| async move {
+        (*peer, tokio::time::timeout(REACH_TIMEOUT, cx.replication.links.reach(peer)).await.ok())
+    }))
+    .await;
+    let started = Instant::now();
+    // Each subscriber pauses its replication until its stream is dropped.
+    let mut paused = Vec::new();
     for (peer, connection) in links {
-        let answered = match connection {
+        let responded = match connection {
             Some(connection) => {
                 let mut reader = RecoverySource::new(connection);
-                let answered = ask(cx, log, peer, &mut reader).await?;
-                asked.push(reader);
-                answered
+                let responded = reclaim_from(cx, log, peer, &mut reader).await?;
+                paused.push(reader);
+                responded
             }
             None => false,
         };
-        if !answered {
+        if !responded {
             info!(
                 parent: publication.status.span(),
                 code = "recovery_peer_unreachable",
@@ -213,23 +208,23 @@ pub(super) async fn take_back(
                 "subscriber did not report its log position during recovery; continuing without it"
             );
         }
-        all &= answered;
+        all_responded &= responded;
     }
-    Ok(all && begun.elapsed() < signer::MAX_RECLAIM_PAUSE)
+    Ok(all_responded && started.elapsed() < signer::MAX_RECLAIM_PAUSE)
 }
 
-/// Asks one reader. `false` when it did not answer to the end.
-async fn ask(
+/// Reclaims from one subscriber. Returns `false` if its response was incomplete.
+async fn reclaim_from(
     cx: &Context,
     log: &mut KnownLog,
     peer: PublicKey,
     reader: &mut RecoverySource,
 ) -> Result<bool, PublishError> {
     let subject = cx.state.own(log.descriptor.id());
-    let mut own = Own { cx, subject: &subject, last: &mut log.state_seq, taken: 0 };
-    let answer = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut own).await?;
-    let taken = own.taken;
-    match answer {
+    let mut appender = LogAppender { cx, subject: &subject, last: &mut log.state_seq, appended: 0 };
+    let outcome = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appender).await?;
+    let appended = appender.appended;
+    match outcome {
         ReclaimOutcome::Foreign => {
             warn!(
                 code = "recovery_data_rejected",
@@ -248,37 +243,37 @@ async fn ask(
         }
         ReclaimOutcome::Whole | ReclaimOutcome::Silent => {}
     }
-    if taken > 0 {
+    if appended > 0 {
         warn!(
             code = "log_entries_recovered",
             peer = %peer,
-            operations = taken,
+            operations = appended,
             "recovered log entries from a subscriber after the state stream lost them; no action needed"
         );
     }
-    Ok(answer.is_conclusive())
+    Ok(outcome.is_conclusive())
 }
 
-/// This node's log in its state stream.
-struct Own<'a> {
+/// Appends reclaimed operations to this node's log, and counts them.
+struct LogAppender<'a> {
     cx: &'a Context,
     subject: &'a LogSubject,
     last: &'a mut u64,
-    taken: u64,
+    appended: u64,
 }
 
-impl OwnLog for Own<'_> {
+impl OwnLog for LogAppender<'_> {
     type Error = StateError;
 
     async fn append(&mut self, commit: Commit) -> Result<(), StateError> {
         *self.last = self.cx.state.append(self.subject, &commit, *self.last).await?;
         failpoint::hit("operation-taken-back");
-        self.taken += 1;
+        self.appended += 1;
         Ok(())
     }
 }
 
-/// The source's stream, to be asked about the end of a log.
+/// Checks the end of a log against the source stream.
 pub struct SourceStreamEnd<'a>(pub &'a SourceStream);
 
 impl SourceEnd for SourceStreamEnd<'_> {

@@ -1,4 +1,5 @@
-//! Redirects stream readers to replicas, as [`rhio_core::sources::redirect`] decides.
+//! Redirects a stream's subscribers to replicas when the author is at its fan-out limit.
+//! [`rhio_core::sources::redirect`] decides.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +19,18 @@ use crate::replication::session_error::SessionError;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 
-/// How often a served reader is checked again. When an author starts, all readers arrive before any has advertised the log.
+/// How often a direct subscriber is checked again. When an author starts, all arrive before any has advertised the log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Decides periodically whether to redirect one reader.
+/// Decides periodically whether to redirect one subscriber.
 #[derive(Debug)]
 pub struct RedirectCheck {
-    /// `None`: the reader stays.
+    /// `None` if the subscriber is never redirected.
     next: Option<Instant>,
 }
 
 impl RedirectCheck {
-    /// For a reader that a replica already feeds.
+    /// For a subscriber that a replica already serves.
     pub const NEVER: Self = Self { next: None };
 
     /// The first check is due immediately.
@@ -37,7 +38,7 @@ impl RedirectCheck {
         Self { next: Some(Instant::now()) }
     }
 
-    /// Redirects the reader if a check is due and every publication has replicas for it. Returns whether it did.
+    /// Redirects the subscriber if a check is due and every publication has replicas for it. Returns whether it did.
     pub async fn redirect(
         &mut self,
         cx: &Context,
@@ -49,15 +50,15 @@ impl RedirectCheck {
             return Ok(false);
         }
         let (peer, scope) = (incoming.peer, filter.as_str());
-        // A reader that returns has found no replica, and stays for the whole session.
+        // A subscriber that returns has found no replica, and stays for the whole session.
         let is_back = publications.iter().any(|of| of.redirects.with(|policy, now| policy.is_direct(peer, scope, now)));
         self.next = (!is_back).then(|| Instant::now() + CHECK_INTERVAL);
-        let named: Option<Vec<_>> = publications.iter().map(|of| replicas(cx, of, peer, filter)).collect();
-        let Some(named) = named.filter(|named| !named.is_empty()) else { return Ok(false) };
+        let targets: Option<Vec<_>> = publications.iter().map(|of| replicas(cx, of, peer, filter)).collect();
+        let Some(targets) = targets.filter(|targets| !targets.is_empty()) else { return Ok(false) };
 
         let delays = publications.iter().filter_map(|of| of.charter()).map(|grant| grant_delay(&grant));
         tokio::time::sleep(delays.max().unwrap_or_default()).await;
-        for (publication, (log, replicas)) in publications.iter().zip(named) {
+        for (publication, (log, replicas)) in publications.iter().zip(targets) {
             publication.redirects.with(|policy, now| policy.fall_back(peer, scope, now));
             info!(
                 parent: publication.status.span(),
@@ -81,14 +82,14 @@ impl RedirectCheck {
     }
 }
 
-/// The live log and the replicas that are to serve it to this reader; `None` if the author does.
+/// The live log and the replicas that should serve it to this subscriber; `None` if the author should.
 fn replicas(
     cx: &Context,
     publication: &Publication,
     reader: PublicKey,
     filter: &Filter,
 ) -> Option<(LogId, Vec<PublicKey>)> {
-    // A queue deletes a message once its direct readers have it.
+    // A queue deletes a message once its direct subscribers have it.
     let live = publication.logs().borrow().live.clone().filter(|live| !live.source.is_queue())?;
     let whole = live.progress().borrow().tail.total;
     let readership = &publication.readership;

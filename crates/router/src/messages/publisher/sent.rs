@@ -1,4 +1,5 @@
-//! Stores what one pull of a queue is [sent](rhio_core::messages::queue::sent), so that it survives reconnects and restarts.
+//! Persists which of a queue's messages were [sent](rhio_core::messages::queue::sent) to a subscriber, so that a
+//! reconnect or restart acknowledges only those.
 
 use std::sync::Arc;
 
@@ -22,10 +23,10 @@ use crate::messages::records;
 use crate::replication::format1;
 use crate::replication::server::Prepared;
 
-/// Write conflicts after which the pull ends. Another pull of the same subscriber causes them.
+/// The number of write conflicts after which the pull ends. Another pull of the same subscriber causes them.
 const MAX_CONFLICTS: u32 = 8;
 
-/// A pull.
+/// The parameters of a pull.
 pub(super) struct Request<'a> {
     pub peer: PublicKey,
     pub connection: &'a Connection,
@@ -48,14 +49,14 @@ pub(super) async fn inherit_format1(
     for log in cx.state.descriptors_with_format1(cx.me).await? {
         let is_ours = log.source().is_some_and(|of| of.stream == publication.stream && of.filter == publication.filter);
         let Some(mut listed) = Sent::new(&log).filter(|_| is_ours && cx.state.is_format1(log.id())) else { continue };
-        let (note, None) = cx.state.record::<Sent>(&records::sent_in_format1(&log)).await? else { continue };
+        let (handle, None) = cx.state.record::<Sent>(&records::sent_in_format1(&log)).await? else { continue };
         let mut commits = cx.state.read(&cx.state.own(log.id()), 1).await?;
         while let Some(commit) = commits.next().await? {
             for operation in format1::operations(&cx.state, &commit)? {
                 listed.add_listed(&operation, source.range().0);
             }
         }
-        match cx.state.write_record(note, &listed).await {
+        match cx.state.write_record(handle, &listed).await {
             // Purging the old log frees storage.
             Err(error) if is_full(&error) => debug!(%error, "failed to record what a format 1 log lists"),
             written => written?,
@@ -73,20 +74,22 @@ pub(super) struct SentStore {
     is_only_reader: bool,
     trusted_from: Option<LogOffset>,
     subject: StateSubject,
-    note: Mutex<Note>,
+    handle: Mutex<Note>,
     current: watch::Sender<Arc<Sent>>,
     /// The subscription's records of earlier logs, whose messages this one may list again.
     earlier: Vec<Arc<Sent>>,
 }
 
 impl SentStore {
-    /// Loads the subscription's records, and deletes those that are obsolete. `None` if the source is no queue.
+    /// Loads the subscription's records, and deletes obsolete ones. `None` if the source is not a queue.
     pub async fn open(
         cx: &Context,
         publication: &Publication,
-        (log, source): (&LogDescriptor, &SourceStream),
-        Request { peer, connection, next, wanted }: Request<'_>,
+        log: &LogDescriptor,
+        source: &SourceStream,
+        request: Request<'_>,
     ) -> Result<Option<Self>, StateError> {
+        let Request { peer, connection, next, wanted } = request;
         let Some((wanted, empty)) = wanted.zip(Sent::new(log)).filter(|_| source.is_queue()) else { return Ok(None) };
         let subject = records::sent(log, peer, &wanted.subjects);
         let mut has_other_readers = false;
@@ -101,8 +104,8 @@ impl SentStore {
                 continue;
             }
             match cx.state.record::<Sent>(&other).await? {
-                (mut note, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
-                    cx.state.drop_note(&mut note).await?;
+                (mut handle, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
+                    cx.state.drop_note(&mut handle).await?;
                 }
                 (_, Some(listed)) if *other_peer == cx.me => earlier.push(Arc::new(listed.below_watermarks(&wanted))),
                 (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
@@ -112,7 +115,7 @@ impl SentStore {
         let needs_receipt = has_other_readers
             && connection.supports(receipts::CAPABILITY).await
             && !connection.supports(skipped::CAPABILITY).await;
-        let (note, current) = cx.state.record(&subject).await?;
+        let (handle, current) = cx.state.record(&subject).await?;
         Ok(Some(Self {
             state: Arc::clone(&cx.state),
             source: source.clone(),
@@ -121,7 +124,7 @@ impl SentStore {
             is_only_reader: !has_other_readers && !publication.is_shared(),
             trusted_from: needs_receipt.then_some(LogOffset { epoch: log.epoch, operation: next }),
             subject,
-            note: Mutex::new(note),
+            handle: Mutex::new(handle),
             current: watch::Sender::new(Arc::new(current.unwrap_or(empty))),
             earlier,
         }))
@@ -153,7 +156,7 @@ impl SentStore {
     }
 
     async fn update(&self, change: impl Fn(&mut Sent)) -> Result<(), StateError> {
-        let mut note = self.note.lock().await;
+        let mut handle = self.handle.lock().await;
         let mut conflicts = 0;
         loop {
             let before = Arc::clone(&self.current.borrow());
@@ -162,12 +165,12 @@ impl SentStore {
             if sent == *before {
                 return Ok(());
             }
-            match self.state.update_record(&mut note, &sent).await {
+            match self.state.update_record(&mut handle, &sent).await {
                 Ok(()) => {}
                 Err(StateError::Refused { .. }) if conflicts < MAX_CONFLICTS => {
                     conflicts += 1;
                     let (reloaded, stored) = self.state.record(&self.subject).await?;
-                    *note = reloaded;
+                    *handle = reloaded;
                     self.current.send_replace(stored.map_or(before, Arc::new));
                     continue;
                 }

@@ -1,4 +1,5 @@
-//! Where what a subscriber gets of a log about messages comes from: the ring, and the source's stream read again.
+//! Serves a publication's log to one subscriber. Recent batches come from the ring, and older records are read from the
+//! source stream again and checked against their signed digests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,10 +39,10 @@ use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
 use crate::status::{Absence, AbsenceRule, Count, EntryStatus};
 
-/// How long it is believed where the source's stream begins: there may be thousands of small operations in a second.
-const CERTAIN: Duration = Duration::from_millis(100);
+/// How long the source's first sequence is cached. There may be thousands of small operations per second.
+const BOUNDS_TTL: Duration = Duration::from_millis(100);
 
-/// One subscriber's part of a log about messages.
+/// One subscriber's view of a stream's log.
 pub struct ServedMessages {
     publication: Arc<Publication>,
     traces: Traces,
@@ -49,23 +50,23 @@ pub struct ServedMessages {
     log: LogId,
     epoch: u64,
     subject: LogSubject,
-    /// What the log covers.
+    /// The log's filter.
     filter: Filter,
-    /// What the subscriber wants of it.
+    /// The records that the subscriber wants.
     selection: Selection,
-    /// Which of the messages that are gone are no loss to the subscriber.
+    /// Decides which missing messages count as lost for the subscriber.
     absence: AbsenceRule,
-    /// Signs what is left out for the subscriber, so that it can hand on the rest; `None` where nobody may.
+    /// Signs omissions, so that the subscriber can forward the rest; `None` if forwarding is disabled.
     signer: Option<SigningKey>,
-    /// `None` for a log that is closed.
+    /// `None` for a closed log.
     live: Option<Arc<LiveLog>>,
     progress: watch::Receiver<LogProgress>,
-    /// `None` when the stream is gone: every record is gone then.
+    /// `None` if the log's stream no longer exists, so that all its records are gone.
     source: Option<SourceStream>,
     /// The records of a closed log that a failback has copied back.
     returned: Option<Replicas>,
-    /// What is before this number the source has dropped; and when that was asked.
-    dropped: Mutex<Option<(SourceSeq, Instant)>>,
+    /// The cached result of [`Self::first_retained`], and when it was read.
+    first_retained: Mutex<Option<(SourceSeq, Instant)>>,
     /// Set for a queue.
     sent: Option<SentStore>,
 }
@@ -79,10 +80,7 @@ pub struct Payloads {
 }
 
 impl ServedMessages {
-    /// What a subscriber with this filter and these floors gets of one of the publication's logs.
-    ///
-    /// # Errors
-    /// When the publication does not have the log any more, or NATS does not answer.
+    /// Opens one of the publication's logs for a pull. Fails if the publication no longer has the log.
     pub async fn open(
         cx: &Context,
         publication: Arc<Publication>,
@@ -100,7 +98,7 @@ impl ServedMessages {
         if let Some(live) = logs.live.filter(|live| live.log == log) {
             let covered = publication.filter.clone();
             let head = live.progress().borrow().tail.head;
-            let sent = Box::pin(SentStore::open(cx, &publication, (&live.descriptor, &live.source), request)).await?;
+            let sent = Box::pin(SentStore::open(cx, &publication, &live.descriptor, &live.source, request)).await?;
             return Ok(Self {
                 sent,
                 absence: AbsenceRule::new(is_new, head, removes(&live.source)),
@@ -117,7 +115,7 @@ impl ServedMessages {
                 publication,
                 log,
                 subject,
-                dropped: Mutex::default(),
+                first_retained: Mutex::default(),
             });
         }
         let unavailable = || SessionError::Refused(CloseCode::Unavailable);
@@ -131,23 +129,23 @@ impl ServedMessages {
         };
         let source = (about.created == logs.lineage.id).then_some(stream);
         let returned = match logs.lineage.returned_in(&closed.descriptor) {
-            Some(Returned { life, first, last, .. }) => {
-                let of_log = (life.clone(), about.filter.clone());
+            Some(Returned { incarnation, first, last, .. }) => {
+                let of_log = (incarnation.clone(), about.filter.clone());
                 let replicas = Replicas::open(&cx.client, &publication.stream, &about.filter, of_log).await?;
                 Some(replicas.within(LocalSeq(*first), LocalSeq(*last)))
             }
             None => None,
         };
         let sent = match &source {
-            Some(source) => Box::pin(SentStore::open(cx, &publication, (&closed.descriptor, source), request)).await?,
+            Some(source) => Box::pin(SentStore::open(cx, &publication, &closed.descriptor, source, request)).await?,
             None => None,
         };
         let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
-        // The sender may go: the value stays, and nothing is added to a closed log.
+        // The sender can be dropped, because a closed log never changes.
         let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0), is_signing: false });
         let covered = about.filter.clone();
         let selection = Selection::new(filter, floors, &covered);
-        let (live, dropped, epoch) = (None, Mutex::default(), closed.descriptor.epoch);
+        let (live, first_retained, epoch) = (None, Mutex::default(), closed.descriptor.epoch);
         Ok(Self {
             absence: AbsenceRule::new(is_new, closed.head, source.as_ref().is_some_and(removes)),
             publication,
@@ -163,28 +161,28 @@ impl ServedMessages {
             progress,
             source,
             returned,
-            dropped,
+            first_retained,
             sent,
         })
     }
 
-    /// What is before this number the source has dropped, read or not.
-    async fn dropped(&self) -> Result<SourceSeq, SourceError> {
+    /// The sequence before which the source's limits have dropped all messages.
+    async fn first_retained(&self) -> Result<SourceSeq, SourceError> {
         if self.returned.is_some() {
             return Ok(SourceSeq(0));
         }
         let Some(source) = &self.source else { return Ok(SourceSeq(u64::MAX)) };
-        let known = *self.dropped.lock();
-        if let Some((first, asked)) = known
-            && asked.elapsed() < CERTAIN
+        let known = *self.first_retained.lock();
+        if let Some((first, read_at)) = known
+            && read_at.elapsed() < BOUNDS_TTL
         {
             return Ok(first);
         }
-        let asked = Instant::now();
+        let read_at = Instant::now();
         let bounds = source.bounds().await?;
-        // What a queue without limits does not have somebody has worked off.
+        // A queue without limits drops nothing. Its missing messages were consumed.
         let first = if bounds.is_queue && !bounds.may_lose { SourceSeq(0) } else { bounds.first };
-        *self.dropped.lock() = Some((first, asked));
+        *self.first_retained.lock() = Some((first, read_at));
         Ok(first)
     }
 
@@ -212,8 +210,8 @@ impl ServedMessages {
         Ok(())
     }
 
-    /// Whether the log is still what it was when the session began. When sealing has begun anew, another object moves under the
-    /// same name.
+    /// Whether the log is unchanged since the session began. A recovery replaces the `LiveLog` even if it keeps the
+    /// log's id.
     fn is_served(&self, logs: &Logs) -> bool {
         match &self.live {
             Some(live) => logs.live.as_ref().is_some_and(|now| Arc::ptr_eq(now, live)),
@@ -221,7 +219,7 @@ impl ServedMessages {
         }
     }
 
-    /// The frame of an operation, with what was selected of its records.
+    /// Encodes an operation with its selected records.
     fn frame(&self, operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Bytes {
         let signed = self.signer.as_ref().and_then(|key| {
             let omission = self.selection.omission(operation, selected)?;
@@ -231,7 +229,7 @@ impl ServedMessages {
         encode_batch_with(operation.raw(), slots, signed.as_ref().map(SignedOmission::raw))
     }
 
-    /// Says that the stream has another message than was signed.
+    /// Reports that the stream has another message than the signed one.
     fn altered(&self, position: Position) -> SessionError {
         let error = SessionError::Altered { stream: self.publication.stream.clone(), position };
         self.publication.status.diagnostic(&Diagnostic::from(&error));
@@ -260,7 +258,7 @@ impl ServedLog for ServedMessages {
         &self.subject
     }
 
-    /// A subscriber that holds more of a closed log has what it can get.
+    /// A subscriber that is ahead in a closed log needs no recovery.
     fn is_author(&self) -> bool {
         self.live.is_some()
     }
@@ -277,12 +275,14 @@ impl ServedLog for ServedMessages {
         (self.progress.clone(), self.publication.logs())
     }
 
-    fn head(&self, (progress, _): &mut Self::Watch) -> Result<Option<Head>, CloseCode> {
+    fn head(&self, watch: &mut Self::Watch) -> Result<Option<Head>, CloseCode> {
+        let (progress, _) = watch;
         Ok(progress.borrow_and_update().tail.head)
     }
 
-    async fn changed(&self, (progress, logs): &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
-        // What has changed while something was sent is seen here as well.
+    async fn changed(&self, watch: &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
+        let (progress, logs) = watch;
+        // This also sees a change that happened during a send.
         if !self.is_served(&logs.borrow()) {
             return Err(CloseCode::Unavailable);
         }
@@ -301,7 +301,7 @@ impl ServedLog for ServedMessages {
         Payloads { history, returned: None, prefetched: Vec::new() }
     }
 
-    /// A queue is read by request, and what is sent of it is stored first.
+    /// A queue is read with individual requests, and what is sent is recorded first. Both are cheaper in groups.
     fn is_grouped(&self) -> bool {
         self.sent.is_some()
     }
@@ -316,20 +316,21 @@ impl ServedLog for ServedMessages {
 
     async fn load(
         &self,
-        Payloads { returned, prefetched, .. }: &mut Payloads,
+        payloads: &mut Payloads,
         operation: &Operation,
         _: Option<&Bytes>,
     ) -> Result<EncodedBatch, SessionError> {
+        let Payloads { returned, prefetched, .. } = payloads;
         let listed = prefetched.partition_point(|record| record.position.seq <= operation.through().seq);
         let mut records: Vec<_> = prefetched.drain(..listed).collect();
         self.add_returned(returned, operation, &mut records).await?;
-        // The stream was read under the subscriber's filter, so what it does not want looks as if it were gone.
+        // The stream was read under the subscriber's filter, so unwanted records are absent too.
         let mut selected = self.selection.select(operation, &records);
         check(operation, &selected, &records).map_err(|position| self.altered(position))?;
         if selected.contains(&Selected::Outside) {
-            self.selection.mark_dropped(operation, &mut selected, self.dropped().await?);
+            self.selection.mark_dropped(operation, &mut selected, self.first_retained().await?);
         }
-        // A leader that wakes up would report as lost what its successor has delivered and taken out of the queue.
+        // A stale leader would report as lost what its successor has delivered and removed from the queue.
         if !self.lease.is_held() {
             return Err(SessionError::Refused(CloseCode::Shutdown));
         }
@@ -351,7 +352,7 @@ impl ServedLog for ServedMessages {
     /// The ring holds the bytes that were hashed, so they need no verification.
     fn cached(&self, next: OpSeq, connected: Instant) -> Option<Prepared> {
         let live = self.live.as_ref()?;
-        live.note_sent(next);
+        live.record_sent(next);
         let recent = live.sendable(next, connected)?;
         let selected = self.selection.select(&recent.operation, &recent.records);
         let frame = self.frame(&recent.operation, &selected, &recent.records);
@@ -371,8 +372,8 @@ impl ServedLog for ServedMessages {
         Ok(Box::pin(sent.add(group)).await?)
     }
 
-    fn sent(&self, operation: &Operation, peer: &PublicKey, begun: Instant, count: Count) {
-        self.traces.sent(operation, peer, begun, count);
+    fn sent(&self, operation: &Operation, peer: &PublicKey, started: Instant, count: Count) {
+        self.traces.sent(operation, peer, started, count);
         failpoint::hit("operation-sent");
     }
 
@@ -387,7 +388,7 @@ impl ServedLog for ServedMessages {
     }
 }
 
-/// Whether every record that goes along is the one that was signed; else where the first is that is not.
+/// Checks every selected record against its signed digest. The error is the position of the first mismatch.
 fn check(operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Result<(), Position> {
     for (signed, slot) in operation.records().iter().zip(selected) {
         if slot.slot(records).is_ok_and(|record| record.digest() != signed.digest) {
@@ -397,7 +398,7 @@ fn check(operation: &Operation, selected: &[Selected], records: &[SourceRecord])
     Ok(())
 }
 
-/// The records that go along.
+/// Counts the selected records and their bytes.
 fn count(selected: &[Selected], records: &[SourceRecord]) -> Count {
     let slots = selected.iter().filter_map(|slot| slot.slot(records).ok());
     slots.fold(Count::default(), |sum, record| Count {
@@ -429,14 +430,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_what_was_signed_is_not_sent() {
+    fn a_record_that_differs_from_its_digest_is_not_sent() {
         let records = [record(1, "a"), record(2, "b"), record(4, "c")];
         let operation = signed(&records);
         let whole = Filter::parse("s.>").unwrap();
         let selection = Selection::new(whole.clone(), Vec::new(), &whole);
         let checked = |records: &[SourceRecord]| check(&operation, &selection.select(&operation, records), records);
         assert_eq!(checked(&records), Ok(()));
-        assert_eq!(checked(&records[..2]), Ok(()), "one that is gone is not sent");
+        assert_eq!(checked(&records[..2]), Ok(()), "a missing record is not sent");
         let altered = [records[0].clone(), record(2, "B"), records[2].clone()];
         assert_eq!(checked(&altered), Err(records[1].position));
     }

@@ -1,7 +1,7 @@
-//! Tells replicated messages from an application's own messages that carry copied `X-Rhio-` headers.
+//! Distinguishes replicated messages from an application's own messages that carry copied `X-Rhio-` headers.
 //!
-//! Neither is published, or messages could loop. An application that passes received headers on does not expect that, so its
-//! messages are reported.
+//! Neither is published, or messages could loop. An application that forwards received headers does not expect that, so
+//! its messages are reported.
 
 use std::collections::HashMap;
 
@@ -17,8 +17,8 @@ use super::error::PublishError;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 
-/// Replicated messages in each of the two generations that are remembered.
-const GENERATION: usize = 2048;
+/// The capacity of each of the two generations of the cache of recent messages.
+const GENERATION_LEN: usize = 2048;
 
 /// Classifies the messages with rhio's headers in one publication's stream.
 #[derive(Debug, Default)]
@@ -31,9 +31,6 @@ pub struct Stamps {
 
 impl Stamps {
     /// Whether an application has published this message with headers that it copied from a replicated one.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
     pub async fn is_copied(
         &mut self,
         cx: &Context,
@@ -89,7 +86,7 @@ impl Stamps {
         if let Some(earlier) = current.get(&key).or_else(|| previous.get(&key)) {
             return Some(*earlier).filter(|earlier| *earlier < seq);
         }
-        if current.len() == GENERATION {
+        if current.len() == GENERATION_LEN {
             std::mem::swap(current, previous);
             current.clear();
         }

@@ -1,4 +1,5 @@
-//! Tells a subscriber which logs there are under its filter, and how far each one is.
+//! Serves a subscriber's watch: streams the forwarding grants and the list of logs under its filter, with each log's
+//! head.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,32 +25,27 @@ use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 use crate::status::State;
 
-/// Changes are told at most this often.
-const PACE: Duration = Duration::from_millis(100);
-/// How far logs are is told this often when nothing else changes.
-const REFRESH: Duration = Duration::from_secs(1);
+/// The minimum interval between two updates.
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which the heads are checked when nothing else changes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a watch repeats its list for a publication that is starting. After that, the subscriber reports it.
 const STARTUP_GRACE: Duration = Duration::from_secs(15);
-/// Control frames go before everything else.
+/// The stream priority. Control frames are sent before all data.
 const PRIORITY: i32 = 2;
 
-/// Serves a watch until the subscriber leaves.
-///
-/// # Errors
-/// When the stream breaks, or the subscriber does not read.
+/// Serves a watch until the subscriber leaves or is redirected.
 pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
-    messages(cx, incoming, filter, RedirectCheck::periodic()).await
+    run(cx, incoming, filter, RedirectCheck::periodic()).await
 }
 
-/// The same for a subscriber that was sent to a holder, and wants to know whether that keeps up.
-///
-/// # Errors
-/// As [`serve`].
+/// Like [`serve`], for a redirected subscriber that monitors whether its replica keeps up.
+// rename: serve_without_redirect
 pub async fn tell(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
-    messages(cx, incoming, filter, RedirectCheck::NEVER).await
+    run(cx, incoming, filter, RedirectCheck::NEVER).await
 }
 
-async fn messages(
+async fn run(
     cx: &Context,
     mut incoming: Incoming,
     filter: Filter,
@@ -58,9 +54,9 @@ async fn messages(
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
     let mut published = cx.registry.watch_publications();
-    let mut told: Option<Vec<LogState>> = None;
-    let mut told_at = tokio::time::Instant::now();
-    let mut said: Vec<Bytes> = Vec::new();
+    let mut sent_logs: Option<Vec<LogState>> = None;
+    let mut sent_at = tokio::time::Instant::now();
+    let mut sent_grants: Vec<Bytes> = Vec::new();
     let opened = tokio::time::Instant::now();
     loop {
         published.borrow_and_update();
@@ -69,38 +65,39 @@ async fn messages(
         if !is_refused && check.redirect(cx, &mut incoming, &admitted, &filter).await? {
             return Ok(());
         }
-        let mut charters: Vec<_> = admitted.iter().filter_map(|publication| publication.charter()).collect();
-        // What is published no more, or to others now, may be handed on no more, or to those.
+        let mut grants: Vec<_> = admitted.iter().filter_map(|publication| publication.charter()).collect();
+        // Replicas must also learn that a publication has ended or has other subscribers now.
         let mut ended = cx.replication.grants.ended(&Interest::Messages(filter.clone()), &peer);
-        ended.retain(|charter| !charters.contains(charter));
-        charters.append(&mut ended);
-        // While NATS is away, the charter that is kept still admits whoever was taken off.
-        let was_reader = |charter: &Arc<SignedGrant>| {
-            let kept = cx.replication.grants.get(cx.me, charter.statement().offer.name());
-            kept.is_some_and(|kept| kept.statement().admission.admits(&peer))
+        ended.retain(|grant| !grants.contains(grant));
+        grants.append(&mut ended);
+        // While NATS is unreachable, the stored grant still admits a removed subscriber.
+        let was_reader = |grant: &Arc<SignedGrant>| {
+            let stored = cx.replication.grants.get(cx.me, grant.statement().offer.name());
+            stored.is_some_and(|stored| stored.statement().admission.admits(&peer))
         };
-        charters.extend(refused.iter().filter_map(|publication| publication.charter()).filter(was_reader));
-        for charter in charters.iter().filter(|charter| !said.contains(charter.raw())) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(charter.raw().clone())))
+        grants.extend(refused.iter().filter_map(|publication| publication.charter()).filter(was_reader));
+        for grant in grants.iter().filter(|grant| !sent_grants.contains(grant.raw())) {
+            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;
         }
         if is_refused {
             refuse(cx, &mut incoming, &refused, peer).await?;
             return Ok(());
         }
-        said = charters.iter().map(|charter| charter.raw().clone()).collect();
+        sent_grants = grants.iter().map(|grant| grant.raw().clone()).collect();
         let progress = admitted.iter().filter_map(|of| Some(of.logs().borrow().live.as_ref()?.progress())).collect();
         let logs = states(&admitted);
-        let is_idle = told.as_ref() == Some(&logs) && logs.iter().all(|log| log.closed || log.pending == Some(0));
-        let may_delay = |told: &Vec<_>| incoming.writer.is_metered() && may_delay_list(told, &logs, told_at.elapsed());
+        let is_idle = sent_logs.as_ref() == Some(&logs) && logs.iter().all(|log| log.closed || log.pending == Some(0));
+        let may_delay =
+            |sent_logs: &Vec<_>| incoming.writer.is_metered() && may_delay_list(sent_logs, &logs, sent_at.elapsed());
         // Each list restarts the timeout after which a subscriber without an open log warns that nothing is published.
         let needs_keepalive = opened.elapsed() < STARTUP_GRACE
             && logs.iter().all(|log| log.closed)
             && admitted.iter().any(|publication| publication.status.report().state == State::Starting);
-        if needs_keepalive || told.as_ref().is_none_or(|told| *told != logs && !may_delay(told)) {
-            told_at = tokio::time::Instant::now();
+        if needs_keepalive || sent_logs.as_ref().is_none_or(|sent_logs| *sent_logs != logs && !may_delay(sent_logs)) {
+            sent_at = tokio::time::Instant::now();
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(logs.clone()))).await?;
-            told = Some(logs);
+            sent_logs = Some(logs);
         }
         let mut watches: Vec<_> = admitted.iter().chain(&refused).map(|publication| publication.logs()).collect();
         watches.iter_mut().for_each(|watch| {
@@ -119,18 +116,18 @@ async fn messages(
             () = refresh(cx, progress, is_idle) => {}
         }
         drop(changes);
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(MIN_UPDATE_INTERVAL).await;
     }
 }
 
 /// Waits until the logs are to be compared again. On a node with many streams, idle ones wait longer unless one grows.
 async fn refresh(cx: &Context, mut logs: Vec<watch::Receiver<LogProgress>>, is_idle: bool) {
-    let backoff = cx.client.idle_interval().saturating_sub(REFRESH);
+    let backoff = cx.client.idle_interval().saturating_sub(REFRESH_INTERVAL);
     if is_idle && !backoff.is_zero() {
         let mut growth: FuturesUnordered<_> = logs.iter_mut().map(watch::Receiver::changed).collect();
         let _ = tokio::time::timeout(backoff, growth.next()).await;
     }
-    tokio::time::sleep(REFRESH).await;
+    tokio::time::sleep(REFRESH_INTERVAL).await;
 }
 
 async fn refuse(
@@ -160,7 +157,7 @@ fn states(publications: &[Arc<Publication>]) -> Vec<LogState> {
     let mut states: Vec<LogState> = Vec::new();
     for publication in publications {
         let logs = publication.logs().borrow().clone();
-        // Of a stream that can't be looked at nobody may leave anything out.
+        // Without a live log the source may be a queue, so subscribers must not skip anything.
         let consumed = logs.live.as_ref().is_none_or(|live| live.source.is_queue());
         states.extend(logs.closed.into_iter().map(|closed| LogState { consumed, ..closed }));
         states.extend(logs.live.map(|live| {
@@ -177,7 +174,7 @@ fn states(publications: &[Arc<Publication>]) -> Vec<LogState> {
             }
         }));
     }
-    // Never more than a frame holds; the newest matter most.
+    // A frame holds only so many, and the newest matter most.
     states.sort_by_key(|state| state.descriptor.epoch);
     states.split_off(states.len().saturating_sub(MAX_LOGS))
 }

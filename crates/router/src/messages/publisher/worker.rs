@@ -19,7 +19,7 @@ pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> Job {
     Box::pin(supervisor::run(MessagePublisher { cx, publication, state, losses, conflicts }))
 }
 
-/// Each state leads to the next, and an error in the first one to a retry.
+/// The states follow each other in a cycle. An error during recovery leads to a retry.
 enum State {
     /// Finding the end of the log. The live log is not served.
     Recovering(Recovery),

@@ -1,4 +1,4 @@
-//! Finds which records of a log replica the destination stream holds.
+//! Audits a destination stream for receipts: finds which records of a log replica it holds.
 
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};
@@ -17,23 +17,26 @@ use crate::replication::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.
 pub fn stamp_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
-    let (author, life) = (replica.descriptor.author.to_string(), replica.descriptor.incarnation());
+    let (author, incarnation) = (replica.descriptor.author.to_string(), replica.descriptor.incarnation());
     move |message| {
         let is_authors = headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes());
         let (of, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
-        (is_authors && of == life.as_bytes()).then_some(position)
+        (is_authors && of == incarnation.as_bytes()).then_some(position)
     }
 }
 
-/// Compares the operations before `end` with the headers of the messages under `filter`. Returns the source sequences that are
-/// stored, and whether they are in the source's order.
+/// Compares the operations from `from` up to `end` with the headers of the destination's messages. Returns the source
+/// sequences that are stored, and whether they are in the source's order.
 ///
-/// A resync restores messages whose operations the replica has pruned. Those count by their headers alone, if they are later
-/// than `since`: an earlier log may have used their sequences for other messages.
+/// A resync restores messages whose operations the replica has pruned. Those count by their headers alone, if they are
+/// later than `since`: an earlier log may have used their sequences for other messages.
 pub async fn run(
-    (state, replica): (&StateStore, &LogReplica),
-    (stream, filter): (&SourceStream, &Filter),
-    (from, end): (Audit, OpSeq),
+    state: &StateStore,
+    replica: &LogReplica,
+    stream: &SourceStream,
+    filter: &Filter,
+    from: Audit,
+    end: OpSeq,
     since: u64,
 ) -> Result<(Ranges, bool)> {
     let (mut stored, mut is_ordered) = (Ranges::default(), true);
@@ -73,7 +76,7 @@ pub async fn run(
             next = operation.seq().next();
             let mut records = Vec::new();
             for record in operation.records() {
-                let local = find(&mut index, (stream, filter), record.position).await?;
+                let local = find(&mut index, stream, filter, record.position).await?;
                 is_ordered &= local.is_none_or(|local| std::mem::replace(&mut previous, local) <= local);
                 records.push((record.position.seq.0, local.is_some()));
             }
@@ -86,7 +89,8 @@ pub async fn run(
 
 async fn find(
     index: &mut Index,
-    (stream, filter): (&SourceStream, &Filter),
+    stream: &SourceStream,
+    filter: &Filter,
     position: Position,
 ) -> Result<Option<LocalSeq>> {
     loop {

@@ -1,5 +1,5 @@
-//! Tells the consumption of a work queue from a purge. A consumed message was delivered first, so no more messages can be consumed
-//! than were delivered.
+//! Distinguishes the consumption of a work queue from a purge. A consumed message was delivered first, so removals that
+//! exceed the deliveries are a purge.
 
 use rhio_nats::source::deliveries::Deliveries;
 

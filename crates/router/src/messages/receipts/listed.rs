@@ -1,4 +1,4 @@
-//! Reads which of a stream's sequences an own log lists.
+//! Reads which of a source stream's sequences one of this node's logs lists, to compare them with receipts.
 
 use anyhow::Result;
 use rhio_core::id::{LogId, SourceSeq};
@@ -8,15 +8,15 @@ use rhio_core::ranges::Ranges;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 
-/// One log, as far as it has been read.
+/// The incremental reader of one log.
 pub struct Listed {
     log: LogId,
-    /// The last sequence that was read, and the log's total up to there.
+    /// The last sequence that was read, and the log's message count up to it.
     cursor: Option<(u64, u64)>,
-    /// Where the log's totals leave no room for other sequences, these include the losses that it reports. No receipt covers
-    /// those.
+    /// The listed sequences. Where the log's counts prove a range to be dense, this includes reported losses, which no
+    /// receipt covers.
     read: Ranges,
-    /// The part of `read` that is about the stream's current history.
+    /// The part of `read` that belongs to the stream's current history.
     pub sequences: Ranges,
 }
 
@@ -25,19 +25,21 @@ impl Listed {
         Self { log, cursor: None, read: Ranges::default(), sequences: Ranges::default() }
     }
 
-    /// Reads up to `tail` what the log lists of `present`. No message in that is later than `horizon`.
+    /// Reads up to `tail` which of the `present` sequences the log lists. None of their messages is later than
+    /// `horizon`.
     pub async fn advance(
         &mut self,
         state: &StateStore,
         source: &SourceStream,
         tail: Tail,
-        (present, horizon): (&Ranges, u64),
+        present: &Ranges,
+        horizon: u64,
     ) -> Result<()> {
         let Some((first, last)) = present.bounds() else { return Ok(()) };
         if self.cursor.is_some_and(|(seq, _)| seq >= last.min(tail.through.seq.0)) {
             return Ok(());
         }
-        let (read, cursor) = self.read_to(state, tail, (first, last)).await?;
+        let (read, cursor) = self.read_to(state, tail, first, last).await?;
         let read = self.read.union(&read).intersection(present);
         if let Some((_, newest)) = read.bounds().filter(|_| read != self.read) {
             let end = self.common_end(state, source, newest, horizon).await?;
@@ -47,7 +49,7 @@ impl Listed {
         Ok(())
     }
 
-    async fn read_to(&self, state: &StateStore, tail: Tail, (first, last): (u64, u64)) -> Result<(Ranges, (u64, u64))> {
+    async fn read_to(&self, state: &StateStore, tail: Tail, first: u64, last: u64) -> Result<(Ranges, (u64, u64))> {
         let (subject, end) = (state.own(self.log), (tail.through.seq.0, tail.total.items));
         let is_dense =
             |(seq, items): (u64, u64)| end.0.checked_sub(seq).is_some_and(|n| end.1.checked_sub(items) == Some(n));

@@ -1,4 +1,5 @@
-//! Receipts for streams: a subscriber's [`statements`] with their [`audit`], and the author's [`wait`] on its [`listed`] logs.
+//! Receipts for streams. A subscriber keeps [`statements`] of what it stores, and checks them with an [`audit`]. The
+//! author's [`wait`] compares the receipts with the sequences that are [`listed`] in its logs.
 
 pub mod audit;
 mod consumption;

@@ -1,4 +1,5 @@
-//! Keeps the [`Coverage`] of a subscription's logs up to date, and posts it for signing.
+//! The task that tracks which source sequences of each log the destination stream holds (its [`Coverage`]), and posts
+//! that to be signed as receipts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,12 +32,12 @@ use crate::status::State;
 use crate::status::diagnostic::ErrorCode;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the destination is polled while no session does it.
+/// How often the destination is polled while no session polls it.
 const POLL_INTERVAL: Duration = Duration::from_secs(4);
-/// How often a coverage is stored at most. An audit or a replay restores what a crash loses.
+/// The minimum interval between two writes of a coverage. An audit or a replay restores what a crash loses.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an audit, as a multiple of its duration.
-const AUDIT_PAUSE: u32 = 10;
+const AUDIT_PAUSE_FACTOR: u32 = 10;
 
 /// Runs until the subscription stops.
 pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Output = ()> + Send {
@@ -68,7 +69,7 @@ struct Log {
     replica: Arc<LogReplica>,
     head: Option<Head>,
     coverage: Coverage,
-    /// What the state stream has, and when that was last written.
+    /// The persisted coverage, and when it was last written.
     stored: (Coverage, Option<Instant>),
 }
 
@@ -106,9 +107,9 @@ struct Task<'a> {
     logs: Vec<Log>,
     /// When the destination was last polled.
     polled: Option<Instant>,
-    /// The author's requests. They get their response after a check that leaves no audit due.
+    /// The author's pending requests. They get their response after a check that leaves no audit due.
     requesters: Requesters,
-    /// One of them came after the last [confirmation](Self::confirm).
+    /// A request has arrived since the last [confirmation](Self::confirm).
     has_new_request: bool,
     /// `None` if this user may not list the consumers of a work queue.
     consumption: Option<Consumption>,
@@ -137,7 +138,7 @@ impl Task<'_> {
             if let Err(error) = self.update(replicas).await {
                 respond(std::mem::take(&mut self.requesters), &Err(error.to_string()));
                 debug!(parent: self.subscription.status.span(), %error, "failed to check the destination for receipts");
-                // While NATS is merely unreachable, nothing says that data was lost.
+                // If NATS is merely unreachable, there is no evidence of a loss.
                 let is_missing = matches!(error.downcast_ref(), Some(SourceError::Missing(_)));
                 if is_missing || self.logs.iter().any(|log| log.coverage.audit().is_some()) {
                     self.posting.post(Vec::new());
@@ -208,7 +209,7 @@ impl Task<'_> {
         Ok(has_changed)
     }
 
-    /// Applies the deltas, and takes out what the destination has lost. An error may drop the deltas.
+    /// Applies the deltas, and removes what the destination has lost. An error may drop the deltas.
     async fn check(&mut self, ends: Vec<Option<Head>>, mut deltas: HashMap<String, Vec<Delta>>) -> Result<()> {
         let (cx, subscription) = (self.cx, self.subscription);
         let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::parse(">")?).await?;
@@ -240,10 +241,10 @@ impl Task<'_> {
                     (local_filter(log, subscription), log.head.map_or(OpSeq(0), |head| head.seq.next()));
                 let since = earlier_end(&log.replica, subscription);
                 let (found, is_ordered) =
-                    Box::pin(audit::run((&cx.state, &log.replica), (&stream, &filter), (from, end), since)).await?;
+                    Box::pin(audit::run(&cx.state, &log.replica, &stream, &filter, from, end, since)).await?;
                 log.coverage.audited(found, is_ordered);
             }
-            self.next_audit = Instant::now() + started.elapsed() * AUDIT_PAUSE;
+            self.next_audit = Instant::now() + started.elapsed() * AUDIT_PAUSE_FACTOR;
         }
         self.post();
         Ok(())
@@ -271,7 +272,7 @@ impl Task<'_> {
         }
     }
 
-    /// Checks for a wait what the destination's state does not show.
+    /// For the author's wait, checks for losses that the destination's state does not show.
     async fn confirm(&mut self, stream: &SourceStream) -> Result<()> {
         if let State::Waiting(why) = self.subscription.status.report().state
             && why.cause() == ErrorCode::StreamIsSource
@@ -354,7 +355,7 @@ fn earlier_end(of: &LogReplica, subscription: &Subscription) -> u64 {
     replicas.iter().map(|other| other.end().borrow().through.time).max().unwrap_or(0)
 }
 
-/// Takes out what precedes the destination's oldest message.
+/// Removes what precedes the destination's oldest message from the coverage.
 async fn trim(log: &mut Log, stream: &SourceStream, subscription: &Subscription) -> Result<()> {
     let Some(oldest) = stream.first_under(&local_filter(log, subscription)).await? else {
         log.coverage.trim(None);

@@ -1,4 +1,4 @@
-//! Compares the messages that a published stream held at one moment with its readers' receipts.
+//! Waits for receipts: compares a snapshot of a published stream with what its subscribers have signed for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::runtime::clock::now_nanos;
 /// With more holes than this, the stream's headers are read instead of a list of its holes.
 const MAX_LISTED_HOLES: u64 = 20_000;
 
-/// What a stream held. It lets another process resume a wait.
+/// The bounds of a stream at one moment. With them, another process can resume a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Snapshot {
     first: u64,
@@ -39,7 +39,7 @@ pub struct StreamWait {
     stream: String,
     pub snapshot: Snapshot,
     pub barrier: MessageBarrier,
-    /// Messages that left the stream before their sequences were known.
+    /// The number of messages that left the stream before their sequences were read.
     vanished: u64,
     logs: BTreeMap<LogId, Listed>,
     chain: ChainCheck,
@@ -156,11 +156,11 @@ impl StreamWait {
                 .map(|log| (log.descriptor.id(), Tail { head: log.head, through: log.through, total: log.total }));
             let tail = live.progress().borrow().tail;
             let newest_first: Vec<_> = [(live.log, tail)].into_iter().chain(closed).collect();
-            // Where a later log lists a sequence again, the earlier one may be about another message.
+            // If a later log lists a sequence again, the earlier log may mean another message.
             let mut end = u64::MAX;
             for (log, tail) in newest_first {
                 let read = self.logs.entry(log).or_insert_with(|| Listed::new(log));
-                read.advance(&cx.state, source, tail, (self.barrier.present(), self.snapshot.horizon)).await?;
+                read.advance(&cx.state, source, tail, self.barrier.present(), self.snapshot.horizon).await?;
                 let sequences = read.sequences.within(0..end);
                 end = sequences.bounds().map_or(end, |(first, _)| first);
                 let is_wanted = |of: &Receipt| {

@@ -1,4 +1,4 @@
-//! Runs the two passes of a comparison.
+//! Runs `rhio verify` for a stream subscription: waits for replication, then runs the source and destination passes.
 
 use anyhow::{Result, ensure};
 use rhio_api::model::Verification;

@@ -1,5 +1,5 @@
-//! Checks a receipt for a stream in which newer messages replace older ones. Its state does not tell a replaced message from a
-//! lost one, but the source does: it still holds the lost one.
+//! Checks a receipt for a stream in which newer messages replace older ones. The destination's state cannot distinguish
+//! a replaced message from a lost one, but the source still holds a lost one.
 
 use anyhow::Result;
 use rhio_core::messages::verify::content::Fingerprinter;

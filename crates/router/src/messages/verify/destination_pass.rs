@@ -1,4 +1,5 @@
-//! Walks the destination, to find messages that are extra or out of order, and keys that were changed locally.
+//! The second pass of a comparison: walks the destination to find extra and reordered messages, and locally changed
+//! keys.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::runtime::progress::Progress;
 /// How far the source's clock may be ahead when it expires a key.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
-/// An unmatched message that only the author can explain.
+/// An unmatched message that has to be checked with the author.
 struct Suspect {
     position: Position,
     difference: Difference,
@@ -38,7 +39,7 @@ struct Pass<'a> {
     destination: &'a SourceStream,
     report: &'a mut Verification,
     suspects: Vec<Suspect>,
-    /// A replicated message has been passed, so no seeded one can follow.
+    /// A replicated message has been seen, so none from an initial backup or mirror can follow.
     is_past_seed: bool,
     /// Caches [`Self::trimmed_through`].
     trimmed_through: Option<u64>,
@@ -108,12 +109,12 @@ impl Pass<'_> {
         }
     }
 
-    /// Judges a message that did not come from this source.
+    /// Classifies a message that did not come from this source.
     async fn check_foreign(&mut self, message: &Scanned) -> Result<()> {
         let kind = if !is_stray(self.source.cx, &self.source.subscription.stream, message) {
             None
         } else if let Some(key) = literal(&message.subject).filter(|_| is_versioned(&message.subject)) {
-            self.judge_key(&key, message).await?
+            self.classify_key(&key, message).await?
         } else {
             (!self.is_seeded(message).await?).then_some(DifferenceKind::Extra)
         };
@@ -146,8 +147,8 @@ impl Pass<'_> {
         Ok(*self.trimmed_through.insert(time))
     }
 
-    /// How a revision that the source does not have makes its key or object differ.
-    async fn judge_key(&mut self, key: &Filter, message: &Scanned) -> Result<Option<DifferenceKind>> {
+    /// Classifies a KV or object revision that the source does not have.
+    async fn classify_key(&mut self, key: &Filter, message: &Scanned) -> Result<Option<DifferenceKind>> {
         let source = self.source;
         if !std::mem::replace(&mut self.has_waited, true) {
             // The successor of a seeded revision may be in flight.
@@ -170,7 +171,7 @@ impl Pass<'_> {
         })
     }
 
-    /// Judges a replicated message that the source did not list, or a second copy of one.
+    /// Classifies a replicated message that the source did not list, or a second copy of one.
     fn check_unmatched(&mut self, message: &Scanned) {
         let position = source_position(message);
         let seq = position.seq.0;
@@ -209,8 +210,8 @@ impl Pass<'_> {
     async fn confirm(&mut self) -> Result<()> {
         let (source, suspects, extra) = (self.source, std::mem::take(&mut self.suspects), self.report.extra);
         let sequences = suspects.iter().map(|suspect| suspect.position.seq.0).collect();
-        let (count, answers, mut revisions) = (suspects.len() as u64, source.check(sequences).await?, Vec::new());
-        for (suspect, held) in suspects.into_iter().zip(answers) {
+        let (count, responses, mut revisions) = (suspects.len() as u64, source.check(sequences).await?, Vec::new());
+        for (suspect, held) in suspects.into_iter().zip(responses) {
             match held {
                 Some(held) if held.time == suspect.position.time => self.report.record(suspect.difference),
                 _ => revisions.extend(suspect.revision),

@@ -41,9 +41,14 @@ impl Revision {
     }
 }
 
-/// The revisions whose key the source lacks. They were read before it is asked, so none is newer than its answer.
+/// The revisions whose key the source lacks. They were read before the query, so none is newer than its response.
 pub async fn absent(source: &Source<'_>, revisions: Vec<Revision>) -> Result<Vec<Revision>> {
     let subjects = revisions.iter().map(|revision| revision.source_key.clone()).collect();
-    let answers = source.has_keys(subjects).await?;
-    Ok(revisions.into_iter().zip(answers).filter(|(_, is_present)| !is_present).map(|(revision, _)| revision).collect())
+    let responses = source.has_keys(subjects).await?;
+    Ok(revisions
+        .into_iter()
+        .zip(responses)
+        .filter(|(_, is_present)| !is_present)
+        .map(|(revision, _)| revision)
+        .collect())
 }

@@ -1,8 +1,8 @@
 //! Compares a destination stream with its source, and prunes the KV keys that the source no longer has.
 //!
-//! Manifests say what was published, not what the source still holds, so the author's [`server`] lists that. One pass looks up
-//! each listed message in the destination, and a second walks the destination for the rest. Both streams keep changing, so a
-//! suspected difference is confirmed against their current state.
+//! Manifests list what was published, not what the source still holds, so the author's [`server`] lists that. One pass
+//! looks up each listed message in the destination, and a second walks the destination for the rest. Both streams keep
+//! changing, so a suspected difference is confirmed against their current state.
 
 mod comparison;
 mod covered;

@@ -1,8 +1,8 @@
 //! Removes the KV keys that the source no longer has.
 //!
-//! A key is purged only up to the revision that was read before the author was asked, so a concurrent write survives. No
-//! tombstone is written, because a two-way setup would replicate it back. A first pass finds the keys, so that a mass delete is
-//! held before any is removed.
+//! A key is purged only up to the revision that was read before the author was queried, so a concurrent write survives.
+//! No tombstone is written, because a two-way setup would replicate it back. A first pass finds the keys, so that a
+//! mass delete is held before any is removed.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rhio_api::CommandError;
@@ -21,7 +21,7 @@ use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::runtime::progress::Progress;
 
-/// Removed keys that the report names.
+/// The maximum number of removed keys that the report lists.
 const MAX_LISTED: usize = 100;
 const PAUSED: &str = "the subscription is paused; resume it first";
 
@@ -165,7 +165,7 @@ fn writes(subscription: &Subscription, subject: &[u8]) -> bool {
     !subscription.scope.primaries.iter().any(|primary| primary.matches(&*subject))
 }
 
-/// Asks the author again, since a key may have been restored after the first pass.
+/// Queries the author again, since a key may have been restored after the first pass.
 async fn prune_batch(source: &Source<'_>, sink: &Sink, batch: Vec<Revision>, report: &mut Pruned) -> Result<()> {
     for revision in keys::absent(source, batch).await? {
         if !keys::is_current(source, &revision.key, revision.local_seq).await? {

@@ -1,4 +1,4 @@
-//! Tells a subscriber what a source stream holds of the subjects that it may read.
+//! The author's side of `rhio verify`: lists and checks a source stream's messages for a subscriber that may read them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -85,11 +85,11 @@ impl Reader<'_> {
             return (!flags.is_schedule).then(|| message.position());
         }
         let (_, stamped) = headers::restore(&message.headers)?;
-        let is_returned = self.lineage.returned.iter().any(|returned| returned.life.as_bytes() == stamped.life);
+        let is_returned = self.lineage.returned.iter().any(|returned| returned.incarnation.as_bytes() == stamped.life);
         (is_returned && stamped.author == self.me.as_bytes()).then_some(stamped.position)
     }
 
-    /// Checking a signature takes the payload, so that is left to [`Self::check`].
+    /// Lists a range without checking signatures. That needs the payload, so [`Self::check`] does it.
     async fn list(&self, range: (u64, u64), fingerprinter: Fingerprinter) -> Result<Response> {
         let (mut walk, mut entries) = (self.source.walk(&self.request.filter, range, !fingerprinter.deep), Vec::new());
         while let Some(message) = walk.next().await? {
@@ -105,7 +105,7 @@ impl Reader<'_> {
     }
 
     async fn check(&self, sequences: &[u64]) -> Result<Response> {
-        let (nearby, mut answers) = (self.read_nearby(sequences).await?, Vec::new());
+        let (nearby, mut results) = (self.read_nearby(sequences).await?, Vec::new());
         for seq in sequences {
             let found = match &nearby {
                 Some(nearby) => nearby.get(seq).cloned(),
@@ -118,7 +118,7 @@ impl Reader<'_> {
                     }
                 }
             };
-            answers.push(match found {
+            results.push(match found {
                 Some((held, flags)) => self.is_admitted(*seq, flags).await?.then_some(held),
                 None => None,
             });
@@ -126,7 +126,7 @@ impl Reader<'_> {
                 break;
             }
         }
-        Ok(Response::Checked(answers))
+        Ok(Response::Checked(results))
     }
 
     /// `None` if single reads are faster.
@@ -171,17 +171,17 @@ impl Reader<'_> {
 
     async fn keys(&self, subjects: &[String]) -> Result<Response> {
         ensure!(self.source.mirror_lag() == 0, "the stream is a mirror that has not caught up");
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for subject in subjects {
             let is_literal = can_be_asked_for(subject.as_bytes()) && Filter::parse(subject).is_ok();
             if !is_literal || !self.request.filter.matches(subject) {
                 return Ok(Response::Refused);
             }
-            answers.push(self.cx.client.last_stored(&self.request.stream, subject).await?.is_some());
+            results.push(self.cx.client.last_stored(&self.request.stream, subject).await?.is_some());
             if Instant::now() >= self.deadline {
                 break;
             }
         }
-        Ok(Response::Present(answers))
+        Ok(Response::Present(results))
     }
 }

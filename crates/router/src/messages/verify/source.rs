@@ -1,4 +1,5 @@
-//! The subscriber's view of one of the author's publications: its queries, and how much of it is committed here.
+//! The subscriber's side of `rhio verify`: queries one of the author's publications, and tracks how much of it is
+//! committed here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub struct Source<'a> {
     author: String,
 }
 
-/// Asks the author for the publications that feed a subscription.
+/// Queries the author for the publications that feed a subscription.
 pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Result<Vec<Source<'a>>> {
     let mut sources = Vec::new();
     for stream in streams(cx, subscription).await? {
@@ -73,7 +74,7 @@ pub async fn streams(cx: &Context, subscription: &Subscription) -> Result<Vec<De
     Ok(description.map_err(|error| anyhow!("{error}"))?.streams)
 }
 
-/// How reports name a subscription.
+/// The subscription's name in reports.
 pub fn label(subscription: &Subscription) -> String {
     subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned())
 }
@@ -90,16 +91,16 @@ pub async fn catch_up(subscription: &Subscription, stream: &DescribedStream) -> 
     wait_for(subscription, &is_committed).await
 }
 
-/// Waits for a condition while the subscription makes progress, but not for ever if only other logs do.
+/// Waits for a condition while the subscription makes progress. [`MAX_WAIT`] bounds the wait if only other logs do.
 pub async fn wait_for(subscription: &Subscription, is_done: &(dyn Fn() -> bool + Sync)) -> bool {
     let (mut seen, started) = (Vec::new(), Instant::now());
-    let mut moved = started;
+    let mut advanced_at = started;
     while !is_done() {
         let heads: Vec<_> = subscription.held.all().iter().map(|replica| replica.end().borrow().head).collect();
         if heads != seen {
-            (seen, moved) = (heads, Instant::now());
+            (seen, advanced_at) = (heads, Instant::now());
         }
-        if subscription.control.is_paused() || moved.elapsed() > STALL_TIMEOUT || started.elapsed() > MAX_WAIT {
+        if subscription.control.is_paused() || advanced_at.elapsed() > STALL_TIMEOUT || started.elapsed() > MAX_WAIT {
             return false;
         }
         sleep(POLL_INTERVAL).await;
@@ -150,7 +151,7 @@ impl Source<'_> {
     /// The page after a sequence, and the last sequence that it covers.
     pub async fn list(&self, after: u64, fingerprinter: Fingerprinter) -> Result<(u64, Vec<Listed>)> {
         let (from, through) = (after + 1, self.stream.last_seq);
-        match self.ask(Query::List { from, through, fingerprinter }).await? {
+        match self.query(Query::List { from, through, fingerprinter }).await? {
             Response::Page(end, entries) if (from..=through).contains(&end) => Ok((end, entries)),
             _ => bail!(UNEXPECTED),
         }
@@ -160,13 +161,13 @@ impl Source<'_> {
     pub async fn check(&self, mut sequences: Vec<u64>) -> Result<Vec<Option<Held>>> {
         let mut all = Vec::new();
         while !sequences.is_empty() {
-            let Response::Checked(answers) = self.ask(Query::Check(sequences.clone())).await? else {
+            let Response::Checked(results) = self.query(Query::Check(sequences.clone())).await? else {
                 bail!(UNEXPECTED)
             };
-            ensure!((1..=sequences.len()).contains(&answers.len()), UNEXPECTED);
-            ensure!(answers.iter().flatten().all(|held| self.filter.matches(&held.subject)), UNEXPECTED);
-            sequences.drain(..answers.len());
-            all.extend(answers);
+            ensure!((1..=sequences.len()).contains(&results.len()), UNEXPECTED);
+            ensure!(results.iter().flatten().all(|held| self.filter.matches(&held.subject)), UNEXPECTED);
+            sequences.drain(..results.len());
+            all.extend(results);
         }
         Ok(all)
     }
@@ -175,15 +176,17 @@ impl Source<'_> {
     pub async fn has_keys(&self, mut subjects: Vec<String>) -> Result<Vec<bool>> {
         let mut all = Vec::new();
         while !subjects.is_empty() {
-            let Response::Present(answers) = self.ask(Query::Keys(subjects.clone())).await? else { bail!(UNEXPECTED) };
-            ensure!((1..=subjects.len()).contains(&answers.len()), UNEXPECTED);
-            subjects.drain(..answers.len());
-            all.extend(answers);
+            let Response::Present(results) = self.query(Query::Keys(subjects.clone())).await? else {
+                bail!(UNEXPECTED)
+            };
+            ensure!((1..=subjects.len()).contains(&results.len()), UNEXPECTED);
+            subjects.drain(..results.len());
+            all.extend(results);
         }
         Ok(all)
     }
 
-    async fn ask(&self, query: Query) -> Result<Response> {
+    async fn query(&self, query: Query) -> Result<Response> {
         let (stream, incarnation) = (self.stream.name.clone(), self.stream.incarnation.clone());
         let request = Request { stream, incarnation, filter: self.filter.clone(), query }.encode();
         let (replication, author, mut retries) = (&self.cx.replication, &self.subscription.author, 0);

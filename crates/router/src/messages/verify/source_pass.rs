@@ -1,4 +1,5 @@
-//! Looks up each of the source's messages in the destination, to find those that are missing or altered.
+//! The first pass of a comparison: looks up each of the source's messages in the destination, to find missing and
+//! altered ones.
 
 use anyhow::{Context as _, Result, ensure};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
@@ -41,7 +42,7 @@ pub async fn run(
     report: &mut Verification,
     progress: &Progress,
 ) -> Result<u64> {
-    let index = survey(source, destination, progress).await?;
+    let index = build_index(source, destination, progress).await?;
     let start = match source.replica() {
         Some(replica) => start::watermark(&source.cx.state, source.subscription, &replica.descriptor).await?,
         None => None,
@@ -62,7 +63,7 @@ pub async fn run(
     Ok(pass.last_in_flight)
 }
 
-async fn survey(source: &Source<'_>, destination: &SourceStream, progress: &Progress) -> Result<Index> {
+async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: &Progress) -> Result<Index> {
     progress.phase("indexing the destination", None);
     let (mut index, author) = (Index::default(), source.subscription.author.to_string());
     let mut walk = destination.walk(&source.local_filter, (1, destination.extent().last), true);
@@ -148,8 +149,8 @@ impl Pass<'_> {
 
     async fn confirm(&mut self, batch: &[Listed]) -> Result<()> {
         let sequences = batch.iter().map(|listed| listed.seq).collect();
-        let answers = self.source.check(sequences).await?;
-        for (listed, held) in batch.iter().zip(answers) {
+        let responses = self.source.check(sequences).await?;
+        for (listed, held) in batch.iter().zip(responses) {
             let Some(held) = held.filter(|held| held.time == listed.position.time) else {
                 self.report.excused += 1;
                 continue;

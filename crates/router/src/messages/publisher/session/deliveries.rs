@@ -16,11 +16,11 @@ use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::failback;
 use crate::status::Absence;
 
-/// Most buffered messages that are taken before the event loop runs again.
+/// The maximum number of buffered messages that are processed before the event loop runs again.
 const MAX_BURST: usize = 512;
 
 impl Session {
-    /// Takes what the follower has returned, and the messages that are buffered behind it.
+    /// Processes the follower's delivery, and the messages that are buffered after it.
     pub(super) async fn take_burst(
         &mut self,
         first: Option<Delivered>,

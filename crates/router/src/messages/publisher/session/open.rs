@@ -37,7 +37,7 @@ impl Session {
         cx.state.ensure().await?;
         let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
         if publication.status.lacks_room() {
-            pruning::make_room(cx, publication, &stream).await?;
+            pruning::free_storage(cx, publication, &stream).await?;
         }
         Box::pin(sent::inherit_format1(cx, publication, &stream)).await?;
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
@@ -86,11 +86,11 @@ impl Session {
             checkpoint,
             process_started: cx.started,
         };
-        let sealer = Signer::new(cx.key.clone(), descriptor.clone(), tail, after);
+        let signer = Signer::new(cx.key.clone(), descriptor.clone(), tail, after);
         let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
-        let mut ingest = Ingest::new(sealer, ledger, &closed, source, losses);
+        let mut ingest = Ingest::new(signer, ledger, &closed, source, losses);
         if after.seq == SourceSeq(0) {
-            // Subscribers take discarded messages for history only if the first operation reports them.
+            // Subscribers treat discarded messages as history only if the first operation reports them.
             let unsealed = ingest.polled(&stream.bounds().await?, false, now_nanos());
             publication.status.may_have_lost(Lost { unsealed, ..Lost::default() });
         }

@@ -27,9 +27,9 @@ use crate::status::diagnostic::Diagnostic;
 
 /// Interval for pruning the log.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
-/// The age before which an outgrown log is not replaced: a new log interrupts its subscribers.
+/// The minimum age at which an outgrown log is replaced, because a new log interrupts its subscribers.
 const MIN_LOG_AGE: Duration = Duration::from_secs(600);
-/// Stranded messages that one poll can find deleted.
+/// The maximum number of stranded messages that one poll checks for deletion.
 const MAX_STRANDED_READS: usize = 64;
 
 impl Session {
@@ -41,7 +41,7 @@ impl Session {
         timer: &PollTimer,
     ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts, StrandedCheck), PublishError>> {
         let (live, state, now) = (Arc::clone(&self.live), Arc::clone(&self.cx.state), self.now());
-        live.make_room();
+        live.evict_stale();
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
         let refills = live.source.is_queue() && self.blocked.is_none() && self.ingest.sealer.is_idle();

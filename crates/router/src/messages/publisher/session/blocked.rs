@@ -1,10 +1,11 @@
-//! A queue's append that full storage has rejected.
+//! Tracks a queue's append that was rejected because storage is full.
 //!
-//! Ending the session would stop the acknowledgements that free storage. So it keeps serving its log, and retries after each poll.
+//! Ending the session would stop the acknowledgements that free storage. So it keeps serving its log, and retries after
+//! each poll.
 
 use rhio_nats::state::StateError;
 
-/// Rejections after which the session skips new messages.
+/// The number of rejections after which the session skips new messages.
 const SKIP_AFTER: u32 = 5;
 
 pub(super) struct Blocked {

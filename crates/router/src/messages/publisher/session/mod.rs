@@ -1,4 +1,5 @@
-//! The event loop that signs one log: deliveries in; operations and acknowledgements out.
+//! The event loop that signs one log. It reads deliveries from the source stream, appends operations to the state
+//! stream, and acknowledges a queue's messages.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +19,6 @@ use rhio_nats::source::Follower;
 use rhio_nats::state::StateError;
 use tokio::time::{Instant, timeout};
 
-use super::blocked::Blocked;
 use super::error::{PublishError, is_full};
 use super::queue::{self, StrandedCheck, Streams};
 use super::stamps::Stamps;
@@ -28,7 +28,9 @@ use crate::messages::publication::live_log::LiveLog;
 use crate::runtime::clock::now_micros;
 use crate::runtime::poll_timer::PollTimer;
 use crate::status::Count;
+use blocked::Blocked;
 
+mod blocked;
 mod deliveries;
 mod open;
 mod poll;
@@ -154,7 +156,7 @@ impl Session {
         self.ingest.finish()
     }
 
-    /// The clock of the policies, in milliseconds.
+    /// The time for the core's decisions, in milliseconds since the session opened.
     fn now(&self) -> u64 {
         u64::try_from(self.opened_at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -194,7 +196,7 @@ impl Session {
         }));
     }
 
-    /// Releases the operation that the state stream has stored to subscribers.
+    /// Handles the result of an append, and releases the stored operation to subscribers.
     fn appended(&mut self, result: Result<u64, StateError>) -> Result<(), PublishError> {
         // A restarted server that has lost the end of the log refuses the append too.
         if let Err(StateError::Refused { .. }) = result {
@@ -210,13 +212,13 @@ impl Session {
         let has_skipped = self.skips_unsigned();
         (self.staged, self.blocked) = (None, None);
         failpoint::hit("operation-stored");
-        if let Some(sealed) = self.ingest.stored() {
-            let bytes = sealed.operation.body().content.amount().bytes;
-            self.publication.status.progress(Count { messages: sealed.records.len() as u64, bytes });
+        if let Some(batch) = self.ingest.stored() {
+            let bytes = batch.operation.body().content.amount().bytes;
+            self.publication.status.progress(Count { messages: batch.records.len() as u64, bytes });
             self.publication.status.sealed_operation();
             self.cx.metrics.seal_seconds.observe(self.signed_at.elapsed().as_secs_f64());
-            self.cx.traces.sealed(&self.live.descriptor, &sealed, self.signed_at);
-            self.live.release(sealed, !self.ingest.sealer.is_idle());
+            self.cx.traces.sealed(&self.live.descriptor, &batch, self.signed_at);
+            self.live.release(batch, !self.ingest.sealer.is_idle());
             failpoint::hit("operation-released");
         }
         if has_skipped { Err(Recovery::Start.into()) } else { Ok(()) }
