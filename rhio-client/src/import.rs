@@ -1,4 +1,4 @@
-//! Has the local rhio take a file into a published bucket.
+//! Requests over NATS that the local rhio imports a file into a published bucket, and polls its progress.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,35 +12,36 @@ use serde::Deserialize;
 use serde_json::json;
 use thiserror::Error;
 
-/// How often it is looked at how far an import is, and how long rhio may take to say it.
-const LOOK: Duration = Duration::from_millis(500);
-const ANSWER: Duration = Duration::from_secs(5);
+/// The interval between two polls of an import's progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout of one poll.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A file was not imported, or that is not known.
+/// An import failed, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ImportError {
-    /// No server takes us.
+    /// The connection to NATS failed.
     #[error(transparent)]
     Nats(#[from] AskError),
-    /// The path can't be told.
+    /// The path is not valid UTF-8.
     #[error("cannot import: the path is not valid UTF-8")]
     Path,
-    /// There is no rhio at this NATS that imports files.
+    /// No rhio that imports files is connected to this NATS.
     #[error("no responders on 'rhio.import'; check that a rhio node is connected to this NATS server")]
     Nobody,
-    /// rhio refused, in its own words; or it did not answer.
+    /// rhio rejected the request with this message, or did not respond.
     #[error("{0}")]
     Refused(String),
-    /// The answer is no hash.
+    /// The response is not a hash.
     #[error("invalid import response: expected a blob hash")]
     Unreadable,
 }
 
-/// Imports a file that rhio can read, and waits until it is stored and announced. `bucket` and `key` are rhio's choice when
-/// not given: `import.bucket`, and the file's name.
+/// Imports a file that rhio can read, and waits until it is stored and announced. `bucket` defaults to rhio's
+/// `import.bucket`, and `key` to the file's name.
 ///
 /// # Errors
-/// When rhio refuses, or has not answered `within` this time.
+/// If rhio rejects the request, or does not respond `within` this time.
 pub async fn import(
     settings: Nats,
     path: &Path,
@@ -51,26 +52,26 @@ pub async fn import(
     let path = path.to_str().ok_or(ImportError::Path)?;
     let request = json!({ "path": path, "bucket": bucket, "key": key }).to_string();
     let mut sender = Sender::connect(settings).await?;
-    let answer = sender.request("rhio.import", request.into(), within).await.map_err(|error| match error {
+    let response = sender.request("rhio.import", request.into(), within).await.map_err(|error| match error {
         RequestError::Nobody => ImportError::Nobody,
         RequestError::Refused(reason) if reason.contains("missing API token") => {
             ImportError::Refused("the node requires its API token, which import does not send; use put".to_owned())
         }
         error => ImportError::Refused(error.to_string()),
     })?;
-    std::str::from_utf8(&answer).ok().and_then(|hash| hash.trim().parse().ok()).ok_or(ImportError::Unreadable)
+    std::str::from_utf8(&response).ok().and_then(|hash| hash.trim().parse().ok()).ok_or(ImportError::Unreadable)
 }
 
-/// How far an import is.
+/// The progress of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Bytes that are stored.
+    /// The bytes transferred so far.
     pub done: u64,
-    /// Bytes of the file.
+    /// The total size in bytes.
     pub size: u64,
 }
 
-/// What is read of rhio's status.
+/// The part of rhio's status that lists transfers.
 #[derive(Deserialize)]
 struct Status {
     transfers: Vec<Transfer>,
@@ -84,21 +85,22 @@ struct Transfer {
     done: u64,
 }
 
-/// Tells twice a second how far the import of a file is, and never ends: drop it when the import has ended. Where rhio's
-/// status may not be asked for, it tells nothing.
-pub async fn watch_import(settings: Nats, path: &Path, key: Option<&str>, mut tell: impl FnMut(Progress)) {
+/// Reports the progress of a file's import twice a second. It never returns, so drop it when the import has ended. It
+/// reports nothing without permission to request rhio's status.
+pub async fn watch_import(settings: Nats, path: &Path, key: Option<&str>, mut on_progress: impl FnMut(Progress)) {
     let Ok(mut sender) = Sender::connect(settings).await else { return std::future::pending().await };
-    let mut pace = tokio::time::interval(LOOK);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
     loop {
-        pace.tick().await;
-        let Ok(answer) = sender.request("rhio.status", Bytes::new(), ANSWER).await else { continue };
-        let Ok(status) = serde_json::from_slice::<Status>(&answer) else { continue };
-        // Without a key of its own, the object has the end of the path.
-        let is_it = |one: &Transfer| {
-            one.direction == "import" && key.map_or_else(|| path.ends_with(&one.key), |key| key == one.key)
+        ticker.tick().await;
+        let Ok(response) = sender.request("rhio.status", Bytes::new(), STATUS_TIMEOUT).await else { continue };
+        let Ok(status) = serde_json::from_slice::<Status>(&response) else { continue };
+        // By default, the key is the end of the path.
+        let is_ours = |transfer: &Transfer| {
+            transfer.direction == "import"
+                && key.map_or_else(|| path.ends_with(&transfer.key), |key| key == transfer.key)
         };
-        if let Some(Transfer { size, done, .. }) = status.transfers.into_iter().find(is_it) {
-            tell(Progress { done, size });
+        if let Some(Transfer { size, done, .. }) = status.transfers.into_iter().find(is_ours) {
+            on_progress(Progress { done, size });
         }
     }
 }

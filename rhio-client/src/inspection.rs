@@ -1,4 +1,4 @@
-//! Verifies what a stream holds.
+//! Verifies the signatures and order of the messages that a stream holds.
 
 use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
@@ -7,19 +7,19 @@ use rhio_nats::connect::{ConnectSettings, connect};
 use crate::reading::{InspectError, Reader};
 use crate::received::{Received, Report, Verifier};
 
-/// Reads what a stream holds now, from its first message to its last, and verifies each.
+/// Reads a stream from its first message to its current last one, and verifies each.
 pub struct Inspection {
     reader: Reader,
     verifier: Verifier,
-    /// What was found so far.
+    /// The counts so far.
     pub report: Report,
 }
 
 impl Inspection {
-    /// Begins with a stream's messages under a filter; `>` for all.
+    /// Starts reading a stream's messages under a filter; `>` selects all.
     ///
     /// # Errors
-    /// When there is no such stream, or NATS does not answer.
+    /// If the stream does not exist, or a NATS request fails.
     pub async fn open(settings: Nats, stream: &str, filter: &str) -> Result<Self, InspectError> {
         let client = connect(&settings, "client", ConnectSettings::default()).await?;
         let reader = Reader::open(&client, &settings, stream, filter, 1, false).await?;
@@ -33,10 +33,10 @@ impl Inspection {
         self
     }
 
-    /// The next message with its number in the stream; `None` at the end.
+    /// The next message with its stream sequence; `None` at the end.
     ///
     /// # Errors
-    /// When NATS does not answer.
+    /// If a NATS request fails.
     pub async fn next(&mut self) -> Result<Option<(u64, Received)>, InspectError> {
         let Some(found) = self.reader.next().await? else { return Ok(None) };
         let received = self.verifier.receive(found.subject, found.headers, found.payload);

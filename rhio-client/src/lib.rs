@@ -1,7 +1,7 @@
 //! Signs an app's messages with a key of its own, publishes them to NATS, and verifies them.
 //!
-//! The payload stays what the app sends, so that every other NATS client reads it as before. What the signature proves, and
-//! to whom, is in `docs/reference/signed-messages.md`. The module `datasets` lists, reads and writes objects through a node, and
+//! The payload is sent unchanged, so any other NATS client can read it. `docs/reference/signed-messages.md` describes what
+//! the signature proves. The module `datasets` lists, reads and writes objects through a node, and
 //! `collections` does the same for shared records and votes.
 //!
 //! ```
@@ -12,7 +12,7 @@
 //! # let (address, folder) = (server.address(), tempfile::tempdir()?);
 //! # let (key_file, state) = (folder.path().join("key.txt"), folder.path().join("state"));
 //!
-//! // `address` is that of NATS, `state` a folder that remembers how far the key has signed.
+//! // `address` is that of NATS, and `state` a folder that stores the key's signing state.
 //! let mut messages = Subscription::open(nats(&address)?, "energy.>").await?;
 //!
 //! let key = key(key_file)?;
@@ -61,20 +61,20 @@ pub use rhio_nats::raw::exchange::AskError;
 pub use rhio_nats::sender::Kept;
 pub use subscription::{Event, Subscription};
 
-/// The private key in a file of 64 hex digits; a new one where there is no file.
+/// Loads the private key from a file of 64 hex digits. Generates the file if it does not exist.
 ///
 /// # Errors
-/// When the file can't be read or written, or holds no key.
+/// If the file cannot be read or written, or does not contain a key.
 pub fn key(path: impl AsRef<Path>) -> Result<Identity, IdentityError> {
     rhio_key::load_or_generate(path.as_ref())
 }
 
-/// How to reach NATS: one address, or several with commas between them, each `host`, `host:port`, `nats://…`, `tls://…`,
-/// `ws://…` or `wss://…`, with `user:password@` or `token@` in front of the host if need be. For other logins and for TLS, set
-/// the fields.
+/// Parses NATS connection settings from comma-separated addresses. Each is `host`, `host:port`, `nats://…`, `tls://…`,
+/// `ws://…` or `wss://…`, optionally with `user:password@` or `token@` before the host. For other credentials and for
+/// TLS, set the fields of the result.
 ///
 /// # Errors
-/// Says what is wrong with an address, without showing a secret.
+/// Describes the invalid address, without showing a secret.
 pub fn nats(addresses: &str) -> Result<Nats, String> {
     let mut settings = Nats { endpoint: Vec::new(), ..Nats::default() };
     for address in addresses.split(',') {

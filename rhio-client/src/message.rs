@@ -1,4 +1,4 @@
-//! A message as an app writes it.
+//! An application's message, before it is signed.
 
 use bytes::Bytes;
 use rhio_core::id::BlobHash;
@@ -9,11 +9,11 @@ pub use rhio_core::messages::headers::{BLOB, Unsendable};
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Message {
-    /// Where to.
+    /// The subject to publish to.
     pub subject: String,
-    /// Its headers, names and values. Only one of each name is covered by a signature, so no more are taken.
+    /// The header names and values. A signature covers only one header of each name, so a repeated name is rejected.
     pub headers: Vec<(String, String)>,
-    /// Its payload: any bytes.
+    /// The payload, which may be any bytes.
     pub payload: Bytes,
 }
 
@@ -23,32 +23,32 @@ impl Message {
         Self { subject: subject.into(), headers: Vec::new(), payload: payload.into() }
     }
 
-    /// The same with a header more.
+    /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.push((name.into(), value.into()));
         self
     }
 
-    /// Announces a blob: its hash is the payload, and in the header [`BLOB`].
+    /// A message that announces a blob. The hash is both its payload and its [`BLOB`] header.
     pub fn blob(subject: impl Into<String>, hash: BlobHash) -> Self {
         Self::new(subject, hash.to_string()).header(BLOB, hash.to_string())
     }
 
-    /// The block of its headers with some more behind them.
-    pub(crate) fn block(&self, more: &[(&str, &str)]) -> Vec<u8> {
+    /// Encodes the message's headers, followed by `extra`.
+    pub(crate) fn block(&self, extra: &[(&str, &str)]) -> Vec<u8> {
         let own = self.headers.iter().map(|(name, value)| (&**name, &**value));
-        headers::block(own.chain(more.iter().copied()))
+        headers::block(own.chain(extra.iter().copied()))
     }
 
-    /// Whether NATS can carry its headers.
+    /// Checks that the headers are valid in NATS.
     pub(crate) fn check(&self) -> Result<(), Unsendable> {
         self.headers.iter().try_for_each(|(name, value)| headers::check(name, value))
     }
 
-    /// Whether a stream may refuse this message and take the next one: it demands something of JetStream.
-    pub(crate) fn has_demands(&self) -> bool {
-        let begins = |name: &str| name.get(..5).is_some_and(|begin| begin.eq_ignore_ascii_case("Nats-"));
-        self.headers.iter().any(|(name, _)| begins(name))
+    /// Whether it has a `Nats-` header, for which a stream may reject this message and still accept the next.
+    pub(crate) fn has_jetstream_headers(&self) -> bool {
+        let is_jetstream = |name: &str| name.get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case("Nats-"));
+        self.headers.iter().any(|(name, _)| is_jetstream(name))
     }
 }

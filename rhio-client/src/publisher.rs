@@ -1,4 +1,5 @@
-//! Signs messages and publishes them.
+//! Signs messages and publishes them. The messages of one key and subject form a hash-linked log, whose head is
+//! persisted.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -21,65 +22,66 @@ use tokio::time::sleep;
 use crate::message::{Message, Unsendable};
 use crate::resume::{LookError, Search};
 
-/// Messages that are signed and under way at once.
+/// The maximum number of signed messages in flight.
 const MAX_BATCH: usize = 256;
-/// How long other programs with this key may publish under a subject before this one gives up.
-const TURN: Duration = Duration::from_secs(30);
-/// How often it asks whether it is its turn.
-const ASK: Duration = Duration::from_millis(5);
-/// After this long it is looked again whether a stream captures a subject, and whether somebody else uses the key.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
-/// Subjects that are known to be captured, or not.
-const MAX_KNOWN: usize = 10_000;
-/// What JetStream knows a message by that it got before.
+/// How long to wait for a subject's lock, which other processes with this key may hold.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval between two attempts to take that lock.
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// After this long, the publisher checks again which stream captures a subject, and whether another process uses the
+/// key.
+const CAPTURE_TTL: Duration = Duration::from_secs(60);
+/// The capacity of the cache of capturing streams.
+const MAX_CACHED_SUBJECTS: usize = 10_000;
+/// The header by which JetStream deduplicates.
 const MSG_ID: &str = "Nats-Msg-Id";
 
-/// A message was not published, or it is not known whether it was.
+/// A publish failed, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PublishError {
-    /// NATS can't carry it.
+    /// A header is not valid in NATS.
     #[error(transparent)]
     Unsendable(#[from] Unsendable),
-    /// It can't be signed.
+    /// The message cannot be signed.
     #[error(transparent)]
     Unsignable(#[from] Unsignable),
-    /// The server takes none as large.
+    /// The message exceeds the size limit.
     #[error("message of {len} bytes (with headers) exceeds the NATS size limit of {max} bytes for this subject")]
     TooLarge {
-        /// With headers and signature.
+        /// Its size in bytes, with headers and signature.
         len: usize,
         /// The server's limit, or the stream's.
         max: u64,
     },
-    /// The stream has refused it.
+    /// The stream rejected the message.
     #[error("JetStream did not store the message: {0}")]
     Refused(AnswerError),
-    /// The stream has a message with the same `Nats-Msg-Id`, which the app has given. It was not stored once more.
+    /// The stream already has a message with the application's `Nats-Msg-Id`, so this one was not stored.
     #[error("duplicate message not stored: stream '{stream}' already has this Nats-Msg-Id at sequence {seq}")]
     Repeated {
-        /// The stream.
+        /// The stream's name.
         stream: String,
-        /// The number of the message that it has.
+        /// The sequence of the existing message.
         seq: u64,
     },
-    /// Another program signs with this key under this subject: whoever verifies the messages finds two of one number.
+    /// Another process signs with this key on this subject, so verifiers see two messages with one number.
     #[error(
         "another process is publishing to '{0}' with this key; give each process its own key, or share one state directory"
     )]
     Forked(String),
-    /// It can't be found out how far the log is.
+    /// The head of the log cannot be read from the stream.
     #[error(transparent)]
     Look(#[from] LookError),
-    /// Nor be remembered.
+    /// The signing state cannot be read or written.
     #[error(transparent)]
     Memory(#[from] MemoryError),
-    /// There is no connection, or no answer. The message may have been sent.
+    /// The connection failed or a request timed out. The message may have been sent.
     #[error(transparent)]
     Nats(#[from] AskError),
 }
 
 impl PublishError {
-    /// Whether it is about this message alone, so that others may be published all the same.
+    /// Whether the error affects only this message, so that others can still be published.
     pub fn is_about_message(&self) -> bool {
         matches!(
             self,
@@ -97,71 +99,71 @@ impl PublishError {
 pub struct Receipt {
     /// Its number among the messages of this key under its subject; the first has 0.
     pub number: u64,
-    /// What names it in the next one.
+    /// Its hash, which the next message links to.
     pub hash: OpHash,
     /// Where a stream has stored it; `None` when none captures the subject.
     pub kept: Option<Kept>,
 }
 
-/// Signs messages with one key and publishes them. Those of one subject arrive in the order in which they are published.
+/// Signs messages with one key and publishes them. Messages on one subject arrive in the order in which they are
+/// published.
 #[derive(Debug)]
 pub struct Publisher {
     me: PublicKey,
-    own: Mutex<Own>,
+    inner: Mutex<Inner>,
 }
 
 // Released as unwind safe, which the connection's mutexes would take away.
 impl std::panic::UnwindSafe for Publisher {}
 
 #[derive(Debug)]
-struct Own {
+struct Inner {
     key: Identity,
     settings: Nats,
     sender: Sender,
     memory: Memory,
-    known: HashMap<String, Known>,
+    captures: HashMap<String, Capture>,
 }
 
-/// Which stream captures a subject, if any does, and when that was looked up.
+/// The stream that captures a subject, if any, and when that was looked up.
 #[derive(Debug)]
-struct Known {
+struct Capture {
     stream: Option<Captor>,
     at: Instant,
 }
 
-/// A subject's log while a batch is on its way.
+/// A subject's log, which is locked while a batch is in flight.
 struct Log {
     page: Page,
     stream: Option<Captor>,
 }
 
 impl Log {
-    /// A stream says what becomes of each message.
-    fn is_answered(&self) -> bool {
+    /// Whether a stream acknowledges each message.
+    fn is_acknowledged(&self) -> bool {
         self.stream.as_ref().is_some_and(|stream| stream.answers)
     }
 }
 
-/// A message that is signed.
-struct Ready {
+struct SignedMessage {
     head: Head,
     outgoing: Outgoing,
-    /// The app has said what JetStream is to know it by.
-    is_named: bool,
+    /// The application has set `Nats-Msg-Id`.
+    has_msg_id: bool,
 }
 
 impl Publisher {
-    /// Connects. In `state` it is remembered where the key's logs end: a folder of this key alone, which programs with the
-    /// key on one machine share. Without one that is looked up in streams; under subjects that no stream captures a program
-    /// that was started again then begins anew, which looks like two with one key.
+    /// Connects to NATS. `state` is a folder that stores the heads of this key's logs; processes that use the key on
+    /// one machine share it. Without it, the heads are read from streams. On a subject that no stream captures, a
+    /// restarted process then starts a new log, which verifiers report as a fork.
     ///
     /// # Errors
-    /// When no server takes us, or the folder can't be made.
+    /// If the connection fails, or the folder cannot be created.
     pub async fn connect(settings: Nats, key: &Identity, state: Option<PathBuf>) -> Result<Self, PublishError> {
         let memory = Memory::open(state)?;
         let sender = Sender::connect(settings.clone()).await?;
-        let own = Own { key: key.clone(), settings, sender, memory, known: HashMap::new() };
-        Ok(Self { me: key.public_key(), own: Mutex::new(own) })
+        let inner = Inner { key: key.clone(), settings, sender, memory, captures: HashMap::new() };
+        Ok(Self { me: key.public_key(), inner: Mutex::new(inner) })
     }
 
     /// The key that messages are signed with.
@@ -169,30 +171,30 @@ impl Publisher {
         self.me
     }
 
-    /// Signs a message and publishes it. When this returns, the stream that captures the subject has stored it; where none
-    /// does, the server has it. While the server is away it is tried for some seconds.
+    /// Signs a message and publishes it. On success, the stream that captures the subject has stored it; without a
+    /// stream, the server has received it. It is retried for some seconds while the server is unreachable.
     ///
     /// # Errors
-    /// When it was not published, or that is not known.
+    /// If the publish failed, or its outcome is unknown.
     pub async fn publish(&self, message: Message) -> Result<Receipt, PublishError> {
         let mut published = self.publish_all(&[message]).await;
-        // There is one for each message.
+        // There is always one result for each message.
         published.pop().unwrap_or(Err(PublishError::Nats(AskError::Lost(Lost::GivenUp))))
     }
 
-    /// The same for several messages, which are on their way together: much faster where the server is far away. There is
-    /// a result for each, in their order. One that is refused holds up no other. Those with a header that speaks to
-    /// JetStream, such as a `Nats-Msg-Id` of your own, are answered before the next is sent: that has the number of one that
-    /// was refused.
+    /// Publishes several messages pipelined, which is much faster over a long round trip. Returns a result for each, in
+    /// order. A rejected message does not block the others. After a message with a JetStream header, such as your own
+    /// `Nats-Msg-Id`, the pipeline waits for the acknowledgement, so that the next message can reuse the number of a
+    /// rejected one.
     pub async fn publish_all(&self, messages: &[Message]) -> Vec<Result<Receipt, PublishError>> {
-        let mut own = self.own.lock().await;
+        let mut inner = self.inner.lock().await;
         let mut published = Vec::with_capacity(messages.len());
         let mut rest = messages;
         while !rest.is_empty() {
-            let demanding = rest.iter().take(MAX_BATCH).position(Message::has_demands);
-            let (batch, behind) = rest.split_at(demanding.map_or(MAX_BATCH, |at| at + 1).min(rest.len()));
-            rest = behind;
-            match own.publish(batch).await {
+            let barrier = rest.iter().take(MAX_BATCH).position(Message::has_jetstream_headers);
+            let (batch, later) = rest.split_at(barrier.map_or(MAX_BATCH, |at| at + 1).min(rest.len()));
+            rest = later;
+            match inner.publish(batch).await {
                 Ok(results) => published.extend(results),
                 Err(error) => published.extend(batch.iter().map(|_| Err(error.clone()))),
             }
@@ -201,10 +203,10 @@ impl Publisher {
     }
 }
 
-impl Own {
+impl Inner {
     async fn publish(&mut self, batch: &[Message]) -> Result<Vec<Result<Receipt, PublishError>>, PublishError> {
         let checked: Vec<_> = batch.iter().map(check).collect();
-        // In the order of their names, so that two programs never wait for each other.
+        // Lock the subjects in sorted order, so that two processes cannot deadlock.
         let subjects: BTreeSet<&str> = checked.iter().flatten().map(|message| &*message.subject).collect();
         let mut logs = BTreeMap::new();
         for subject in subjects {
@@ -215,51 +217,51 @@ impl Own {
         for message in checked {
             signed.push(message.and_then(|message| match logs.get_mut(&*message.subject) {
                 Some(log) => self.sign(message, log, max),
-                // There is one for each.
+                // Unreachable: every subject has a log.
                 None => Err(AskError::Lost(Lost::GivenUp).into()),
             }));
         }
-        // Before anything leaves: whoever comes next must know that these numbers may have been seen.
+        // Persist before sending, so that a successor knows that these numbers may have been used.
         for (subject, log) in &mut logs {
             self.memory.write(subject, &mut log.page)?;
         }
         let published = self.send(signed, &logs).await?;
-        self.take_note(&published, batch, &mut logs)?;
+        self.persist_heads(&published, batch, &mut logs)?;
         Ok(published)
     }
 
     async fn open(&mut self, subject: &str) -> Result<Log, PublishError> {
-        let mut page = self.turn(subject).await?;
-        let known = self.known.get(subject).filter(|known| known.at.elapsed() < LOOK_AGAIN);
-        if let Some(known) = known.filter(|_| page.ends.is_settled()) {
-            return Ok(Log { page, stream: known.stream.clone() });
+        let mut page = self.lock_log(subject).await?;
+        let cached = self.captures.get(subject).filter(|cached| cached.at.elapsed() < CAPTURE_TTL);
+        if let Some(cached) = cached.filter(|_| page.ends.is_settled()) {
+            return Ok(Log { page, stream: cached.stream.clone() });
         }
         let stream = self.sender.captured_by(subject).await?;
         if let Some(stream) = &stream {
-            let is_first = !self.known.contains_key(subject);
+            let is_first = !self.captures.contains_key(subject);
             page.ends.head = self.resume(stream, subject, page.ends, is_first).await?;
         }
         page.ends = Ends::settled(page.ends.head);
-        if self.known.len() >= MAX_KNOWN {
-            self.known.clear();
+        if self.captures.len() >= MAX_CACHED_SUBJECTS {
+            self.captures.clear();
         }
-        self.known.insert(subject.to_owned(), Known { stream: stream.clone(), at: Instant::now() });
+        self.captures.insert(subject.to_owned(), Capture { stream: stream.clone(), at: Instant::now() });
         Ok(Log { page, stream })
     }
 
-    /// The end of a subject's log, as soon as no other program publishes there.
-    async fn turn(&self, subject: &str) -> Result<Page, MemoryError> {
-        let begun = Instant::now();
+    /// Locks a subject's log, waiting while another process publishes to it.
+    async fn lock_log(&self, subject: &str) -> Result<Page, MemoryError> {
+        let started = Instant::now();
         loop {
             match self.memory.page(subject) {
-                Err(MemoryError::Busy(_)) if begun.elapsed() < TURN => sleep(ASK).await,
+                Err(MemoryError::Busy(_)) if started.elapsed() < LOCK_TIMEOUT => sleep(LOCK_RETRY_INTERVAL).await,
                 page => return page,
             }
         }
     }
 
-    /// Compares what is remembered with what the stream holds. `is_first`: this program has not published there yet, and
-    /// what it remembers may be old.
+    /// Reconciles the persisted head with the stream. `is_first` means that this process has not published to the
+    /// subject yet, so the head may be outdated.
     async fn resume(
         &mut self,
         stream: &Captor,
@@ -272,7 +274,7 @@ impl Own {
         let found = if !ends.is_settled() {
             search.settle(&mut self.sender, ends).await?
         } else if is_first {
-            search.begin(&mut self.sender, ends.head, self.key.generated).await?
+            search.resume_at_start(&mut self.sender, ends.head, self.key.generated).await?
         } else {
             let own = search.newest(&mut self.sender).await?.and_then(|(_, own)| own);
             signed::check_sole_signer(ends.head, own.as_ref()).map(|()| ends.head)
@@ -280,38 +282,39 @@ impl Own {
         found.map_err(|Forked| PublishError::Forked(subject.to_owned()))
     }
 
-    /// Signs a message behind the last one of its log. `max`: bytes that the server takes.
-    fn sign(&self, message: &Message, log: &mut Log, max: Option<u64>) -> Result<Ready, PublishError> {
+    /// Signs a message as the next of its log. `max` is the server's size limit, in bytes.
+    fn sign(&self, message: &Message, log: &mut Log, max: Option<u64>) -> Result<SignedMessage, PublishError> {
         let headers: Vec<_> = message.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect();
         let content = MessageRef { subject: message.subject.as_bytes(), headers: &headers, payload: &message.payload };
         let time = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as u64);
         let signature = signed::sign(self.key.signing_key(), &content, log.page.ends.head, time)?;
         let id = signature.head.hash.to_string();
-        let mut more = vec![(HEADER, &*signature.value)];
-        let is_named = message.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(MSG_ID));
-        if log.stream.is_some() && !is_named {
-            more.push((MSG_ID, &id[..32]));
+        let mut extra = vec![(HEADER, &*signature.value)];
+        let has_msg_id = message.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(MSG_ID));
+        if log.stream.is_some() && !has_msg_id {
+            extra.push((MSG_ID, &id[..32]));
         }
         let (subject, payload) = (message.subject.clone(), message.payload.clone());
-        let outgoing = Outgoing { subject, headers: message.block(&more), payload };
+        let outgoing = Outgoing { subject, headers: message.block(&extra), payload };
         let len = outgoing.len();
         let of_stream = log.stream.as_ref().and_then(|stream| stream.max_len);
         if let Some(max) = max.into_iter().chain(of_stream).min().filter(|max| len as u64 > *max) {
             return Err(PublishError::TooLarge { len, max });
         }
         log.page.ends.head = Some(signature.head);
-        Ok(Ready { head: signature.head, outgoing, is_named })
+        Ok(SignedMessage { head: signature.head, outgoing, has_msg_id })
     }
 
     async fn send(
         &mut self,
-        signed: Vec<Result<Ready, PublishError>>,
+        signed: Vec<Result<SignedMessage, PublishError>>,
         logs: &BTreeMap<&str, Log>,
     ) -> Result<Vec<Result<Receipt, PublishError>>, PublishError> {
-        let is_answered = |ready: &Ready| logs.get(&*ready.outgoing.subject).is_some_and(Log::is_answered);
+        let is_acknowledged =
+            |message: &SignedMessage| logs.get(&*message.outgoing.subject).is_some_and(Log::is_acknowledged);
         let (mut stored, mut plain) = (Vec::new(), Vec::new());
-        for ready in signed.iter().flatten() {
-            if is_answered(ready) { &mut stored } else { &mut plain }.push(ready.outgoing.clone());
+        for message in signed.iter().flatten() {
+            if is_acknowledged(message) { &mut stored } else { &mut plain }.push(message.outgoing.clone());
         }
         if !plain.is_empty() {
             self.sender.send(&plain).await?;
@@ -319,37 +322,39 @@ impl Own {
         let kept = if stored.is_empty() { Vec::new() } else { self.sender.store(&stored).await? };
         let mut kept = kept.into_iter();
         let mut receipts = Vec::with_capacity(signed.len());
-        for ready in signed {
-            receipts.push(match ready {
-                Ok(ready) if is_answered(&ready) => match kept.next() {
-                    Some(Ok(kept)) => self.stored(&ready, kept).await,
+        for message in signed {
+            receipts.push(match message {
+                Ok(message) if is_acknowledged(&message) => match kept.next() {
+                    Some(Ok(kept)) => self.stored(&message, kept).await,
                     Some(Err(refused)) => Err(PublishError::Refused(refused)),
                     None => Err(AskError::Lost(Lost::GivenUp).into()),
                 },
-                ready => ready.map(|ready| receipt(&ready, None)),
+                message => message.map(|message| receipt(&message, None)),
             });
         }
         Ok(receipts)
     }
 
-    /// A stream has this message, or another one with the `Nats-Msg-Id` that the app has given.
-    async fn stored(&mut self, ready: &Ready, kept: Kept) -> Result<Receipt, PublishError> {
-        if kept.repeated && ready.is_named {
-            // It may be this one, sent again after the answer got lost.
-            let subject = &*ready.outgoing.subject;
-            let there = self.sender.next(&kept.stream, subject, kept.seq).await;
-            let there = there.map_err(LookError::of)?.filter(|there| there.seq == kept.seq);
-            let own = there
-                .and_then(|there| signed::verify_header(self.key.public_key(), subject.as_bytes(), &there.headers));
-            if own.map(|own| own.head) != Some(ready.head) {
+    /// Handles an acknowledgement, which may be for an earlier message with the application's `Nats-Msg-Id`.
+    async fn stored(&mut self, message: &SignedMessage, kept: Kept) -> Result<Receipt, PublishError> {
+        if kept.repeated && message.has_msg_id {
+            // The duplicate may be this message, sent again after a lost acknowledgement.
+            let subject = &*message.outgoing.subject;
+            let existing = self.sender.next(&kept.stream, subject, kept.seq).await;
+            let existing = existing.map_err(LookError::of)?.filter(|existing| existing.seq == kept.seq);
+            let own = existing.and_then(|existing| {
+                signed::verify_header(self.key.public_key(), subject.as_bytes(), &existing.headers)
+            });
+            if own.map(|own| own.head) != Some(message.head) {
                 return Err(PublishError::Repeated { stream: kept.stream, seq: kept.seq });
             }
         }
-        Ok(receipt(ready, Some(kept)))
+        Ok(receipt(message, Some(kept)))
     }
 
-    /// Remembers what was taken. A number whose message a stream has refused is free again, unless one behind it was taken.
-    fn take_note(
+    /// Persists the acknowledged heads. The number of a rejected message is reused, unless a later message was
+    /// accepted.
+    fn persist_heads(
         &mut self,
         published: &[Result<Receipt, PublishError>],
         batch: &[Message],
@@ -366,7 +371,7 @@ impl Own {
             }
             if is_unsure {
                 // The stream may be gone.
-                self.known.remove(*subject);
+                self.captures.remove(*subject);
                 log.page.ends.taken = taken;
             } else {
                 log.page.ends = Ends::settled(taken);
@@ -377,13 +382,13 @@ impl Own {
     }
 }
 
-/// What can't be sent is said before anything is looked up for it.
+/// Rejects an invalid message before any request is sent for it.
 fn check(message: &Message) -> Result<&Message, PublishError> {
     signed::check_target(message.subject.as_bytes())?;
     message.check()?;
     Ok(message)
 }
 
-fn receipt(ready: &Ready, kept: Option<Kept>) -> Receipt {
-    Receipt { number: ready.head.seq.0, hash: ready.head.hash, kept }
+fn receipt(message: &SignedMessage, kept: Option<Kept>) -> Receipt {
+    Receipt { number: message.head.seq.0, hash: message.head.hash, kept }
 }

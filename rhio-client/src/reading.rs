@@ -1,4 +1,4 @@
-//! Reads what a stream holds, without taking anything out of it.
+//! Reads a stream's messages without consuming them.
 
 use std::time::Duration;
 
@@ -12,50 +12,47 @@ use rhio_nats::sender::Sender;
 use rhio_nats::survey::{Retention, StreamError, Survey};
 use thiserror::Error;
 
-/// How long JetStream may take to tell about the stream.
-const ANSWER: Duration = Duration::from_secs(10);
+/// The timeout for the stream's info.
+const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A stream can't be read.
+/// A stream cannot be read.
 #[derive(Debug, Error)]
 pub enum InspectError {
-    /// No server takes us.
+    /// The connection to NATS failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The same, for a stream whose messages are read one by one.
+    /// The connection or a request failed, for a stream whose messages are read one by one.
     #[error(transparent)]
     Ask(#[from] AskError),
-    /// There is no such stream, or JetStream does not tell.
+    /// The stream does not exist, or its info is unavailable.
     #[error("stream '{0}': {1}")]
     Stream(String, StreamError),
-    /// Reading it failed.
+    /// Reading its messages failed.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
 
-/// A stream's messages under a filter, in their order, up to the end that it has now.
+/// Reads a stream's messages under a filter, in order, up to its current end.
 pub enum Reader {
-    /// Of a stream that drops messages by its limits alone.
+    /// Through a consumer, for a stream with limits retention.
     Scan(Box<Scan>),
-    /// A further consumer would take messages out of the stream, or is not allowed.
+    /// One request for each message, because a consumer on a queue would remove messages or be rejected.
     Single {
-        /// Asks for them.
         sender: Box<Sender>,
-        /// The stream.
         stream: String,
-        /// The filter.
         filter: String,
-        /// The number from which on the next one is.
+        /// The sequence from which the next message is requested.
         next: u64,
-        /// The last number.
+        /// The last sequence to read.
         last: u64,
     },
 }
 
 impl Reader {
-    /// Begins at the number `from`. With `headers_only`, payloads may be left out.
+    /// Starts at the sequence `from`. With `headers_only`, payloads may be omitted.
     ///
     /// # Errors
-    /// When there is no such stream, or NATS does not answer.
+    /// If the stream does not exist, or a NATS request fails.
     pub async fn open(
         client: &Client,
         settings: &Nats,
@@ -64,9 +61,9 @@ impl Reader {
         from: u64,
         headers_only: bool,
     ) -> Result<Self, InspectError> {
-        let facts = Survey::new(client, ANSWER).stream(stream).await;
-        let facts = facts.map_err(|error| InspectError::Stream(stream.to_owned(), error))?;
-        if facts.retention == Retention::Limits {
+        let info = Survey::new(client, INFO_TIMEOUT).stream(stream).await;
+        let info = info.map_err(|error| InspectError::Stream(stream.to_owned(), error))?;
+        if info.retention == Retention::Limits {
             return Ok(Self::Scan(Box::new(Scan::named(client, stream, filter, from, headers_only).await?)));
         }
         let mut sender = Box::new(Sender::connect(settings.clone()).await?);
@@ -77,7 +74,7 @@ impl Reader {
     /// The next message; `None` at the end.
     ///
     /// # Errors
-    /// When NATS does not answer.
+    /// If a NATS request fails.
     pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
         match self {
             Self::Scan(scan) => scan.next().await,

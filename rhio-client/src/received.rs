@@ -1,27 +1,27 @@
-//! A message that came, and what is proved about it.
+//! A received message, the result of verifying it, and the counts of such results.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::signed::{Invalid, MessageRef, Order, Place, Proof, SubjectMapping, claimed_subject, verify};
 
-/// What is known of a message's origin.
+/// The result of verifying a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nobody has signed it.
+    /// The message has no signature.
     Unsigned,
-    /// It is what its signer has sent.
+    /// The signature is valid.
     Verified {
-        /// Who signed it, when, and which one of the signer's it is.
+        /// The signer, the signing time, and the message's position in the signer's log.
         proof: Proof,
-        /// Where it stands among those that came before it.
+        /// How it relates to the messages of that log that were received before.
         place: Place,
     },
-    /// Its signature proves nothing.
+    /// The signature is invalid.
     Invalid(Invalid),
 }
 
 impl Verdict {
-    /// Who has signed it, if that is proved.
+    /// The signer, if the signature is valid.
     pub fn signer(&self) -> Option<PublicKey> {
         match self {
             Self::Verified { proof, .. } => Some(proof.signer),
@@ -29,7 +29,7 @@ impl Verdict {
         }
     }
 
-    /// Whether nothing is wrong with the message. One without a signature is no fault.
+    /// Whether nothing is wrong with the message. An unsigned message counts as good.
     pub fn is_good(&self) -> bool {
         match self {
             Self::Unsigned => true,
@@ -39,21 +39,21 @@ impl Verdict {
     }
 }
 
-/// A message that came.
+/// A received message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// Its subject, which need not be a text.
+    /// The subject, which may not be UTF-8.
     pub subject: Bytes,
-    /// Its block of headers as it was sent; empty for none. [`headers`](Self::headers) reads it.
+    /// The raw header block, empty if there is none. [`headers`](Self::headers) parses it.
     pub block: Bytes,
-    /// Its payload.
+    /// The payload.
     pub payload: Bytes,
-    /// What is known of its origin.
+    /// The result of verifying it.
     pub verdict: Verdict,
 }
 
 impl Received {
-    /// Its headers, names and values, in their order.
+    /// The header names and values, in order.
     pub fn headers(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         rhio_core::messages::headers::lines(&self.block).map(|line| (line.name, line.value))
     }
@@ -98,26 +98,26 @@ impl Verifier {
     }
 }
 
-/// How many messages there were, by what is known of them.
+/// Message counts by verification result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// All of them.
+    /// All messages.
     pub messages: u64,
-    /// Without a signature.
+    /// Messages without a signature.
     pub unsigned: u64,
-    /// As their signers have sent them.
+    /// Messages with a valid signature.
     pub verified: u64,
-    /// With a signature that proves nothing.
+    /// Messages with an invalid signature.
     pub invalid: u64,
-    /// Missing between others of their logs.
+    /// Messages that are missing between others of their log.
     pub missing: u64,
-    /// Came later than they should have.
+    /// Messages that arrived out of order.
     pub late: u64,
-    /// Came again.
+    /// Duplicates of earlier messages.
     pub repeated: u64,
-    /// Two have one number: of two programs with one key.
+    /// Messages with the number of a different one, from two processes with one key.
     pub forked: u64,
-    /// Of too many logs to tell whether they are whole.
+    /// Messages whose order was not checked, because there are too many logs to track.
     pub unfollowed: u64,
 }
 
@@ -145,7 +145,7 @@ impl Report {
         }
     }
 
-    /// Whether every signature holds, and every log is whole and in order. Messages without a signature are no fault.
+    /// Whether every signature is valid, and every log is complete and in order. Unsigned messages count as good.
     pub fn is_good(&self) -> bool {
         let Self { messages: _, unsigned: _, verified: _, invalid, missing, late, repeated, forked, unfollowed } =
             *self;

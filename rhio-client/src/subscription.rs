@@ -1,4 +1,4 @@
-//! Listens and verifies.
+//! Subscribes to a subject and verifies each message.
 
 use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
@@ -7,16 +7,16 @@ use rhio_nats::raw::exchange::AskError;
 
 use crate::received::{Received, Verifier};
 
-/// What a subscription gives.
+/// An event of a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A message.
+    /// A message has arrived.
     Message(Box<Received>),
-    /// The connection was lost, for this reason. What is published until it is there again does not come.
+    /// The connection was lost, for this reason. Messages that are published before the reconnect are missed.
     Interrupted(String),
 }
 
-/// Everything that is published under a filter from now on, verified.
+/// Receives and verifies the messages that are published under a filter from now on.
 #[derive(Debug)]
 pub struct Subscription {
     listener: Listener,
@@ -28,10 +28,10 @@ impl std::panic::UnwindSafe for Subscription {}
 impl std::panic::RefUnwindSafe for Subscription {}
 
 impl Subscription {
-    /// Begins. The filter may have wildcards.
+    /// Subscribes. The filter may have wildcards.
     ///
     /// # Errors
-    /// When no server takes us, or it forbids the subject.
+    /// If the connection fails, or the server denies the subject.
     pub async fn open(settings: Nats, filter: impl Into<String>) -> Result<Self, AskError> {
         Ok(Self { listener: Listener::open(settings, filter.into()).await?, verifier: Verifier::default() })
     }
@@ -43,10 +43,10 @@ impl Subscription {
         self
     }
 
-    /// The next message, waiting for it as long as it takes. A lost connection is made again by itself.
+    /// Waits for the next event, without a timeout. A lost connection is re-established automatically.
     ///
     /// # Errors
-    /// When the server forbids the subject, or refuses our credentials.
+    /// If the server denies the subject, or rejects the credentials.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         Ok(match self.listener.next().await? {
             Heard::Interrupted(reason) => Event::Interrupted(reason),

@@ -73,7 +73,8 @@ impl Client {
         self.send_with(request, false).await
     }
 
-    /// The same. If an earlier request of the operation has reached the node, a refused connection is retried too.
+    /// Like [`Self::send`]. If an earlier request of the operation has reached the node, a refused connection is
+    /// retried too.
     pub(super) async fn send_with(&self, request: Request<Bytes>, was_reached: bool) -> Result<Response<Bytes>, Error> {
         let (mut retry, mut may_have_run) = (Retry::default(), false);
         let mut is_reached = false;

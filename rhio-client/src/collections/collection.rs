@@ -1,4 +1,4 @@
-//! The entities of one collection.
+//! Reads, writes and lists the entities of one collection.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -55,7 +55,7 @@ impl<T: DeserializeOwned> Collection<T> {
         self.get_with(id, &Query::new()).await
     }
 
-    /// The same for one author, as of a time, or with references expanded.
+    /// Like [`Collection::get`], for one author, as of a time, or with references expanded.
     ///
     /// # Errors
     /// As [`Collection::get`].

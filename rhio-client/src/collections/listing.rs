@@ -1,4 +1,4 @@
-//! Paging.
+//! Iterates over a collection's ids, entities or deltas, requesting one page at a time.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! What a node returns.
+//! The types in a node's responses about collections: entities, deltas and erasures.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -73,7 +73,7 @@ pub struct Candidate {
     pub op: Op,
     /// The key of the node that wrote it.
     pub author: PublicKey,
-    /// The author's name on the node that was asked.
+    /// The author's name on the queried node.
     pub node: Option<String>,
     /// When it was written, in RFC 3339.
     pub time: String,
@@ -107,7 +107,7 @@ pub struct Delta {
     pub entity: String,
     /// The key of the node that wrote it.
     pub author: PublicKey,
-    /// The author's name on the node that was asked.
+    /// The author's name on the queried node.
     pub node: Option<String>,
     /// When it was written, in RFC 3339.
     pub time: String,
@@ -155,7 +155,7 @@ pub struct Erasure {
     pub id: String,
     /// When it was erased, in RFC 3339.
     pub erased: String,
-    /// The names of the members that have confirmed. The node that was asked counts as a member.
+    /// The names of the members that have confirmed. The queried node counts as a member.
     pub confirmed: Vec<String>,
     /// The names of the other members.
     pub pending: Vec<String>,

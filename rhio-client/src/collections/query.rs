@@ -1,4 +1,4 @@
-//! What to read.
+//! The filters and options of a read, and their encoding as a query string.
 
 use crate::datasets::address;
 
@@ -22,7 +22,7 @@ pub struct Query {
     pub cursor: Option<String>,
 }
 
-/// What a query is sent for.
+/// The kind of read, which decides the parameters that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Read {
     Entity {

@@ -15,7 +15,7 @@ use crate::datasets::{Query, Verdict, address};
 pub struct Votes {
     /// The content's hash.
     pub hash: BlobHash,
-    /// What more than half of the voters say.
+    /// The verdict of more than half of the voters.
     pub verdict: Verdict,
     /// How many nodes may vote.
     pub voters: usize,
@@ -27,7 +27,7 @@ pub struct Votes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Vote {
-    /// The voter's name on the node that was asked, or its key.
+    /// The voter's name on the queried node, or its key.
     pub node: String,
     /// The voter's key.
     pub author: PublicKey,

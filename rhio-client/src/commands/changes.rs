@@ -68,7 +68,7 @@ impl Input {
         Ok(changes)
     }
 
-    /// The same for a write that cannot add.
+    /// Like [`Self::read`], for `create` and `put`, which cannot add.
     pub async fn read_whole(self) -> Result<(Option<String>, Properties), Failure> {
         let removals: Vec<_> =
             self.set.iter().filter(|(_, value)| value.is_null()).map(|(name, _)| name.clone()).collect();
@@ -90,7 +90,7 @@ pub fn assignment(text: &str) -> Result<Assignment, String> {
     }
 }
 
-/// The node gets the parsed value, so it cannot tell that an integer was rounded.
+/// The node gets the parsed value, so it cannot detect that an integer was rounded.
 fn check_exact(json: &str) -> Result<(), String> {
     check_integers(json.as_bytes()).map_err(|error| visible(error.to_string().as_bytes()))
 }

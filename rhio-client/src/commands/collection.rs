@@ -1,4 +1,4 @@
-//! `collection` and its subcommands.
+//! The `collection` command: its arguments, and the subcommands that read and write entities.
 
 use std::num::NonZeroUsize;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! Results, errors and the progress bar. The author chooses keys, so all text is escaped.
+//! Prints a command's results, errors and progress bar. Remote authors choose object keys, so all text is escaped.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -95,7 +95,7 @@ impl Console {
     }
 
     /// Prints one result as a line of text, or as JSON with one more field.
-    pub fn result(&self, text: &str, value: &impl Serialize, (name, field): (&str, &str)) {
+    pub fn result(&self, text: &str, value: &impl Serialize, name: &str, field: &str) {
         let mut value = json!(value);
         value.as_object_mut().map(|object| object.insert(name.to_owned(), field.into()));
         let line = if self.json { to_json(&value) } else { visible(text.as_bytes()) };

@@ -1,4 +1,4 @@
-//! `collection erase`.
+//! `collection erase`: erases an entity at every member, and waits for their confirmations.
 
 use std::time::Duration;
 

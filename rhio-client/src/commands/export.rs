@@ -1,4 +1,4 @@
-//! `collection export`.
+//! `collection export`: prints a collection's entities as JSON Lines, and reports what the export lacks.
 
 use std::io::{self, IsTerminal};
 

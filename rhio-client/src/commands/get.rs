@@ -1,4 +1,4 @@
-//! `get`.
+//! The `get` command: downloads an object, a byte range or a prefix, to files or to standard output.
 
 use std::io::{self, IsTerminal};
 use std::ops::Bound;
@@ -68,7 +68,7 @@ impl Get {
         console.finish(outcome)
     }
 
-    /// Whether the content goes to standard output, which then has room for nothing else.
+    /// Whether the content goes to standard output, where nothing else may then be printed.
     pub fn is_to_stdout(&self) -> bool {
         self.output.as_ref().map_or(self.range.is_some(), |path| path.as_os_str() == "-" || path == "/dev/stdout")
     }
@@ -210,7 +210,7 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
 }
 
 fn print(console: &Console, address: &str, file: &Downloaded) {
-    console.result(&file.path.to_string_lossy(), file, ("source", address));
+    console.result(&file.path.to_string_lossy(), file, "source", address);
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a node reports about a collection, which limits what a command's success means.
+//! Reads a collection's health, so that `export` and `erase` can warn that their result is incomplete.
 
 use serde::Deserialize;
 

@@ -1,4 +1,4 @@
-//! `collection import`.
+//! `collection import`: streams JSON Lines into a collection in batches, and reports the bad lines.
 
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ A bad line is reported by its number and does not stop the others; the exit stat
 An import is not atomic, but it is safe to repeat.";
 
 const CHUNK_LEN: usize = 256 * 1024;
-/// Room for a byte order mark and a carriage return, so that the node judges a line near the limit.
+/// Allows for a byte order mark and a carriage return, so that the node decides about a line near the limit.
 const LINE_ALLOWANCE: usize = 4;
 /// How long a line of a slow pipe waits for others to fill its request.
 const LINGER: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ fn unreadable(name: &str, error: &io::Error) -> String {
     format!("failed to read {name}: {error}")
 }
 
-/// Refuses input of which the node would refuse every line, without naming the cause.
+/// Rejects input in another format. The node would reject each of its lines without naming the cause.
 async fn refuse_other_formats(mut reader: Reader) -> io::Result<Reader> {
     let mut head = Vec::new();
     // Only up to the first line break after some text, so that a slow pipe is not held up.

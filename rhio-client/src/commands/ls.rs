@@ -1,4 +1,4 @@
-//! `ls`.
+//! The `ls` command: lists the objects in a node's catalogs, as text or JSON.
 
 use std::num::NonZeroUsize;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `put`.
+//! The `put` command: uploads a file, a folder or standard input into a published bucket.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,7 +62,7 @@ impl Put {
             false => client.upload_file(&self.path, bucket, &key, progress).await?,
         };
         console.end_progress();
-        console.result(&stored.hash.to_string(), &stored, ("path", &self.path.to_string_lossy()));
+        console.result(&stored.hash.to_string(), &stored, "path", &self.path.to_string_lossy());
         Ok(())
     }
 
@@ -78,7 +78,7 @@ impl Put {
             Event::Uploaded(path, stored) => {
                 skipped.fetch_add(u64::from(stored.skipped), Ordering::Relaxed);
                 let line = format!("{}  {}/{}", stored.hash, stored.bucket, stored.key);
-                console.result(&line, stored, ("path", &path.to_string_lossy()));
+                console.result(&line, stored, "path", &path.to_string_lossy());
             }
             event => console.event(&event, "path"),
         };

@@ -1,4 +1,4 @@
-//! `vote` and `votes`.
+//! The `vote` and `votes` commands: cast and show validation votes on a content hash.
 
 use std::process::ExitCode;
 

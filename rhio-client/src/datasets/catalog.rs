@@ -1,4 +1,4 @@
-//! Listing.
+//! Lists the objects in a node's catalogs, page by page.
 
 use std::fmt;
 
@@ -71,7 +71,7 @@ pub struct Page {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Object {
-    /// The author's name on the node that was asked, or its key.
+    /// The author's name on the queried node, or its key.
     pub node: String,
     /// The author's key.
     pub author: PublicKey,
@@ -85,7 +85,7 @@ pub struct Object {
     pub hash: Option<BlobHash>,
     /// The modification time, in RFC 3339.
     pub modified: String,
-    /// Whether the node that was asked stores the content.
+    /// Whether the queried node stores the content.
     pub local: bool,
     /// The media type.
     pub content_type: Option<String>,
@@ -94,7 +94,7 @@ pub struct Object {
     pub verdict: Option<Verdict>,
 }
 
-/// A vote on some content, or what more than half of the voters say.
+/// A vote on some content, or the verdict of more than half of the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

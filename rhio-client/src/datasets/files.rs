@@ -94,7 +94,7 @@ pub fn open_partial(path: &Path, max_len: u64) -> io::Result<(File, Hasher)> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::MetadataExt;
-        // The lock's previous holder may have renamed the file.
+        // The previous owner of the lock may have renamed the file.
         if !fs::symlink_metadata(path).is_ok_and(|named| named.ino() == metadata.ino()) {
             return Err(busy());
         }

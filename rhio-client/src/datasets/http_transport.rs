@@ -106,7 +106,7 @@ fn is_loopback(url: &Url) -> bool {
     host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// Names the innermost cause: the outer ones say little, and quote the URL with its credentials.
+/// Reports the innermost cause. The outer ones add little, and quote the URL with its credentials.
 fn failure(name: &str, error: &reqwest::Error) -> io::Error {
     let mut cause: &dyn std::error::Error = error;
     while let Some(next) = cause.source() {

@@ -1,4 +1,4 @@
-//! When a failed transfer is tried again.
+//! Decides whether a failed transfer is retried, and after which backoff.
 
 use std::io;
 use std::time::Duration;

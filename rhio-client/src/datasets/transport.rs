@@ -14,10 +14,11 @@ pub type Sending<'a> = Pin<Box<dyn Future<Output = io::Result<Response<Body>>> +
 
 /// Carries HTTP requests to one node, and authenticates them.
 pub trait Transport: Send + Sync {
-    /// Sends a request whose URI is a path and a query, such as `/api/v1/catalog?limit=1`, and returns once the response's head
-    /// is there. Any status is a response. The caller sets the timeouts; dropping the future or the body cancels the request.
+    /// Sends a request whose URI is a path and a query, such as `/api/v1/catalog?limit=1`, and returns once the
+    /// response's head has arrived. An error status is a response too. The caller sets the timeouts; dropping the
+    /// future or the body cancels the request.
     ///
-    /// A request body that yields an error must abort the request, so that the node never takes it for complete.
+    /// A request body that yields an error must abort the request, so that the node never treats it as complete.
     fn send(&self, request: Request<Body>) -> Sending<'_>;
 }
 

@@ -149,7 +149,7 @@ impl<R: AsyncRead + Unpin> Source<'_, R> {
             let is_last = chunk.is_empty();
             hasher.update(&chunk);
             let sent = timeout(within, chunks.send(chunk)).await.map_err(|_| Error::Timeout(within))?;
-            // If the body was dropped, the response says why.
+            // If the body was dropped, the response has the reason.
             if is_last || sent.is_err() {
                 return Ok(());
             }
@@ -163,7 +163,8 @@ impl<R: AsyncRead + Unpin> Source<'_, R> {
         let has_changed = match self.size {
             None => false,
             Some(size) if chunk.is_empty() => end != size,
-            // The node takes the announced length for the whole object, so growth must be found before the last chunk is sent.
+            // The node commits the object at the declared length, so growth must be detected before the last chunk is
+            // sent.
             Some(size) => end > size || (end == size && self.reader.read(&mut [0]).await? > 0),
         };
         if has_changed { Err(io::Error::other("the size changed during the upload")) } else { Ok(chunk.freeze()) }

@@ -1,4 +1,4 @@
-//! What is published, and that a log goes on.
+//! Publishing and verifying with the library, and that a log continues across processes.
 
 use rhio_client::{Event, Message, Place, Publisher, Report, Subscription, Verdict};
 use serde_json::json;
@@ -7,7 +7,7 @@ use testkit::create_stream;
 use super::{inspect, key, publish, server, settings};
 
 #[tokio::test]
-async fn what_is_published_is_verified_where_it_arrives() {
+async fn a_subscriber_verifies_published_messages() {
     let (server, client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let mut messages = Subscription::open(settings(&server), "*.>").await.unwrap();
@@ -18,7 +18,7 @@ async fn what_is_published_is_verified_where_it_arrives() {
     client.publish("live.b", "plain".into()).await.unwrap();
     let mut next = async || loop {
         match messages.next().await.unwrap() {
-            // The publisher asks JetStream who captures the subject.
+            // The subscription also sees the publisher's JetStream requests.
             Event::Message(message) if message.subject.starts_with(b"live") => break message,
             _ => {}
         }
@@ -30,17 +30,17 @@ async fn what_is_published_is_verified_where_it_arrives() {
 }
 
 #[tokio::test]
-async fn a_publisher_that_is_started_again_goes_on_with_its_log() {
+async fn a_restarted_publisher_continues_its_log() {
     let (server, client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let key = key(&folder);
     let state = Some(folder.path().join("state"));
     for round in 0..3 {
-        // With a folder it is remembered also where no stream is.
+        // With a state folder, the log continues even without a stream.
         let publisher = Publisher::connect(settings(&server), &key, state.clone()).await.unwrap();
         assert_eq!(publish(&publisher, "live.a", "x").await, round);
         assert_eq!(publish(&publisher, "s.a", "x").await, round);
-        // Without one the stream tells, also when others publish there.
+        // Without one, the head is read from the stream, even if others publish there.
         let publisher = Publisher::connect(settings(&server), &key, None).await.unwrap();
         assert_eq!(publish(&publisher, "s.b", "x").await, round);
         let headers = async_nats::HeaderMap::from_iter([("A".parse().unwrap(), "b".parse().unwrap())]);
@@ -84,7 +84,7 @@ async fn a_batch_is_stored_in_its_order() {
 }
 
 #[tokio::test]
-async fn looking_at_a_queue_takes_nothing_out_of_it() {
+async fn inspecting_a_queue_consumes_nothing() {
     let (server, client) = server().await;
     create_stream(&client, "Q", &["q.>"], json!({ "retention": "workqueue" })).await.unwrap();
     let folder = tempfile::tempdir().unwrap();

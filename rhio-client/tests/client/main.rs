@@ -4,13 +4,13 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
 
+mod faults;
 mod library;
 mod output;
 mod program;
 mod reexports;
 mod reference;
 mod terminal;
-mod trouble;
 
 use async_nats::Client;
 use rhio_client::{Identity, Inspection, Message, Nats, Publisher, Report, Verdict};
@@ -29,7 +29,7 @@ fn settings(server: &NatsServer) -> Nats {
     rhio_client::nats(&server.address()).unwrap()
 }
 
-/// A key that was there before, in a folder of its own.
+/// A key that is loaded from an existing file, so that it does not count as new.
 fn key(folder: &tempfile::TempDir) -> Identity {
     let path = folder.path().join("key.txt");
     rhio_client::key(&path).unwrap();
@@ -40,7 +40,7 @@ async fn publish(publisher: &Publisher, subject: &str, payload: &str) -> u64 {
     publisher.publish(Message::new(subject, payload.to_owned())).await.unwrap().number
 }
 
-/// What a stream holds, and the report about it.
+/// The verdicts on a stream's messages, and their report.
 async fn inspect(server: &NatsServer, stream: &str) -> (Vec<Verdict>, Report) {
     let mut inspection = Inspection::open(settings(server), stream, ">").await.unwrap();
     let mut verdicts = Vec::new();

@@ -17,7 +17,7 @@ fn run(home: &TempDir, arguments: &[&str]) -> (Option<i32>, String) {
 #[test]
 fn a_secret_in_the_wrong_place_is_not_shown_and_names_no_file() {
     let home = tempfile::tempdir().unwrap();
-    for (arguments, words) in [
+    for (arguments, expected) in [
         (&["--private-key", HEX, "id"][..], "looks like a key"),
         (&["--private-key", HEX, "keygen"], "looks like a key"),
         (&["keygen", SEED], "looks like a key"),
@@ -30,9 +30,9 @@ fn a_secret_in_the_wrong_place_is_not_shown_and_names_no_file() {
         (&["-e", "nats://u:sesame,x@localhost", "-s", "s", "sub"], "has the port [redacted]"),
         (&["-s", "s", "pub", "x", "-H", "Authorization Bearer sesame"], "header 1 has no colon"),
     ] {
-        let (code, said) = run(&home, arguments);
-        assert!(code == Some(2) && said.contains(words), "{arguments:?}: {code:?}: {said}");
-        assert!(!["sesame", HEX, SEED].iter().any(|secret| said.contains(secret)), "{said}");
+        let (code, output) = run(&home, arguments);
+        assert!(code == Some(2) && output.contains(expected), "{arguments:?}: {code:?}: {output}");
+        assert!(!["sesame", HEX, SEED].iter().any(|secret| output.contains(secret)), "{output}");
     }
     assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 0);
 }
@@ -43,10 +43,10 @@ async fn names_of_files_and_streams_are_escaped() {
     testkit::create_stream(&server.client().await, "S\u{202e}", &["s.>"], serde_json::json!({})).await.unwrap();
     let (home, address) = (tempfile::tempdir().unwrap(), server.address());
     let key = "key\r\x1b[2J\u{9b}";
-    let (code, said) = run(&home, &["-e", &address, "-k", key, "-s", "s.a", "--json", "pub", "x"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains(r"key\r\u{1b}[2J\u{9b}") && said.contains(r#""S\u202e""#), "{said}");
-    assert!(!said.contains(['\r', '\x1b', '\u{9b}', '\u{202e}']), "{said}");
-    let (code, said) = run(&home, &[key]);
-    assert!(code == Some(2) && said.contains(r"key\r\u{1b}[2J\u{9b}"), "{said}");
+    let (code, output) = run(&home, &["-e", &address, "-k", key, "-s", "s.a", "--json", "pub", "x"]);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains(r"key\r\u{1b}[2J\u{9b}") && output.contains(r#""S\u202e""#), "{output}");
+    assert!(!output.contains(['\r', '\x1b', '\u{9b}', '\u{202e}']), "{output}");
+    let (code, output) = run(&home, &[key]);
+    assert!(code == Some(2) && output.contains(r"key\r\u{1b}[2J\u{9b}"), "{output}");
 }

@@ -1,4 +1,4 @@
-//! The program as it is called from a shell.
+//! Runs the program as a shell would, with pipes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Output, Stdio};
@@ -11,7 +11,7 @@ use testkit::{NatsOptions, NatsServer, PortLease, eventually};
 
 use super::server;
 
-/// rhio-client with a home of its own, where its key and state are.
+/// rhio-client with its own home directory, for its key and state.
 fn program(home: &TempDir, server: &NatsServer, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio-client"));
     command.args(arguments).env_clear().env("HOME", home.path()).env("RHIO_NATS__ENDPOINT", server.address());
@@ -20,8 +20,12 @@ fn program(home: &TempDir, server: &NatsServer, arguments: &[&str]) -> Command {
 
 fn run(home: &TempDir, server: &NatsServer, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = program(home, server, arguments);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("the program starts");
     child.stdin.take().unwrap().write_all(input).unwrap();
     child.wait_with_output().unwrap()
 }
@@ -30,7 +34,7 @@ fn text(output: &[u8]) -> String {
     String::from_utf8(output.to_vec()).unwrap()
 }
 
-/// Kills what listens.
+/// Kills the subscriber process on drop.
 struct Listening(Child);
 
 impl Drop for Listening {
@@ -70,14 +74,14 @@ async fn lines_of_standard_input_are_published_as_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_arrives_is_printed_with_its_verdict_and_steers_no_terminal() {
+async fn received_messages_are_printed_escaped_with_their_verdict() {
     let (server, client) = server().await;
     let home = tempfile::tempdir().unwrap();
     let mut command = program(&home, &server, &["sub", "--subject", "s.>"]);
     let mut child = Listening(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
-    let mut said = String::new();
-    BufReader::new(child.0.stderr.take().unwrap()).read_line(&mut said).unwrap();
-    assert_eq!(said, "subscribed to s.>\n");
+    let mut stderr = String::new();
+    BufReader::new(child.0.stderr.take().unwrap()).read_line(&mut stderr).unwrap();
+    assert_eq!(stderr, "subscribed to s.>\n");
     let mut lines = BufReader::new(child.0.stdout.take().unwrap()).lines().map(Result::unwrap);
 
     let sent = run(&home, &server, &["pub", "-s", "s.a", "--header", "Unit: kWh", "5"], b"");
@@ -155,19 +159,19 @@ async fn mapped_messages_verify_only_with_their_mapping() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_calls_are_told_from_failures() {
+async fn usage_errors_and_failures_have_different_exit_codes() {
     let (server, _client) = server().await;
     let home = tempfile::tempdir().unwrap();
-    let said = |arguments: &[&str], input: &[u8]| {
+    let outcome = |arguments: &[&str], input: &[u8]| {
         let ended = run(&home, &server, arguments, input);
         (ended.status.code(), text(&ended.stderr))
     };
-    let (status, why) = said(&[], b"x\n");
+    let (status, why) = outcome(&[], b"x\n");
     assert!(status == Some(2) && why.contains("--subject"), "{why}");
-    assert_eq!(said(&["--endpoint", "http://x", "sub", "-s", "a"], b"").0, Some(2));
-    let (status, why) = said(&["verify", "--stream", "None"], b"");
+    assert_eq!(outcome(&["--endpoint", "http://x", "sub", "-s", "a"], b"").0, Some(2));
+    let (status, why) = outcome(&["verify", "--stream", "None"], b"");
     assert!(status == Some(1) && why.contains("'None': stream not found"), "{why}");
-    let (status, why) = said(&["-s", "a b"], b"x\n");
+    let (status, why) = outcome(&["-s", "a b"], b"x\n");
     assert!(status == Some(1) && why.contains("whitespace"), "{why}");
     let made = run(&home, &server, &["keygen", "-k", &home.path().join("new.txt").to_string_lossy()], b"");
     assert_eq!((made.status.code(), made.stdout.len()), (Some(0), 65));
@@ -184,10 +188,12 @@ async fn it_connects_with_the_handshake_first_over_websockets_and_to_a_self_sign
     let (url, ca) = (format!("ws://127.0.0.1:{}", port.port()), certificates.file("ca.pem").display().to_string());
     let client = async_nats::connect(&url).await.unwrap();
     testkit::create_stream(&client, "S", &["s.>"], serde_json::json!({})).await.unwrap();
-    for (before, way) in [&["-e", &url][..], &["--tls-ca", &ca], &["--tls-ca", &ca, "--tls-first"]].iter().enumerate() {
+    for (before, options) in
+        [&["-e", &url][..], &["--tls-ca", &ca], &["--tls-ca", &ca, "--tls-first"]].iter().enumerate()
+    {
         for command in [&["-s", "s.x", "pub", "hello"][..], &["verify", "--stream", "S"]] {
-            let output = run(&home, &server, &[way, command].concat(), b"");
-            assert!(output.status.success(), "{way:?} {command:?}: {}", text(&output.stderr));
+            let output = run(&home, &server, &[options, command].concat(), b"");
+            assert!(output.status.success(), "{options:?} {command:?}: {}", text(&output.stderr));
         }
         assert_eq!(testkit::checker::read_stream(&client, "S", ">").await.unwrap().len(), before + 1);
     }

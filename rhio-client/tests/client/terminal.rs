@@ -1,4 +1,4 @@
-//! The program in a terminal, which `script` makes (it belongs to util-linux, as every Linux has it).
+//! Runs the program in a pseudo-terminal, which util-linux's `script` provides.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -13,7 +13,7 @@ use testkit::{Cluster, eventually};
 use super::{inspect, server};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_rhio-client");
-const SOON: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Terminal {
     child: Child,
@@ -45,7 +45,7 @@ impl Terminal {
 
     async fn type_and_see(&mut self, typed: &[u8], expected: &str) {
         self.child.stdin.as_mut().unwrap().write_all(typed).unwrap();
-        eventually!(SOON, format!("{expected:?} on the screen"), {
+        eventually!(DEADLINE, format!("{expected:?} on the screen"), {
             let screen = self.screen.lock();
             if screen.contains(expected) { Ok(()) } else { Err(screen.clone()) }
         });
@@ -59,16 +59,16 @@ impl Terminal {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_typed_is_published_with_editing_and_history() {
+async fn typed_lines_are_published_with_editing_and_history() {
     let (server, client) = server().await;
     let home = tempfile::tempdir().unwrap();
     let mut terminal = Terminal::start(home.path(), &format!("--subject s.a --endpoint {}", server.address()));
     terminal.type_and_see(b"", "s.a> ").await;
-    // A letter too many is taken back.
+    // Backspace removes a letter.
     terminal.type_and_see(b"hellox\x7f\r", "sent as number 0, stored in stream S at sequence 1").await;
-    // The line before, with something behind it.
+    // The previous line from the history, with more text.
     terminal.type_and_see(b"\x1b[A again\r", "sent as number 1, stored in stream S at sequence 2").await;
-    // What is pasted, or typed before the last one is sent. Without --url, `ls` is a message.
+    // Pasted lines, or lines typed ahead. Without --url, `ls` is a message.
     terminal.type_and_see(b"one\rls\rthree\r", "sent as number 4, stored in stream S at sequence 5").await;
     terminal.type_and_see(b"/hlep\r", "unknown command /hlep").await;
     terminal.type_and_see(b"blob xyz\r", "blob <64 hex digits>").await;
@@ -115,7 +115,7 @@ async fn with_a_url_ls_get_and_put_are_commands() {
     let (home, url) = (tempfile::tempdir().unwrap(), node.rhio.http_url());
     std::fs::write(home.path().join("token"), format!("{TOKEN}\n")).unwrap();
     std::fs::write(home.path().join("file"), "content").unwrap();
-    eventually!(SOON, "the bucket to accept objects", {
+    eventually!(DEADLINE, "the bucket to accept objects", {
         let mut put = Command::new(PROGRAM);
         put.current_dir(&home).env("RHIO_API__TOKEN", TOKEN).args(["put", "file", "--url", &url]);
         let output = put.output().unwrap();

@@ -1,4 +1,4 @@
-//! The command line.
+//! The command-line arguments of `rhio-client`, and the connection settings that they and the environment give.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use rhio_key::redact;
 
 use crate::objects;
 
-// No line is longer than a terminal is wide: clap would break it.
+// Lines stay within 80 columns, or clap would wrap them.
 const AFTER_HELP: &str = "\
 Without a command, rhio-client publishes each line of standard input, or prompts
 for messages in a terminal. The payload is sent unchanged, with the signature in
@@ -208,13 +208,13 @@ pub enum Command {
 }
 
 impl Options {
-    /// Where the private key is.
+    /// The path of the private key file.
     pub fn key_path(&self) -> PathBuf {
         let given = self.private_key_path.clone();
         given.or_else(|| Some(config_home()?.join("rhio/client-key.txt"))).unwrap_or_else(|| "client-key.txt".into())
     }
 
-    /// Where it is remembered how far the key has signed.
+    /// The directory of the key's signing state.
     pub fn state_path(&self) -> PathBuf {
         self.state.clone().unwrap_or_else(|| {
             let mut path = self.key_path().into_os_string();
@@ -223,11 +223,11 @@ impl Options {
         })
     }
 
-    /// How to reach NATS.
+    /// The NATS connection settings.
     pub fn nats(&self) -> Result<Nats, String> {
         let given = self.endpoint.clone().or_else(|| variable("RHIO_NATS__ENDPOINT"));
         let address = given.unwrap_or_else(|| "localhost:4222".to_owned());
-        let mut nats = rhio_client::nats(&address).map_err(|why| format!("the NATS address {why}"))?;
+        let mut nats = rhio_client::nats(&address).map_err(|reason| format!("the NATS address {reason}"))?;
         nats.credentials = self.credentials()?.or(nats.credentials);
         if self.tls_ca.is_some() || self.tls_cert.is_some() {
             let pair = self.tls_cert.clone().zip(self.tls_key.clone());
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_definition_is_sound() {
+    fn the_clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn options_may_stand_before_and_after_the_command() {
+    fn options_are_accepted_before_and_after_the_command() {
         let before = Cli::parse_from(["rhio-client", "--subject", "a", "-k", "b", "sub"]);
         let after = Cli::parse_from(["rhio-client", "sub", "-s", "a", "--private-key", "b"]);
         assert_eq!(before.options.subject, after.options.subject);

@@ -1,8 +1,8 @@
-//! Messages that are typed, or come line by line.
+//! Reads messages line by line, from a pipe or from an interactive prompt.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
-use std::sync::mpsc as answers;
+use std::sync::mpsc as std_mpsc;
 
 use rhio_client::{BlobHash, Message};
 use rustyline::error::ReadlineError;
@@ -10,40 +10,40 @@ use rustyline::history::FileHistory;
 use rustyline::{Config, Editor};
 use tokio::sync::mpsc;
 
-/// Longest line: no NATS server takes a larger message.
-const MAX_LINE: u64 = 64 * 1024 * 1024;
-/// Lines that are published together, when they are there already.
+/// The maximum line length, in bytes. No NATS server accepts a larger message.
+const MAX_LINE_LEN: u64 = 64 * 1024 * 1024;
+/// The maximum number of buffered lines that are published as one batch.
 const MAX_LINES: usize = 256;
-/// Bytes of them, but for the last one.
+/// A batch ends with the line that reaches this many bytes.
 const MAX_BYTES: usize = 1024 * 1024;
-/// Lines that are remembered.
-const HISTORY: usize = 1000;
+/// The number of lines in the history.
+const HISTORY_LEN: usize = 1000;
 
-/// What was typed.
+/// A parsed line of the interactive client.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum Input {
     /// An empty line.
-    Nothing,
+    Empty,
     /// `/help`.
     Help,
     /// `/id`.
     Id,
     /// `/quit`.
     Quit,
-    /// It looks like a command and is none: what is wrong with it.
-    Wrong(String),
-    /// Something to publish.
+    /// An invalid command, with the error message.
+    Invalid(String),
+    /// A message to publish.
     Message(Message),
 }
 
-/// What can be typed.
+/// The text of `/help`.
 pub const HELP: &str = "  <text>         publish a message; use //text if it starts with a slash
   blob <hash>    announce a blob (64 hex digits)
   /id            print your public key
   /help          show this help
   /quit          exit (or press Ctrl-D)";
 
-/// The message of a line.
+/// The message for a line: a blob announcement, or the line itself.
 pub fn message(subject: &str, line: Vec<u8>) -> Message {
     let hash = std::str::from_utf8(&line).ok().and_then(|line| line.strip_prefix("blob "));
     match hash.and_then(|hash| hash.trim().parse::<BlobHash>().ok()) {
@@ -52,44 +52,44 @@ pub fn message(subject: &str, line: Vec<u8>) -> Message {
     }
 }
 
-/// Reads a line that was typed. What may be a mistake is not published.
-pub fn read_typed(subject: &str, line: &str) -> Said {
+/// Parses a typed line. A line that looks like a mistyped command is not published.
+pub fn parse_typed(subject: &str, line: &str) -> Input {
     if let Some(text) = line.strip_prefix("//") {
-        return Said::Message(Message::new(subject, format!("/{text}")));
+        return Input::Message(Message::new(subject, format!("/{text}")));
     }
     if let Some(text) = line.strip_prefix("/pub ") {
-        return Said::Message(Message::new(subject, text.to_owned()));
+        return Input::Message(Message::new(subject, text.to_owned()));
     }
     let mut words = line.split_whitespace();
     match (words.next(), words.next(), words.next()) {
-        (None, ..) => Said::Nothing,
-        (Some("/help"), None, _) => Said::Help,
-        (Some("/id"), None, _) => Said::Id,
-        (Some("/quit"), None, _) => Said::Quit,
-        // A path is none.
+        (None, ..) => Input::Empty,
+        (Some("/help"), None, _) => Input::Help,
+        (Some("/id"), None, _) => Input::Id,
+        (Some("/quit"), None, _) => Input::Quit,
+        // A word with a second slash is a path, not a command.
         (Some(word), ..) if word.strip_prefix('/').is_some_and(|name| !name.contains('/')) => {
-            Said::Wrong(format!("unknown command {word}; type /help to list the commands"))
+            Input::Invalid(format!("unknown command {word}; type /help to list the commands"))
         }
         (Some("blob"), hash, None) if hash.is_none_or(|hash| hash.parse::<BlobHash>().is_err()) => {
-            Said::Wrong("invalid blob hash; usage: blob <64 hex digits>".to_owned())
+            Input::Invalid("invalid blob hash; usage: blob <64 hex digits>".to_owned())
         }
-        (Some("blob"), Some(_), None) => Said::Message(message(subject, line.trim().into())),
-        _ => Said::Message(Message::new(subject, line.to_owned())),
+        (Some("blob"), Some(_), None) => Input::Message(message(subject, line.trim().into())),
+        _ => Input::Message(Message::new(subject, line.to_owned())),
     }
 }
 
-/// Reads lines of standard input on a thread of its own, as many at once as are there. Ends with it.
+/// Reads batches of lines from standard input on a separate thread. The channel closes at the end of the input.
 pub fn read() -> mpsc::Receiver<io::Result<Vec<Vec<u8>>>> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
         let mut input = BufReader::with_capacity(MAX_BYTES, io::stdin().lock());
         loop {
-            let some = match some_lines(&mut input) {
-                Ok(some) if some.is_empty() => return,
-                some => some,
+            let batch = match read_batch(&mut input) {
+                Ok(batch) if batch.is_empty() => return,
+                batch => batch,
             };
-            let failed = some.is_err();
-            if sender.blocking_send(some).is_err() || failed {
+            let failed = batch.is_err();
+            if sender.blocking_send(batch).is_err() || failed {
                 return;
             }
         }
@@ -97,13 +97,13 @@ pub fn read() -> mpsc::Receiver<io::Result<Vec<Vec<u8>>>> {
     lines
 }
 
-/// The next lines without their ends; none at the end.
-fn some_lines<R: Read>(input: &mut BufReader<R>) -> io::Result<Vec<Vec<u8>>> {
+/// Reads one line and those that are already buffered, without their line feeds. Empty at the end of the input.
+fn read_batch<R: Read>(input: &mut BufReader<R>) -> io::Result<Vec<Vec<u8>>> {
     let (mut lines, mut bytes) = (Vec::new(), 0);
     loop {
         let mut line = Vec::new();
-        input.by_ref().take(MAX_LINE + 1).read_until(b'\n', &mut line)?;
-        if line.len() as u64 > MAX_LINE {
+        input.by_ref().take(MAX_LINE_LEN + 1).read_until(b'\n', &mut line)?;
+        if line.len() as u64 > MAX_LINE_LEN {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "input line exceeds 64 MiB"));
         }
         if line.is_empty() {
@@ -120,52 +120,52 @@ fn some_lines<R: Read>(input: &mut BufReader<R>) -> io::Result<Vec<Vec<u8>>> {
     }
 }
 
-/// Lines that are typed, with editing and history. Each is answered with [`Typed::done`] before the next is asked for.
-pub struct Typed {
+/// An interactive prompt with editing and history. It shows the next prompt only after [`Prompt::done`].
+pub struct Prompt {
     lines: mpsc::Receiver<Result<String, ReadlineError>>,
-    done: answers::Sender<()>,
+    done: std_mpsc::Sender<()>,
 }
 
-impl Typed {
-    /// Asks for lines on a thread of its own; the history is kept in this file.
-    pub fn begin(prompt: String, history: PathBuf) -> Self {
+impl Prompt {
+    /// Starts the prompt on a separate thread. `history` is the path of the history file.
+    pub fn start(prompt: String, history: PathBuf) -> Self {
         let (sender, lines) = mpsc::channel(1);
-        let (done, answered) = answers::channel();
+        let (done, handled) = std_mpsc::channel();
         std::thread::spawn(move || {
-            if let Err(error) = ask(&prompt, &history, &sender, &answered) {
+            if let Err(error) = run_prompt(&prompt, &history, &sender, &handled) {
                 let _ = sender.blocking_send(Err(error));
             }
         });
         Self { lines, done }
     }
 
-    /// The next line; `None` when there are no more.
+    /// The next line; `None` after Ctrl-D or Ctrl-C.
     pub async fn next(&mut self) -> Option<Result<String, ReadlineError>> {
         self.lines.recv().await
     }
 
-    /// What the last line asked for is done.
+    /// Signals that the last line has been handled.
     pub fn done(&self) {
-        // The thread has ended when nobody hears it.
+        // This fails only if the thread has ended.
         let _ = self.done.send(());
     }
 }
 
-fn ask(
+fn run_prompt(
     prompt: &str,
     history: &PathBuf,
     lines: &mpsc::Sender<Result<String, ReadlineError>>,
-    answered: &answers::Receiver<()>,
+    handled: &std_mpsc::Receiver<()>,
 ) -> Result<(), ReadlineError> {
-    // Each line that is pasted is one that was typed.
-    let config = Config::builder().max_history_size(HISTORY)?.auto_add_history(true).bracketed_paste(false).build();
+    // Without bracketed paste, each pasted line is a message of its own.
+    let config = Config::builder().max_history_size(HISTORY_LEN)?.auto_add_history(true).bracketed_paste(false).build();
     let mut editor: Editor<(), FileHistory> = Editor::with_config(config)?;
-    // The first time there is none.
+    // The file does not exist on the first run.
     let _ = editor.load_history(history);
     loop {
         match editor.readline(prompt) {
             Ok(line) => {
-                if lines.blocking_send(Ok(line)).is_err() || answered.recv().is_err() {
+                if lines.blocking_send(Ok(line)).is_err() || handled.recv().is_err() {
                     break;
                 }
             }
@@ -185,29 +185,29 @@ mod tests {
         let mut input = BufReader::new(&b"a\n\n\xff\r\nlast"[..]);
         let mut all = Vec::new();
         loop {
-            let some = some_lines(&mut input).unwrap();
-            if some.is_empty() {
+            let batch = read_batch(&mut input).unwrap();
+            if batch.is_empty() {
                 break;
             }
-            all.extend(some);
+            all.extend(batch);
         }
         assert_eq!(all, [&b"a"[..], b"", b"\xff\r", b"last"]);
     }
 
     #[test]
-    fn what_is_mistyped_is_not_published() {
+    fn a_mistyped_command_is_not_published() {
         for wrong in ["/nosuch", " /quit now", "blob", "blob xyz", " blob  abab"] {
-            assert!(matches!(read_typed("s", wrong), Said::Wrong(_)), "{wrong}");
+            assert!(matches!(parse_typed("s", wrong), Input::Invalid(_)), "{wrong}");
         }
         for text in ["blob of paint", "a /quit", "hello", "/etc/passwd is a file", " indented"] {
-            assert_eq!(read_typed("s", text), Said::Message(Message::new("s", text.to_owned())));
+            assert_eq!(parse_typed("s", text), Input::Message(Message::new("s", text.to_owned())));
         }
-        assert_eq!(read_typed("s", "//quit"), Said::Message(Message::new("s", "/quit")));
-        assert_eq!(read_typed("s", "/pub get well"), Said::Message(Message::new("s", "get well")));
-        assert_eq!((read_typed("s", " "), read_typed("s", "/quit ")), (Said::Nothing, Said::Quit));
+        assert_eq!(parse_typed("s", "//quit"), Input::Message(Message::new("s", "/quit")));
+        assert_eq!(parse_typed("s", "/pub get well"), Input::Message(Message::new("s", "get well")));
+        assert_eq!((parse_typed("s", " "), parse_typed("s", "/quit ")), (Input::Empty, Input::Quit));
         let hash = "ab".repeat(32);
         for typed in [format!("blob {hash}"), format!("  blob   {hash} ")] {
-            assert_eq!(read_typed("s", &typed), Said::Message(Message::blob("s", hash.parse().unwrap())));
+            assert_eq!(parse_typed("s", &typed), Input::Message(Message::blob("s", hash.parse().unwrap())));
         }
     }
 

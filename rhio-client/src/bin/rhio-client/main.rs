@@ -1,4 +1,4 @@
-//! The `rhio-client` program.
+//! The `rhio-client` program: publishes, subscribes to and verifies signed messages, and uses a node's API.
 
 #![forbid(unsafe_code)]
 
@@ -21,7 +21,7 @@ use rhio_core::text::visible;
 use serde_json::json;
 
 use args::{Cli, Command, Options};
-use lines::{Said, Typed};
+use lines::{Input, Prompt};
 use signers::Signers;
 
 /// Why a command has failed, and its exit status.
@@ -47,7 +47,8 @@ fn main() -> ExitCode {
     outcome.unwrap_or_else(|failure| failed(&failure))
 }
 
-fn failed(Failure(reason, status): &Failure) -> ExitCode {
+fn failed(failure: &Failure) -> ExitCode {
+    let Failure(reason, status) = failure;
     show::note(&format!("error: {reason}"));
     ExitCode::from(*status)
 }
@@ -95,7 +96,7 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "rhio-client", &mut script);
-            show::own_lines(String::from_utf8_lossy(&script).trim_end())?;
+            show::unescaped(String::from_utf8_lossy(&script).trim_end())?;
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -155,54 +156,54 @@ async fn publish_lines(options: &Options) -> Outcome {
     let subject = subject(options)?;
     let publisher = publisher(options).await?;
     if io::stdin().is_terminal() && io::stdout().is_terminal() {
-        return talk(&publisher, subject, options).await;
+        return interactive(&publisher, subject, options).await;
     }
     let mut status = ExitCode::SUCCESS;
     let mut lines = lines::read();
-    // Messages are sent all the same when nobody reads what became of them any more.
-    let (mut number, mut is_read) = (0_u64, options.json);
-    while let Some(some) = lines.recv().await {
-        let messages: Vec<Message> = some?.into_iter().map(|line| lines::message(subject, line)).collect();
+    // Keep publishing even if standard output is closed.
+    let (mut number, mut is_stdout_open) = (0_u64, options.json);
+    while let Some(batch) = lines.recv().await {
+        let messages: Vec<Message> = batch?.into_iter().map(|line| lines::message(subject, line)).collect();
         for result in publisher.publish_all(&messages).await {
             number += 1;
-            is_read = is_read && show::line(&show::published(&result, true))?;
+            is_stdout_open = is_stdout_open && show::line(&show::published(&result, true))?;
             let Err(error) = result else { continue };
             let failure = Failure(format!("line {number}: {error}"), 1);
             if !error.is_about_message() {
                 return Err(failure);
             }
-            // The next one may be fine.
+            // Later messages may succeed.
             status = failed(&failure);
         }
     }
     Ok(status)
 }
 
-/// Publishes what is typed.
-async fn talk(publisher: &Publisher, subject: &str, options: &Options) -> Outcome {
+/// Runs the interactive client.
+async fn interactive(publisher: &Publisher, subject: &str, options: &Options) -> Outcome {
     let api = api(options)?;
     show::line(&format!("publishing to {subject}, signing as {}; type /help for commands", publisher.public_key()))?;
-    let mut typed = Typed::begin(format!("{}> ", visible(subject.as_bytes())), options.state_path().join("history"));
-    while let Some(line) = typed.next().await {
+    let mut prompt = Prompt::start(format!("{}> ", visible(subject.as_bytes())), options.state_path().join("history"));
+    while let Some(line) = prompt.next().await {
         let line = line?;
         if let Some((api, command)) = api.as_ref().zip(objects::Command::parse(&line)) {
             match command {
                 Ok(command) => drop(command.run(api, options.json).await),
                 Err(usage) => usage.lines().for_each(show::note),
             }
-            typed.done();
+            prompt.done();
             continue;
         }
-        match lines::read_typed(subject, &line) {
-            Said::Nothing => true,
-            Said::Quit => break,
-            Said::Help if api.is_some() => show::own_lines(&format!("{}\n\n{}", lines::HELP, objects::HELP))?,
-            Said::Help => show::own_lines(lines::HELP)?,
-            Said::Id => show::line(&publisher.public_key().to_string())?,
-            Said::Wrong(reason) => show::line(&format!("not sent: {reason}"))?,
-            Said::Message(message) => show::line(&show::published(&publisher.publish(message).await, options.json))?,
+        match lines::parse_typed(subject, &line) {
+            Input::Empty => true,
+            Input::Quit => break,
+            Input::Help if api.is_some() => show::unescaped(&format!("{}\n\n{}", lines::HELP, objects::HELP))?,
+            Input::Help => show::unescaped(lines::HELP)?,
+            Input::Id => show::line(&publisher.public_key().to_string())?,
+            Input::Invalid(reason) => show::line(&format!("not sent: {reason}"))?,
+            Input::Message(message) => show::line(&show::published(&publisher.publish(message).await, options.json))?,
         };
-        typed.done();
+        prompt.done();
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -210,7 +211,7 @@ async fn talk(publisher: &Publisher, subject: &str, options: &Options) -> Outcom
 async fn listen(options: &Options, mappings: &[SubjectMapping]) -> Outcome {
     let subject = subject(options)?;
     let mut messages = Subscription::open(nats(options)?, subject).await?.with_mappings(mappings.to_vec());
-    // One for all turns of the loop: a signal may come between two of them.
+    // Created once, so that a signal between two iterations is not lost.
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     show::note(&format!("subscribed to {subject}"));
     loop {
@@ -240,11 +241,11 @@ async fn verify(options: &Options, stream: &str, wanted: Vec<PublicKey>, mapping
         let is_wanted = signers.add(&message.verdict);
         let is_shown = options.json || !message.verdict.is_good() || !is_wanted;
         if is_shown && !show::line(&show::received(&message, Some(number), mappings, options.json))? {
-            // Nobody knows how the rest is.
+            // The rest of the stream is unverified.
             return Ok(ExitCode::FAILURE);
         }
     }
-    show::own_lines(&show::report(&inspection.report, &signers, options.json))?;
-    let is_good = signers.are_content_with(&inspection.report);
+    show::unescaped(&show::report(&inspection.report, &signers, options.json))?;
+    let is_good = signers.accepts(&inspection.report);
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use rhio_client::commands::{Get, Ls, Put};
 use rhio_client::datasets::Client;
 
-/// What can be typed when the node's API is known.
+/// The extra text of `/help` if a node's URL is given.
 pub const HELP: &str = "  ls [NODE/BUCKET[/PREFIX]]     list objects; --help shows the options
   get NODE/BUCKET/KEY|HASH      download an object or a prefix
   put PATH [BUCKET/KEY]         upload a file or a folder

@@ -1,4 +1,4 @@
-//! What is printed. Whatever others have chosen is shown so that it can't steer a terminal or look like a line of ours.
+//! Formats and prints output. Untrusted text is escaped, so that it cannot control a terminal or forge a line.
 
 use std::io::{self, Write};
 
@@ -11,16 +11,15 @@ use serde_json::{Value, json};
 
 use crate::signers::Signers;
 
-/// Characters of a payload that are shown on one line; `--json` has all of it.
-const MAX_SHOWN: usize = 16 * 1024;
+/// The maximum bytes of a payload on one line. `--json` prints all of it.
+const MAX_SHOWN_LEN: usize = 16 * 1024;
 
-/// Prints one line at once, with control characters escaped. Returns whether somebody still reads: `head` has gone when it
-/// has what it wanted.
+/// Prints and flushes one line, with control characters escaped. Returns `false` if the pipe is closed, as by `head`.
 ///
 /// # Errors
-/// When it can't be written for another reason.
+/// If the write fails for another reason.
 pub fn line(text: &str) -> io::Result<bool> {
-    own_lines(&visible(text.as_bytes()))
+    unescaped(&visible(text.as_bytes()))
 }
 
 /// Prints one line to standard error, with control characters escaped and without the credentials of any URL in it.
@@ -29,11 +28,11 @@ pub fn note(text: &str) {
     let _ = writeln!(io::stderr(), "{}", visible(redact::urls(text).as_bytes()));
 }
 
-/// Like [`line`] without escaping, for lines that contain no outside text.
+/// Like [`line`] without escaping, for lines that contain no untrusted text.
 ///
 /// # Errors
 /// As [`line`].
-pub fn own_lines(text: &str) -> io::Result<bool> {
+pub fn unescaped(text: &str) -> io::Result<bool> {
     let mut out = io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
@@ -41,7 +40,7 @@ pub fn own_lines(text: &str) -> io::Result<bool> {
     }
 }
 
-/// A message that came, and its number in a stream.
+/// Formats a received message. `number` is its stream sequence, if it has one.
 pub fn received(message: &Received, number: Option<u64>, mappings: &[SubjectMapping], as_json: bool) -> String {
     if as_json { json_of(message, number, mappings) } else { text_of(message, number, mappings) }
 }
@@ -49,9 +48,9 @@ pub fn received(message: &Received, number: Option<u64>, mappings: &[SubjectMapp
 fn text_of(message: &Received, number: Option<u64>, mappings: &[SubjectMapping]) -> String {
     let number = number.map(|number| format!("{number} ")).unwrap_or_default();
     let subject = visible(&message.subject);
-    let payload = visible(message.payload.get(..MAX_SHOWN).unwrap_or(&message.payload));
+    let payload = visible(message.payload.get(..MAX_SHOWN_LEN).unwrap_or(&message.payload));
     let len = message.payload.len();
-    let rest = if len > MAX_SHOWN { format!("… ({len} bytes)") } else { String::new() };
+    let rest = if len > MAX_SHOWN_LEN { format!("… ({len} bytes)") } else { String::new() };
     format!("{number}{} {subject} {payload}{rest}", verdict(message, mappings))
 }
 
@@ -79,7 +78,7 @@ fn reason(invalid: &Invalid, message: &Received, mappings: &[SubjectMapping]) ->
     }
 }
 
-/// What is odd about a message's place in its log.
+/// Describes an anomaly in a message's position in its log.
 fn remark(place: Place) -> Option<String> {
     Some(match place {
         Place::First(_) | Place::Next => return None,
@@ -122,12 +121,12 @@ fn json_of(message: &Received, number: Option<u64>, mappings: &[SubjectMapping])
     visible_json(&Value::from(all).to_string())
 }
 
-/// What was found in a stream.
+/// Formats the summary of `verify`.
 pub fn report(report: &Report, signers: &Signers, as_json: bool) -> String {
     let Report { messages, unsigned, verified, invalid, missing, late, repeated, forked, unfollowed } = *report;
     if as_json {
         return json!({
-            "good": signers.are_content_with(report), "messages": messages, "unsigned": unsigned, "verified": verified,
+            "good": signers.accepts(report), "messages": messages, "unsigned": unsigned, "verified": verified,
             "invalid": invalid, "missing": missing, "late": late, "repeated": repeated, "forked": forked,
             "unfollowed": unfollowed, "signers": signers.found, "by_others": signers.others,
         })
@@ -151,7 +150,7 @@ pub fn report(report: &Report, signers: &Signers, as_json: bool) -> String {
     text
 }
 
-/// What became of a message that was published.
+/// Formats the result of a publish.
 pub fn published(result: &Result<Receipt, PublishError>, as_json: bool) -> String {
     match (result, as_json) {
         (Ok(receipt), true) => {

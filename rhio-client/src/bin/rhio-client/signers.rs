@@ -1,22 +1,21 @@
-//! Whose messages a stream holds.
+//! Counts a stream's messages by signer, and checks them against `--signer`.
 
 use std::collections::BTreeMap;
 
 use rhio_client::{Report, Verdict};
 use rhio_core::id::PublicKey;
 
-/// Keys that are told apart; the messages of further ones are counted together.
+/// The maximum number of keys that are counted separately.
 const MAX_SIGNERS: usize = 100;
-/// Stands for those.
-const MORE: &str = "further keys";
+/// The label under which all further keys are counted.
+const OTHER_KEYS: &str = "further keys";
 
-/// Who has signed, and how many messages.
 pub struct Signers {
-    /// Who must have signed everything; empty: anybody may have, or nobody.
+    /// The allowed signers. If empty, any signer and unsigned messages are allowed.
     wanted: Vec<PublicKey>,
-    /// Messages by the signer's key.
+    /// Message counts by the signer's key.
     pub found: BTreeMap<String, u64>,
-    /// Messages that somebody else than the wanted ones has signed, or nobody.
+    /// The number of messages that are unsigned or have another signer than the allowed ones.
     pub others: u64,
 }
 
@@ -25,18 +24,18 @@ impl Signers {
         Self { wanted, found: BTreeMap::new(), others: 0 }
     }
 
-    /// Whether what was found in a stream is in order, and by whom it must be.
-    pub fn are_content_with(&self, report: &Report) -> bool {
+    /// Whether the stream is intact and has only allowed signers.
+    pub fn accepts(&self, report: &Report) -> bool {
         report.is_good() && self.others == 0
     }
 
-    /// Counts a message. Returns whether it is by somebody who may have signed it.
+    /// Counts a message. Returns whether its signer is allowed.
     pub fn add(&mut self, verdict: &Verdict) -> bool {
         let signer = verdict.signer();
         if let Some(signer) = signer {
             let mut name = signer.to_string();
             if self.found.len() >= MAX_SIGNERS && !self.found.contains_key(&name) {
-                name = MORE.to_owned();
+                name = OTHER_KEYS.to_owned();
             }
             *self.found.entry(name).or_default() += 1;
         }

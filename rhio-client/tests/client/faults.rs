@@ -1,4 +1,4 @@
-//! Messages that were changed, repeated or taken away on their way; servers that refuse; two programs with one key.
+//! Altered, duplicated and deleted messages, rejections by the server, and two processes with one key.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use testkit::{NatsOptions, NatsServer, create_stream, eventually};
 use super::{inspect, key, publish, server, settings};
 
 #[tokio::test]
-async fn whatever_is_done_to_a_stream_is_found_out() {
+async fn tampering_with_a_stream_is_detected() {
     let (server, client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let publisher = Publisher::connect(settings(&server), &key(&folder), None).await.unwrap();
@@ -26,7 +26,7 @@ async fn whatever_is_done_to_a_stream_is_found_out() {
     let stored = stream.get_raw_message(2).await.unwrap();
     let forge = async |subject: &'static str, payload: &'static str, change: &dyn Fn(&mut HeaderMap)| {
         let mut headers = stored.headers.clone();
-        // Or JetStream drops it as a repeat.
+        // Otherwise JetStream drops it as a duplicate.
         headers.insert("Nats-Msg-Id", "");
         change(&mut headers);
         context.publish_with_headers(subject, headers, payload.into()).await.unwrap().await.unwrap();
@@ -68,13 +68,13 @@ async fn two_programs_with_one_key_are_noticed() {
         async |state: &str| Publisher::connect(settings(&server), &key, Some(folder.path().join(state))).await.unwrap();
     let (one, other) = (open("one").await, open("other").await);
     assert_eq!(publish(&one, "s.a", "0").await, 0);
-    assert_eq!(publish(&other, "s.a", "1").await, 1, "it goes on where the stream says");
+    assert_eq!(publish(&other, "s.a", "1").await, 1, "it continues from the stream's head");
     assert_eq!(publish(&one, "s.a", "1, too").await, 1);
     assert_eq!(inspect(&server, "S").await.1.forked, 1);
     let again = open("other").await;
     let refused = again.publish(Message::new("s.a", "2")).await;
     assert_eq!(refused, Err(PublishError::Forked("s.a".into())));
-    // Also when the other one is far ahead.
+    // The fork is also detected if the other process is far ahead.
     for _ in 0..5 {
         publish(&one, "s.a", "more").await;
     }
@@ -94,29 +94,29 @@ async fn a_message_that_is_refused_leaves_no_gap() {
     let expecting = |text: &'static str| Message::new("t", text).header("Nats-Expected-Last-Sequence", "7");
     let refused = publisher.publish(expecting("x")).await.unwrap_err();
     assert!(matches!(refused, PublishError::Refused(_)), "{refused}");
-    // In the middle of others as well.
+    // The same holds within a batch.
     let large = Message::new("t", vec![0; 600]);
-    let odd = [Message::new("a b", "x"), Message::new("", "x"), Message::new("t", "x").header("Rhio-Blob", "x")];
+    let invalid = [Message::new("a b", "x"), Message::new("", "x"), Message::new("t", "x").header("Rhio-Blob", "x")];
     let many = [large, Message::new("t", "1"), expecting("x"), Message::new("t", "2")];
-    let published = publisher.publish_all(&[&many[..], &odd, &[Message::new("t", "3")]].concat()).await;
+    let published = publisher.publish_all(&[&many[..], &invalid, &[Message::new("t", "3")]].concat()).await;
     let numbers: Vec<_> = published.iter().map(|result| result.as_ref().ok().map(|receipt| receipt.number)).collect();
     assert_eq!(numbers, [None, Some(1), None, Some(2), None, None, None, Some(3)]);
     assert!(inspect(&server, "T").await.1.is_good());
 }
 
-/// Publishes to `s.a` with a memory of its own.
+/// Publishes to `s.a` with this state folder.
 async fn publish_with(server: &NatsServer, key: &rhio_client::Identity, state: std::path::PathBuf) -> u64 {
     let publisher = Publisher::connect(settings(server), key, Some(state)).await.unwrap();
     publish(&publisher, "s.a", "x").await
 }
 
 #[tokio::test]
-async fn a_log_goes_on_without_its_memory_though_others_publish_there() {
+async fn a_log_continues_without_its_state_among_other_publishers() {
     let (server, client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let key = key(&folder);
     for number in 0..3 {
-        // A volume that is mounted is there, and empty.
+        // An existing but empty folder, like a newly mounted volume.
         let state = folder.path().join(number.to_string());
         std::fs::create_dir(&state).unwrap();
         assert_eq!(publish_with(&server, &key, state).await, number);
@@ -127,7 +127,7 @@ async fn a_log_goes_on_without_its_memory_though_others_publish_there() {
 }
 
 #[tokio::test]
-async fn a_signature_that_was_copied_to_another_subject_stops_nobody() {
+async fn a_signature_copied_to_another_subject_does_not_block_publishing() {
     let (server, client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let publisher = Publisher::connect(settings(&server), &key(&folder), None).await.unwrap();
@@ -142,12 +142,12 @@ async fn a_signature_that_was_copied_to_another_subject_stops_nobody() {
 }
 
 #[tokio::test]
-async fn what_got_lost_when_a_program_was_killed_leaves_no_gap() {
+async fn messages_lost_in_a_crash_leave_no_gap() {
     let (server, _client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let (key, state) = (key(&folder), folder.path().join("state"));
     assert_eq!(publish_with(&server, &key, state.clone()).await, 0);
-    // As it is remembered before a batch leaves.
+    // The state as it is persisted before a batch is sent.
     let mut memory = Memory::open(Some(state.clone())).unwrap();
     let mut page = memory.page("s.a").unwrap();
     page.ends.head = page.ends.head.map(|head| Head { seq: OpSeq(256), ..head });
@@ -158,7 +158,7 @@ async fn what_got_lost_when_a_program_was_killed_leaves_no_gap() {
 }
 
 #[tokio::test]
-async fn a_stream_that_answers_nobody_is_not_waited_for() {
+async fn a_no_ack_stream_is_not_waited_for() {
     let (server, client) = server().await;
     create_stream(&client, "T", &["t"], json!({ "no_ack": true })).await.unwrap();
     let folder = tempfile::tempdir().unwrap();
@@ -170,7 +170,7 @@ async fn a_stream_that_answers_nobody_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_message_that_a_stream_has_met_takes_no_place_in_the_log() {
+async fn a_duplicate_msg_id_uses_no_number_in_the_log() {
     let (server, _client) = server().await;
     let folder = tempfile::tempdir().unwrap();
     let publisher = Publisher::connect(settings(&server), &key(&folder), None).await.unwrap();
@@ -207,7 +207,7 @@ async fn a_restart_of_the_server_loses_and_repeats_nothing() {
     publish(&publisher, "s.a", "0").await;
     server.stop().await;
     let (number, ()) = tokio::join!(publish(&publisher, "s.a", "1"), async {
-        // Away for longer than the first attempts to find it again take.
+        // The outage outlasts the first reconnect attempts.
         tokio::time::sleep(Duration::from_millis(500)).await;
         server.restart().await;
     });
