@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use rhio_core::id::LocalSeq;
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
-use rhio_nats::reader::Scanned;
-use rhio_nats::scan::Scan;
+use rhio_nats::read::Scanned;
+use rhio_nats::read::range::{BinarySubjects, Range, Walk};
 use rhio_nats::sink::{Remover, SinkError, can_be_asked_for};
 
 /// Purges single subjects of one stream, within a scope.
@@ -56,37 +56,33 @@ impl Purger {
         self.client.last_stored(&self.stream, subject).await
     }
 
-    /// Visits the messages in scope and under `filter` from sequence number `from` on, with one request for each.
+    /// Visits the messages in scope and under `filter` from sequence `from` on, with one request for each.
     pub async fn walk(
         &self,
         filter: &str,
-        mut from: u64,
-        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
+        from: u64,
+        visit: impl FnMut(Scanned) -> ControlFlow<()>,
     ) -> Result<(), SinkError> {
-        let Some(filter) = self.within(filter) else { return Ok(()) };
-        while let Some(message) = self.client.next_stored(&self.stream, &filter, from).await? {
-            from = message.seq + 1;
-            if visit(message).is_break() {
-                break;
-            }
-        }
-        Ok(())
+        let Some(range) = self.range(filter, from) else { return Ok(()) };
+        visit_all(Walk::singly(&self.client, &self.stream, range), visit).await
     }
 
     /// Visits all messages in scope and under `filter`, through a consumer if the stream allows one more.
-    pub async fn scan(&self, filter: &str, mut visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
-        let Some(within) = self.within(filter) else { return Ok(()) };
-        let mut scan = match Scan::named(&self.client, &self.stream, within.as_str(), 1, false).await {
-            Err(error) if error.lacks_consumers() => return self.walk(filter, 1, visit).await,
-            scan => scan?,
-        };
-        while let Some(message) = scan.next().await? {
-            if visit(message).is_break() {
-                break;
-            }
-        }
-        Ok(())
+    pub async fn scan(&self, filter: &str, visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
+        let Some(range) = self.range(filter, 1) else { return Ok(()) };
+        visit_all(Walk::named(&self.client, &self.stream, range).await?, visit).await
     }
+
+    fn range(&self, filter: &str, from: u64) -> Option<Range> {
+        Some(Range::new(self.within(filter)?.as_str(), from..=u64::MAX, BinarySubjects::Empty))
+    }
+}
+
+async fn visit_all(mut reader: Walk, mut visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
+    while let Some(message) = reader.next().await?
+        && visit(message).is_continue()
+    {}
+    Ok(())
 }
 
 #[cfg(test)]
