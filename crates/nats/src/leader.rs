@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{ClusterInfo, Info, InfoWithSubjects, Stream};
 use tokio::time::{Instant, sleep};
 
 use crate::fault::NoLeader;
+use crate::jetstream::types::{ClusterInfo, StreamInfo};
+use crate::jetstream::{Detail, Error, Stream, StreamDetails};
 
 pub(crate) mod gate;
 pub(crate) mod quorum;
@@ -57,60 +58,52 @@ impl Retries {
 }
 
 /// Like [`Stream::get_info`], but waits for a response from the leader.
-pub(crate) async fn info(stream: &Stream) -> Result<Info, async_nats::Error> {
+pub(crate) async fn info(stream: &Stream) -> Result<StreamInfo, Error> {
     let mut stream = stream.clone();
-    stream.info().await?;
+    stream.refresh().await?;
     confirm(&mut stream).await?;
     Ok(stream.cached_info().clone())
 }
 
 /// Requests the stream's cached info again until it is the leader's.
-pub(crate) async fn confirm(stream: &mut Stream) -> Result<(), async_nats::Error> {
-    refresh(stream, Retries::start()).await
+pub(crate) async fn confirm(stream: &mut Stream) -> Result<(), Error> {
+    refresh_until_accepted(stream, Retries::start()).await
 }
 
 /// The stream's last sequence, from a leader to which a majority has responded since this call. Unlike a lease, that assumes
 /// nothing about election timeouts.
-pub(crate) async fn confirmed_last(stream: &Stream) -> Result<u64, async_nats::Error> {
+pub(crate) async fn confirmed_last(stream: &Stream) -> Result<u64, Error> {
     let retries = Retries::until_quorum();
     let mut stream = stream.clone();
-    stream.info().await?;
-    refresh(&mut stream, retries).await?;
+    stream.refresh().await?;
+    refresh_until_accepted(&mut stream, retries).await?;
     Ok(stream.cached_info().state.last_sequence)
 }
 
-async fn refresh(stream: &mut Stream, mut retries: Retries) -> Result<(), async_nats::Error> {
-    while !retries.accept(stream.cached_info().config.num_replicas, stream.cached_info().cluster.as_ref()).await? {
-        stream.info().await?;
-    }
-    Ok(())
-}
-
-/// What [`details`] adds to the state.
-#[derive(Clone, Copy)]
-pub(crate) enum Detail<'a> {
-    /// The subjects that match this filter, with their message counts.
-    Subjects(&'a str),
-    /// The deleted sequences.
-    Deleted,
-}
-
-/// Like [`info`], with a detail that the server sends only on request.
-pub(crate) async fn details(stream: &Stream, detail: Detail<'_>) -> Result<InfoWithSubjects, async_nats::Error> {
+/// Like [`Stream::details`], but waits for a response from the leader.
+pub(crate) async fn details(stream: &Stream, detail: Detail<'_>) -> Result<StreamDetails, Error> {
     let mut retries = Retries::start();
     loop {
-        let request = match detail {
-            Detail::Subjects(filter) => stream.info_builder().subjects(filter),
-            Detail::Deleted => stream.info_builder().with_deleted(true),
-        };
-        let response = request.fetch().await?;
-        if retries.accept(response.info.config.num_replicas, response.info.cluster.as_ref()).await? {
-            return Ok(response);
+        let details = stream.details(detail).await?;
+        if accept(&mut retries, stream, &details.info).await? {
+            return Ok(details);
         }
     }
 }
 
+async fn refresh_until_accepted(stream: &mut Stream, mut retries: Retries) -> Result<(), Error> {
+    while !accept(&mut retries, stream, stream.cached_info()).await? {
+        stream.refresh().await?;
+    }
+    Ok(())
+}
+
+async fn accept(retries: &mut Retries, stream: &Stream, info: &StreamInfo) -> Result<bool, Error> {
+    let accepted = retries.accept(info.config.num_replicas, info.cluster.as_ref()).await;
+    accepted.map_err(|error| stream.jetstream().explain(error))
+}
+
 /// Whether a stream is in a cluster, where it can gain replicas at any time.
-pub(crate) fn is_clustered(info: &Info) -> bool {
+pub(crate) fn is_clustered(info: &StreamInfo) -> bool {
     info.cluster.as_ref().is_some_and(|cluster| cluster.name.is_some())
 }

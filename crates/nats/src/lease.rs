@@ -4,14 +4,18 @@
 //! | --- | --- |
 //! | `election` | the task that watches, acquires, renews and releases the lease |
 //! | `guard` | one term, as the leader's workers see it |
+//! | `store` | reads and writes the lease record in the state stream |
+//! | [`fence`] | evicts the NATS connections of a leader that has stopped renewing |
 //! | `hedge` | repeats a request that NATS may have dropped |
 //! | `broadcast` | authenticated messages between replicas |
 //! | `unleased` | finds a process that has the same key and takes no lease |
 
 mod broadcast;
 mod election;
+pub mod fence;
 mod guard;
 mod hedge;
+mod store;
 mod unleased;
 
 pub use election::{Election, Standing};

@@ -1,37 +1,36 @@
 //! Holds requests back while two servers respond as a stream's leader.
 //!
 //! A client that reaches both sides of a partition gets a response from each, and the deposed leader's often comes first.
-//! Only `STREAM.INFO` shows who sent it: a stored message, "not found" and a rejected write do not. So before those, the gate
+//! Only `STREAM.INFO` identifies its sender: a stored message, "not found" and a rejected write do not. So before those, the gate
 //! collects the responses to `STREAM.INFO`, and opens for the lease of a sole leader.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::stream::ClusterInfo;
-use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;
-use futures_util::StreamExt;
 use parking_lot::Mutex;
-use serde::Deserialize;
 use tokio::time::{Instant, timeout_at};
 
 use super::quorum::Leadership;
+use crate::connection::protocol::encode::Publish;
+use crate::connection::protocol::parse::Message;
+use crate::connection::protocol::reply::is_nobody;
+use crate::connection::raw::Incoming;
+use crate::connection::raw::exchange::{AskError, Exchange};
+use crate::connection::reconnecting::ScatterGather;
 use crate::fault::NoLeader;
-use crate::raw::connection::{Incoming, Lost};
-use crate::raw::encode::Publish;
-use crate::raw::exchange::{AskError, Exchange};
-use crate::raw::js::is_nobody;
-use crate::raw::parse::Message;
+use crate::jetstream::stream_info::StreamSummary;
+use crate::jetstream::types::ErrorCode;
+use crate::jetstream::wire::AnswerError;
 
 /// An election takes up to 9 s.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Nobody responds to a request while followers wait for a leader that is gone.
+/// Requests get no response while followers wait for a leader that is gone.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a second leader's response is awaited. One that is slower loses the race to respond anyway.
 const RIVAL_WINDOW: Duration = Duration::from_millis(200);
 /// Added to the marks of the gate's requests, so that they differ from a sink's.
-const MARKS: u64 = 1 << 46;
+const MARK_OFFSET: u64 = 1 << 46;
 
 /// How a wait for a sole leader has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,9 +67,7 @@ pub(crate) struct Gate(Mutex<HashMap<(String, String), Instant>>);
 
 impl Gate {
     /// Waits until exactly one leader responds to `subject`, a stream's `STREAM.INFO`. Sends nothing during its lease.
-    ///
-    /// # Errors
-    /// When the connection fails, or no server responds at all.
+    /// Fails if the connection does, or no server responds at all.
     pub async fn pass(&self, connection: &mut impl Connection, subject: String) -> Result<LeaderWait, AskError> {
         let key = (connection.server(), subject);
         let start = Instant::now();
@@ -131,28 +128,18 @@ struct Responses {
     has_error: bool,
 }
 
-#[derive(Deserialize)]
-struct Response {
-    config: Option<Config>,
-    cluster: Option<ClusterInfo>,
-    error: Option<async_nats::jetstream::Error>,
-}
-
-#[derive(Deserialize)]
-struct Config {
-    num_replicas: usize,
-}
-
 impl Responses {
     fn add(&mut self, payload: Option<&[u8]>) {
-        match payload.and_then(|payload| serde_json::from_slice(payload).ok()) {
-            Some(Response { config: Some(config), cluster, error: None }) => {
+        match payload.map(StreamSummary::parse) {
+            Some(Ok(StreamSummary { config, cluster, .. })) => {
                 match Leadership::of(config.num_replicas, cluster.as_ref()) {
                     Some(leader) => _ = self.leaders.insert(cluster.and_then(|cluster| cluster.leader), leader),
                     None => self.is_leaderless = true,
                 }
             }
-            Some(Response { error: Some(error), .. }) if error.error_code() == ErrorCode::CLUSTER_NOT_AVAILABLE => {
+            Some(Err(AnswerError::Server { err_code, .. }))
+                if u64::from(err_code) == ErrorCode::CLUSTER_NOT_AVAILABLE.0 =>
+            {
                 self.is_leaderless = true;
             }
             _ => self.has_error = true,
@@ -169,17 +156,17 @@ impl Responses {
     }
 }
 
-/// A raw connection. `others` takes the replies to other messages, with their marks.
+/// A raw connection. `on_other_reply` takes the replies to other messages, with their marks.
 pub(crate) struct Raw<'a, F> {
     exchange: &'a mut Exchange,
     mark: u64,
-    others: F,
+    on_other_reply: F,
 }
 
 impl<'a, F: FnMut(u64, &Message)> Raw<'a, F> {
-    pub fn new(exchange: &'a mut Exchange, others: F) -> Self {
-        let mark = MARKS + exchange.next_mark();
-        Self { exchange, mark, others }
+    pub fn new(exchange: &'a mut Exchange, on_other_reply: F) -> Self {
+        let mark = MARK_OFFSET + exchange.next_mark();
+        Self { exchange, mark, on_other_reply }
     }
 }
 
@@ -203,7 +190,7 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
                     Some(mark) if mark == self.mark => {
                         return Ok((!is_nobody(&message)).then(|| message.shared_payload()));
                     }
-                    Some(mark) => (self.others)(mark, &message),
+                    Some(mark) => (self.on_other_reply)(mark, &message),
                     None => {}
                 },
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
@@ -213,41 +200,17 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
     }
 }
 
-/// The async-nats connection, whose own requests yield only the first response.
-pub(crate) struct Sdk<'a> {
-    client: &'a async_nats::Client,
-    inbox: Option<(String, Subscriber)>,
-}
-
-impl<'a> Sdk<'a> {
-    pub fn new(client: &'a async_nats::Client) -> Self {
-        Self { client, inbox: None }
-    }
-}
-
-// Its calls fail only when the connection is closed for good.
-impl Connection for Sdk<'_> {
+impl Connection for ScatterGather<'_> {
     fn server(&self) -> String {
-        self.client.server_info().server_id
+        self.server_id()
     }
 
     async fn request(&mut self, subject: &str) -> Result<(), AskError> {
-        let (inbox, _) = match &mut self.inbox {
-            Some(subscribed) => subscribed,
-            none => {
-                let inbox = self.client.new_inbox();
-                let responses = self.client.subscribe(inbox.clone()).await.map_err(|_| Lost::GivenUp)?;
-                none.insert((inbox, responses))
-            }
-        };
-        let sent = self.client.publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new()).await;
-        Ok(sent.map_err(|_| Lost::GivenUp)?)
+        Ok(self.send(subject).await?)
     }
 
     async fn response(&mut self) -> Result<Option<Bytes>, AskError> {
-        let (_, responses) = self.inbox.as_mut().ok_or(Lost::GivenUp)?;
-        let response = responses.next().await.ok_or(Lost::GivenUp)?;
-        Ok((response.status != Some(StatusCode::NO_RESPONDERS)).then_some(response.payload))
+        Ok(self.receive().await?)
     }
 }
 

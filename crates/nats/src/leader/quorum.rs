@@ -1,11 +1,11 @@
-//! What the `cluster` part of a response shows about the server that sent it.
+//! Decides from the `cluster` field of stream or consumer info whether its sender is the current leader.
 //!
 //! A leader that has lost its followers keeps responding for up to 20 s, while they elect a successor within 9 s. So a
 //! response is only as current as the leader's last contact with a majority.
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{ClusterInfo, PeerInfo};
+use crate::jetstream::types::{ClusterInfo, PeerInfo};
 
 /// How long a leader is trusted after a majority has responded to it. Followers wait at least 4 s before an election.
 const LEASE: Duration = Duration::from_millis(3500);

@@ -12,7 +12,6 @@ use tracing::debug;
 
 use crate::client::{Client, Subscription};
 
-/// How long sending may take.
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What a replica broadcasts.
@@ -46,7 +45,7 @@ impl Channel {
     /// Returns whether it was sent. An unrecorded lease counts only once the server has read it; other notices are hints.
     pub async fn send(&self, notice: &Notice) -> bool {
         let sent = async {
-            let payload = seal(&self.mac_key, notice);
+            let payload = encode(&self.mac_key, notice);
             if matches!(notice, Notice::Unrecorded(_)) {
                 return self.client.publish_confirmed(&self.subject, None, payload).await;
             }
@@ -59,7 +58,7 @@ impl Channel {
     /// The next authentic notice, including this process's own. Cancel-safe.
     pub async fn next(&mut self) -> Notice {
         while let Some(message) = self.received.next().await {
-            match unseal(&self.mac_key, &message.payload) {
+            match decode(&self.mac_key, &message.payload) {
                 Some(notice) => return notice,
                 None => debug!(subject = self.subject, "ignored an unknown or unauthenticated lease broadcast"),
             }
@@ -68,12 +67,13 @@ impl Channel {
     }
 }
 
-fn seal(key: &[u8; 32], notice: &Notice) -> Bytes {
+/// Serialises a notice, prefixed with its MAC.
+fn encode(key: &[u8; 32], notice: &Notice) -> Bytes {
     let json = serde_json::to_vec(notice).unwrap_or_default();
     [blake3::keyed_hash(key, &json).as_bytes(), &json[..]].concat().into()
 }
 
-fn unseal(key: &[u8; 32], payload: &[u8]) -> Option<Notice> {
+fn decode(key: &[u8; 32], payload: &[u8]) -> Option<Notice> {
     let (mac, json) = payload.split_first_chunk::<32>()?;
     // `Hash` compares in constant time.
     (blake3::keyed_hash(key, json) == *mac).then(|| serde_json::from_slice(json).ok())?
@@ -84,15 +84,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_holder_of_the_key_can_broadcast() {
+    fn a_broadcast_needs_the_key_and_cannot_be_altered() {
         let notice = Notice::Unrecorded(Record { term: 7, ..Record::default() });
-        let sealed = seal(&[1; 32], &notice);
-        assert_eq!(unseal(&[1; 32], &sealed), Some(notice));
-        assert_eq!(unseal(&[2; 32], &sealed), None);
-        for index in 0..sealed.len() {
-            let mut altered = sealed.to_vec();
+        let encoded = encode(&[1; 32], &notice);
+        assert_eq!(decode(&[1; 32], &encoded), Some(notice));
+        assert_eq!(decode(&[2; 32], &encoded), None);
+        for index in 0..encoded.len() {
+            let mut altered = encoded.to_vec();
             altered[index] ^= 1;
-            assert_eq!((unseal(&[1; 32], &altered), unseal(&[1; 32], &sealed[..index])), (None, None));
+            assert_eq!((decode(&[1; 32], &altered), decode(&[1; 32], &encoded[..index])), (None, None));
         }
     }
 }

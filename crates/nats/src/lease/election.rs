@@ -1,4 +1,7 @@
-//! The task that alternates between standing by and leading.
+//! The leader election among the replicas of a node: a task that alternates between standing by and leading.
+//!
+//! A standby polls the lease record, and acquires it by compare-and-set once it is released or has expired. The leader renews
+//! it until a renewal is late or another record supersedes it. While the state stream is full, records are broadcast instead.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -14,11 +17,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, info, warn};
 
 use super::broadcast::{Channel, Notice};
+use super::guard::Lease;
 use super::hedge::hedged;
-use super::{Lease, unleased};
+use super::store::{LeaseStore, LeaseWrite};
+use super::{fence, unleased};
 use crate::client::Client;
-use crate::fence;
-use crate::state::{LeaseWrite, StateError, StateStore};
+use crate::state::{StateError, StateStore};
 
 /// How often a standby reads the lease, and a leader retries a renewal.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -30,17 +34,17 @@ const HEDGE_INTERVAL: Duration = Duration::from_millis(500);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a candidate that cannot store its record listens for a rival's.
 const TIE_WINDOW: Duration = Duration::from_millis(300);
-/// Old records are purged after so many renewals.
+/// Old records are purged once per this many renewals.
 const PURGE_EVERY: u64 = 16;
 /// How often a standby's failing requests are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Standbys' departures that wait to be handled.
+/// Capacity of the queue of standbys' departures.
 const MAX_DEPARTURES: usize = 16;
 
-/// This process's place in the election.
+/// This process's role in the election.
 #[derive(Clone, Debug)]
+// rename: ElectionRole
 pub enum Standing {
-    /// It waits.
     Standby {
         /// The replica that holds an unexpired lease.
         leader: Option<Record>,
@@ -54,6 +58,7 @@ pub enum Standing {
 /// A running election. Dropping it lets the lease expire.
 pub struct Election {
     /// Changes with the role, the leader and its addresses.
+    // rename: role
     pub standing: watch::Receiver<Standing>,
     /// The forwarding addresses of each standby that is shutting down.
     pub departures: mpsc::Receiver<Vec<SocketAddr>>,
@@ -74,15 +79,16 @@ struct Leave {
 impl Election {
     /// Joins the election as a standby. `me` identifies the process.
     pub fn start(client: &Client, state: Arc<StateStore>, private_key: &[u8; 32], me: Record) -> Self {
-        let (standing_sender, standing) = watch::channel(Standing::Standby { leader: None, term: 0 });
+        let (role_sender, role_receiver) = watch::channel(Standing::Standby { leader: None, term: 0 });
         let (departure_sender, departures) = mpsc::channel(MAX_DEPARTURES);
         let (addresses, address_receiver) = watch::channel(Vec::new());
         let (config_digest, digest_receiver) = watch::channel(String::new());
         let (leave, leaving) = oneshot::channel();
+        let store = LeaseStore(state);
         let mut candidate = Candidate {
-            channel: Channel::open(client, state.node(), private_key),
+            channel: Channel::open(client, store.node(), private_key),
             client: client.clone(),
-            state,
+            store,
             standby: Standby::new(me.clone()),
             record: me,
             seq: 0,
@@ -90,7 +96,7 @@ impl Election {
             last_term: 0,
             is_recorded: true,
             started: Instant::now(),
-            standing: standing_sender,
+            role: role_sender,
             departures: departure_sender,
             addresses: address_receiver,
             config_digest: digest_receiver,
@@ -104,10 +110,17 @@ impl Election {
                 never = candidate.run() => match never {},
             }
         });
-        Self { standing, departures, addresses, config_digest, leave, task: AbortOnDropHandle::new(task) }
+        Self {
+            standing: role_receiver,
+            departures,
+            addresses,
+            config_digest,
+            leave,
+            task: AbortOnDropHandle::new(task),
+        }
     }
 
-    /// Releases the lease, if this process holds it; `drained` says that it has no request in flight. A standby names the
+    /// Releases the lease, if this process holds it; `drained` means that it has no request in flight. A standby names the
     /// addresses from which it forwards, so that the leader can have those peers reconnect.
     pub async fn leave(self, drained: bool, forwarded_from: Vec<SocketAddr>) {
         if self.leave.send(Leave { drained, forwarded_from }).is_ok() {
@@ -139,7 +152,7 @@ where
 
 struct Candidate {
     client: Client,
-    state: Arc<StateStore>,
+    store: LeaseStore,
     channel: Channel,
     standby: Standby,
     /// This process's record, and the sequence number that its next write expects.
@@ -150,11 +163,11 @@ struct Candidate {
     /// Whether the last renewal was stored, and not only broadcast.
     is_recorded: bool,
     started: Instant,
-    standing: watch::Sender<Standing>,
+    role: watch::Sender<Standing>,
     departures: mpsc::Sender<Vec<SocketAddr>>,
     addresses: watch::Receiver<Vec<SocketAddr>>,
     config_digest: watch::Receiver<String>,
-    /// The replica whose connections are being fenced. It goes on after the takeover.
+    /// The replica whose connections are being fenced. The eviction continues after the takeover.
     eviction: Option<(String, AbortOnDropHandle<()>)>,
     purge: Option<AbortOnDropHandle<()>>,
     stream_check: Option<AbortOnDropHandle<()>>,
@@ -164,23 +177,25 @@ impl Candidate {
     async fn run(&mut self) -> Infallible {
         loop {
             let (lease, acquired) = self.stand_by().await;
-            (self.lease, self.last_term) = (Some(lease.clone()), lease.term());
-            let (term, after_failure) = (lease.term(), lease.follows_failure());
+            let term = lease.term();
+            let after_failure = lease.follows_failure();
+            self.lease = Some(lease.clone());
+            self.last_term = term;
             info!(code = "leader_elected", term, after_failure, "acquired the lease; this replica is the leader");
-            self.standing.send_replace(Standing::Leader(lease.clone()));
+            self.role.send_replace(Standing::Leader(lease.clone()));
 
             let reason = self.lead(&lease, acquired).await;
             lease.set_deadline(Instant::now());
             self.lease = None;
             warn!(code = "leadership_lost", term, %reason, "lost the lease; stopping replication on this replica");
             self.standby = Standby::after_term(self.record.clone());
-            self.standing.send_replace(Standing::Standby { leader: None, term });
+            self.role.send_replace(Standing::Standby { leader: None, term });
         }
     }
 
     /// Watches the lease until this process has acquired it. Returns it with the time at which the write was sent.
     async fn stand_by(&mut self) -> (Lease, Instant) {
-        // It runs beside the reads, because a frozen leader would hold it up.
+        // The probe runs concurrently with the reads, because a frozen leader would block it.
         let mut probe = (self.last_term == 0).then(|| self.probe(Duration::ZERO));
         let mut reported = None;
         let mut failure_log = Throttle::new(LOG_INTERVAL);
@@ -192,14 +207,14 @@ impl Candidate {
                     if failure_log.allow(Instant::now()) {
                         warn!(code = "lease_unavailable", %error, "failed to read or write the lease; retrying");
                     }
-                    self.publish_standing();
+                    self.publish_role();
                     self.standby.unavailable();
                     self.ensure_stream(&error);
                 }
             }
             tokio::select! {
                 () = sleep(POLL_INTERVAL) => {}
-                notice = self.channel.next() => self.hear(notice),
+                notice = self.channel.next() => self.on_notice(notice),
                 Some(outcome) = OptionFuture::from(probe.as_mut()) => {
                     let now = self.started.elapsed();
                     if let Ok(Some(responded)) = outcome {
@@ -211,22 +226,23 @@ impl Candidate {
         }
     }
 
-    /// Looks for a process without a lease, after a delay.
+    /// Probes for a process without a lease, after a delay.
     fn probe(&self, delay: Duration) -> AbortOnDropHandle<Option<bool>> {
-        let (client, node) = (self.client.clone(), self.state.node());
+        let client = self.client.clone();
+        let node = self.store.node();
         AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(delay).await;
             unleased::responds(&client, node).await
         }))
     }
 
-    /// `reported` is the holder that was logged last.
+    /// `reported` is the id of the leader that was logged last.
     async fn try_acquire(&mut self, reported: &mut Option<String>) -> Result<Option<(Lease, Instant)>, Failure> {
-        let (seq, stored) = request(|| self.state.lease()).await?;
+        let (seq, stored) = request(|| self.store.read()).await?;
         let now = self.started.elapsed();
         self.standby.stored(now, seq, stored);
         self.fence_suspect(now);
-        self.publish_standing();
+        self.publish_role();
         match self.standby.decide(now) {
             Decision::Acquire { seq, term, follows_failure } => return self.acquire(seq, term, follows_failure).await,
             Decision::WaitForUnleased if reported.replace(String::new()).is_none_or(|id| !id.is_empty()) => info!(
@@ -250,7 +266,7 @@ impl Candidate {
         Ok(None)
     }
 
-    fn hear(&mut self, notice: Notice) {
+    fn on_notice(&mut self, notice: Notice) {
         if let Notice::Unrecorded(record) = notice
             && record.replica_id != self.record.replica_id
         {
@@ -258,11 +274,12 @@ impl Candidate {
         }
     }
 
-    fn publish_standing(&self) {
-        let (current, term) = (self.standby.leader(self.started.elapsed()), self.standby.term());
-        self.standing.send_if_modified(|standing| {
-            let is_same = matches!(standing, Standing::Standby { leader, term: known } if leader.as_ref() == current && *known == term);
-            *standing = Standing::Standby { leader: current.cloned(), term };
+    fn publish_role(&self) {
+        let current = self.standby.leader(self.started.elapsed());
+        let term = self.standby.term();
+        self.role.send_if_modified(|role| {
+            let is_same = matches!(role, Standing::Standby { leader, term: known } if leader.as_ref() == current && *known == term);
+            *role = Standing::Standby { leader: current.cloned(), term };
             !is_same
         });
     }
@@ -271,7 +288,8 @@ impl Candidate {
         let Some(suspect) = self.standby.suspect(now) else { return self.eviction = None };
         if self.eviction.as_ref().is_none_or(|(id, _)| *id != suspect.replica_id) {
             debug!(leader = suspect.replica, "the lease was not renewed in time; fencing its holder");
-            let (client, id) = (self.client.clone(), suspect.replica_id.clone());
+            let client = self.client.clone();
+            let id = suspect.replica_id.clone();
             let task = tokio::spawn(async move { fence::evict(&client, &id).await });
             self.eviction = Some((suspect.replica_id.clone(), AbortOnDropHandle::new(task)));
         }
@@ -285,16 +303,17 @@ impl Candidate {
     ) -> Result<Option<(Lease, Instant)>, Failure> {
         // The state stream may have lost this process's last term.
         let term = term.max(self.last_term + 1);
-        (self.record.term, self.seq) = (term, seq);
+        self.record.term = term;
+        self.seq = seq;
         self.record.addresses.clear();
         let sent = Instant::now();
-        match request(|| self.state.write_lease(&self.record, seq)).await? {
+        match request(|| self.store.write(&self.record, seq)).await? {
             LeaseWrite::Stored(seq) => {
-                self.stored(seq);
+                self.on_stored(seq);
                 self.channel.send(&Notice::Changed).await;
             }
             LeaseWrite::Full if self.standby.may_lead_unrecorded(self.started.elapsed()) && self.wins_tie().await => {
-                self.unrecorded();
+                self.on_stream_full();
             }
             LeaseWrite::Full | LeaseWrite::Conflict => return Ok(None),
         }
@@ -309,7 +328,7 @@ impl Candidate {
         let deadline = Instant::now() + TIE_WINDOW;
         while let Ok(notice) = timeout_at(deadline, self.channel.next()).await {
             if matches!(&notice, Notice::Unrecorded(rival) if rival.outranks(&self.record)) {
-                self.hear(notice);
+                self.on_notice(notice);
                 return false;
             }
         }
@@ -318,7 +337,9 @@ impl Candidate {
 
     /// Renews the lease until it is lost, and returns why.
     async fn lead(&mut self, lease: &Lease, mut renewed: Instant) -> Failure {
-        let (mut due, mut failure, mut renewals) = (renewed + RENEW_INTERVAL, Failure::Expired, 0);
+        let mut due = renewed + RENEW_INTERVAL;
+        let mut failure = Failure::Expired;
+        let mut renewals = 0;
         loop {
             let deadline = renewed + VALIDITY;
             let notice = tokio::select! {
@@ -339,7 +360,9 @@ impl Candidate {
                     match timeout_at(deadline, self.renew()).await.unwrap_or(Err(Failure::Expired)) {
                         Ok(()) => {
                             lease.set_deadline(sent + VALIDITY);
-                            (renewed, due, failure) = (sent, sent + RENEW_INTERVAL, Failure::Expired);
+                            renewed = sent;
+                            due = sent + RENEW_INTERVAL;
+                            failure = Failure::Expired;
                             if renewals % PURGE_EVERY == 0 && self.is_recorded {
                                 self.purge_old_records();
                             }
@@ -349,7 +372,8 @@ impl Candidate {
                         Err(error) => {
                             debug!(%error, "failed to renew the lease; retrying");
                             self.ensure_stream(&error);
-                            (due, failure) = (Instant::now() + POLL_INTERVAL, error);
+                            due = Instant::now() + POLL_INTERVAL;
+                            failure = error;
                         }
                     }
                 }
@@ -371,18 +395,18 @@ impl Candidate {
     /// Stores the record, or broadcasts it if the stream is full. A conflict may be with this process's own timed-out write.
     async fn write(&mut self) -> Result<(), Failure> {
         loop {
-            let outcome = request(|| self.state.write_lease(&self.record, self.seq)).await?;
+            let outcome = request(|| self.store.write(&self.record, self.seq)).await?;
             if let LeaseWrite::Stored(seq) = outcome {
-                self.stored(seq);
+                self.on_stored(seq);
                 return Ok(());
             }
-            let (seq, stored) = request(|| self.state.lease()).await?;
+            let (seq, stored) = request(|| self.store.read()).await?;
             if seq != self.seq && self.record.is_superseded_by(stored.as_ref()) {
                 return Err(Failure::Superseded(stored.unwrap_or_default().replica));
             }
             let is_unchanged = std::mem::replace(&mut self.seq, seq) == seq;
             if outcome == LeaseWrite::Full {
-                self.unrecorded();
+                self.on_stream_full();
                 let is_sent = self.channel.send(&Notice::Unrecorded(self.record.clone())).await;
                 return if is_sent { Ok(()) } else { Err(Failure::Timeout) };
             }
@@ -393,11 +417,12 @@ impl Candidate {
         }
     }
 
-    fn stored(&mut self, seq: u64) {
-        (self.seq, self.is_recorded) = (seq, true);
+    fn on_stored(&mut self, seq: u64) {
+        self.seq = seq;
+        self.is_recorded = true;
     }
 
-    fn unrecorded(&mut self) {
+    fn on_stream_full(&mut self) {
         if std::mem::take(&mut self.is_recorded) {
             warn!(
                 code = "lease_unrecorded",
@@ -407,26 +432,27 @@ impl Candidate {
         }
     }
 
-    /// Purges beside the renewals, because it takes long in a large stream.
+    /// Purges in a task, because that is slow in a large stream.
     fn purge_old_records(&mut self) {
         // NATS takes 0 for "everything".
         if self.seq > 1 {
-            let (state, keep_from) = (Arc::clone(&self.state), self.seq);
+            let store = self.store.clone();
+            let keep_from = self.seq;
             self.purge = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                if let Err(error) = state.prune_lease(keep_from).await {
+                if let Err(error) = store.prune(keep_from).await {
                     debug!(%error, "failed to purge old lease records");
                 }
             })));
         }
     }
 
-    /// Recreates a deleted state stream: no router may be running that would. It runs beside the retries, because a stream
+    /// Recreates a deleted state stream: a standby has no router that would. It runs in a task, because a stream
     /// that is electing a leader does not respond.
     fn ensure_stream(&mut self, after: &Failure) {
         if matches!(after, Failure::State(_)) && self.stream_check.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
-            let state = Arc::clone(&self.state);
+            let store = self.store.clone();
             self.stream_check = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                if let Ok(Err(error)) = timeout(REQUEST_TIMEOUT, state.ensure()).await {
+                if let Ok(Err(error)) = timeout(REQUEST_TIMEOUT, store.ensure_stream()).await {
                     debug!(%error, "failed to check the state stream");
                 }
             })));
@@ -441,7 +467,8 @@ impl Candidate {
             return;
         };
         lease.set_deadline(Instant::now());
-        (self.record.released, self.record.drained) = (true, drained);
+        self.record.released = true;
+        self.record.drained = drained;
         match self.write().await {
             Ok(()) => {
                 info!(code = "leadership_released", term = self.record.term, "released the lease");

@@ -28,19 +28,19 @@ mod tests {
 
     #[tokio::test]
     async fn a_late_response_and_the_response_to_a_repeat_both_count() {
-        for answered in [1, 3] {
+        for responding in [1, 3] {
             let started = watch::Sender::new(0);
             let attempt = || {
                 started.send_modify(|count| *count += 1);
                 let (number, mut started) = (*started.borrow(), started.subscribe());
                 async move {
-                    started.wait_for(|count| *count >= 3 && number == answered).await.unwrap();
+                    started.wait_for(|count| *count >= 3 && number == responding).await.unwrap();
                     number
                 }
             };
             assert_eq!(
                 timeout(Duration::from_secs(30), hedged(Duration::from_millis(10), attempt)).await,
-                Ok(answered)
+                Ok(responding)
             );
         }
     }

@@ -1,4 +1,6 @@
-//! Finds a running process by its key. A release without leases, or a process without `ha.enabled`, shows only in this way.
+//! Detects a running process that has this node's key and takes no lease: an older release, or one without `ha.enabled`.
+//!
+//! Such a process can be found only through its NATS service.
 
 use std::time::Duration;
 
@@ -33,11 +35,12 @@ pub async fn responds(client: &Client, node: PublicKey) -> Option<bool> {
             Err(CallError::Denied(_)) => break,
         }
     }
-    let (mut lent, mut found) = (client.pool.lend().await.ok()?, false);
+    let mut pooled = client.pool.lend().await.ok()?;
+    let mut found = false;
     let is_found = |reply: &[u8]| {
         found = has_key(reply, "/metadata/public_key");
         found
     };
-    lent.exchange().ok()?.ask_all_round("$SRV.PING.rhio", DISCOVERY_WINDOW, is_found).await;
+    pooled.exchange().ok()?.ask_all_round("$SRV.PING.rhio", DISCOVERY_WINDOW, is_found).await;
     Some(found)
 }

@@ -1,8 +1,9 @@
 //! Picks the destination stream's acks out of all replies to the records.
 //!
-//! A record's reply subject reaches everybody who receives the record: core subscribers, and streams behind a leaf node
-//! connection. A positive ack names its stream and domain. A refusal names only the stream, so a refusal that may come
-//! from a stream of the same name is held until the destination has had time to answer.
+//! Every receiver of a record can reply to it: core subscribers, and streams behind a leaf node connection. Another stream
+//! that captures the records is a *neighbour*, and one with the destination's name is a *namesake*. An ack names its stream
+//! and domain, but a rejection names only the stream. So a rejection that may be a namesake's is held until the destination
+//! has had time to reply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,13 +11,13 @@ use std::time::Duration;
 use rhio_core::id::LocalSeq;
 use tokio::time::Instant;
 
-use crate::raw::js::{AnswerError, PubReply};
+use crate::jetstream::wire::{AnswerError, PubReply};
 
-/// How long a refusal is held while the destination stores nothing. Shorter than any wait of the sink's callers.
-const REFUSAL: Duration = Duration::from_millis(250);
-/// How long the destination may be silent about a record that another stream has stored.
-const ELSEWHERE: Duration = Duration::from_secs(3);
-/// Records whose acks are awaited, at most. Far fewer are in flight; the rest were dropped.
+/// How long a rejection is held while the destination stores nothing. Shorter than any timeout of the sink's callers.
+const REJECTION_HOLD: Duration = Duration::from_millis(250);
+/// How long the destination's ack is awaited for a record that another stream has stored.
+const FOREIGN_ACK_HOLD: Duration = Duration::from_secs(3);
+/// Maximum number of awaited acks. Far fewer records are in flight, so the oldest ones were dropped.
 const MAX_AWAITED: usize = 1 << 15;
 
 /// A stream, as acks and message traces name it.
@@ -27,7 +28,13 @@ pub(super) struct StreamId {
     pub domain: String,
 }
 
-/// What became of a record.
+impl StreamId {
+    pub fn is(&self, name: &str, domain: &str) -> bool {
+        self.name == name && self.domain == domain
+    }
+}
+
+/// The result of writing a record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Stored(LocalSeq),
@@ -36,9 +43,9 @@ pub(super) enum Outcome {
     Elsewhere(String),
 }
 
-/// What kind of destination it is.
+/// How clustering affects the destination's replies.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Destination {
+pub(super) struct Clustering {
     /// It may drop a record without a reply.
     pub may_drop: bool,
     /// It has replicas, so an old and a new leader may both ack a record.
@@ -49,26 +56,26 @@ pub(super) struct Destination {
 #[derive(Debug)]
 pub(super) struct Acks {
     own: StreamId,
-    destination: Destination,
+    clustering: Clustering,
     awaited: BTreeSet<u64>,
     /// Outcomes that count unless the destination acks the record.
     held: BTreeMap<u64, Outcome>,
-    /// When the first of them came, or the destination last stored a record.
+    /// When the first held outcome arrived, or the destination last stored a record.
     held_since: Instant,
     ready: VecDeque<(u64, Outcome)>,
     has_stored: bool,
     has_failed: bool,
     /// A stream of the same name captures the records too.
     has_namesake: bool,
-    /// Another stream captures the records too, so its acks are no sign of a mapping.
+    /// Another stream captures the records too, so its acks do not indicate a subject mapping.
     has_neighbour: bool,
 }
 
 impl Acks {
-    pub fn new(own: StreamId, destination: Destination) -> Self {
+    pub fn new(own: StreamId, clustering: Clustering) -> Self {
         Self {
             own,
-            destination,
+            clustering,
             awaited: BTreeSet::new(),
             held: BTreeMap::new(),
             held_since: Instant::now(),
@@ -80,7 +87,7 @@ impl Acks {
         }
     }
 
-    /// The destination stream.
+    /// The destination stream's id.
     pub fn own(&self) -> &StreamId {
         &self.own
     }
@@ -100,7 +107,7 @@ impl Acks {
         self.awaited.is_empty() && self.ready.is_empty()
     }
 
-    /// Notes that a record was sent with this mark.
+    /// Starts awaiting the ack of the record with this mark.
     pub fn expect(&mut self, mark: u64) {
         self.awaited.insert(mark);
         if self.awaited.len() > MAX_AWAITED
@@ -110,29 +117,29 @@ impl Acks {
         }
     }
 
-    /// Notes that the stream of this name captures the records as well as the destination.
-    pub fn note_neighbour(&mut self, name: &str) {
+    /// Records that the stream of this name also captures the records.
+    pub fn add_neighbour(&mut self, name: &str) {
         self.has_namesake |= name == self.own.name;
         if !std::mem::replace(&mut self.has_neighbour, true) {
             self.held.retain(|_, outcome| !matches!(outcome, Outcome::Elsewhere(_)));
         }
     }
 
-    /// Takes a reply. Returns whether it is the ack of another stream, which may have the destination's name and domain.
-    pub fn take(&mut self, mark: u64, reply: &PubReply<'_>) -> bool {
+    /// Handles a reply. Returns whether it is the ack of another stream, which may have the destination's name and domain.
+    pub fn on_reply(&mut self, mark: u64, reply: &PubReply<'_>) -> bool {
         match reply {
-            PubReply::Stored { stream, domain, seq } if *stream == self.own.name && *domain == self.own.domain => {
+            PubReply::Stored { stream, domain, seq } if self.own.is(stream, domain) => {
                 if !self.awaited.contains(&mark) {
-                    // After a failure this may be the first ack, and the failure somebody else's.
+                    // After a failure this may be the first ack, and the failure a namesake's.
                     self.has_namesake |= self.has_failed;
-                    return !self.destination.is_replicated && !self.has_failed;
+                    return !self.clustering.is_replicated && !self.has_failed;
                 }
                 self.stored(mark, LocalSeq(*seq));
             }
             PubReply::Stored { stream, domain, .. } => {
                 if *stream == self.own.name || !self.awaited.contains(&mark) {
-                    self.note_neighbour(stream);
-                } else if !self.has_neighbour && (*domain == self.own.domain || !self.destination.may_drop) {
+                    self.add_neighbour(stream);
+                } else if !self.has_neighbour && (*domain == self.own.domain || !self.clustering.may_drop) {
                     self.hold(mark, Outcome::Elsewhere(stream.clone().into_owned()));
                 }
                 return true;
@@ -162,10 +169,10 @@ impl Acks {
     /// When [`Self::release`] is due.
     pub fn deadline(&self) -> Option<Instant> {
         let (_, first) = self.held.first_key_value()?;
-        Some(self.held_since + if matches!(first, Outcome::Elsewhere(_)) { ELSEWHERE } else { REFUSAL })
+        Some(self.held_since + if matches!(first, Outcome::Elsewhere(_)) { FOREIGN_ACK_HOLD } else { REJECTION_HOLD })
     }
 
-    /// The destination has not acked the first record whose outcome is held, so that outcome counts.
+    /// Makes the first held outcome final, because the destination has not acked that record.
     pub fn release(&mut self) {
         if let Some((mark, outcome)) = self.held.pop_first() {
             self.resolve(mark, outcome);
@@ -176,11 +183,11 @@ impl Acks {
         self.has_stored = true;
         if !self.held.is_empty() {
             match self.held.remove(&mark) {
-                Some(Outcome::Elsewhere(stream)) => self.note_neighbour(&stream),
+                Some(Outcome::Elsewhere(stream)) => self.add_neighbour(&stream),
                 Some(_) => self.has_namesake = true,
                 None => {}
             }
-            // A stream answers in order, so it has said all about earlier records.
+            // A stream replies in order, so no ack of an earlier record can follow.
             while self.held.first_key_value().is_some_and(|(held, _)| *held < mark) {
                 self.release();
             }
@@ -211,8 +218,8 @@ mod tests {
     use super::*;
 
     /// Stream S in domain `leaf`, with marks 0 to 3 in flight.
-    fn acks(destination: Destination) -> Acks {
-        let mut acks = Acks::new(StreamId { name: "S".into(), domain: "leaf".into() }, destination);
+    fn acks(clustering: Clustering) -> Acks {
+        let mut acks = Acks::new(StreamId { name: "S".into(), domain: "leaf".into() }, clustering);
         (0..4).for_each(|mark| acks.expect(mark));
         acks
     }
@@ -240,39 +247,39 @@ mod tests {
     #[test]
     fn only_the_destinations_ack_counts_in_any_order() {
         for other in [PubReply::Other, stored("S", "hub", 9), stored("T", "leaf", 9), refused("S"), refused("T")] {
-            let mut acks = acks(Destination::default());
+            let mut acks = acks(Clustering::default());
             let is_ack = matches!(other, PubReply::Stored { .. });
-            assert_eq!(acks.take(0, &other), is_ack);
-            assert!(!acks.take(0, &stored("S", "leaf", 1)));
-            acks.take(1, &stored("S", "leaf", 2));
-            acks.take(1, &other);
-            acks.take(2, &other);
-            acks.take(3, &other);
-            acks.take(2, &stored("S", "leaf", 3));
-            acks.take(3, &stored("S", "leaf", 4));
+            assert_eq!(acks.on_reply(0, &other), is_ack);
+            assert!(!acks.on_reply(0, &stored("S", "leaf", 1)));
+            acks.on_reply(1, &stored("S", "leaf", 2));
+            acks.on_reply(1, &other);
+            acks.on_reply(2, &other);
+            acks.on_reply(3, &other);
+            acks.on_reply(2, &stored("S", "leaf", 3));
+            acks.on_reply(3, &stored("S", "leaf", 4));
             assert_eq!(outcomes(&mut acks), [(0, at(1)), (1, at(2)), (2, at(3)), (3, at(4))], "{other:?}");
             assert!(acks.is_idle() && acks.deadline().is_none());
         }
     }
 
     #[test]
-    fn a_refusal_counts_at_once_where_no_namesake_has_answered() {
-        let mut acks = acks(Destination::default());
-        acks.take(0, &stored("S", "leaf", 1));
-        acks.take(1, &refused("S"));
+    fn a_rejection_counts_at_once_without_a_namesake() {
+        let mut acks = acks(Clustering::default());
+        acks.on_reply(0, &stored("S", "leaf", 1));
+        acks.on_reply(1, &refused("S"));
         assert_eq!(outcomes(&mut acks), [(0, at(1)), (1, Outcome::Failed(full()))]);
     }
 
     #[test]
-    fn a_held_refusal_counts_after_a_later_ack_or_its_deadline() {
-        let mut acks = acks(Destination::default());
-        acks.note_neighbour("S");
-        acks.take(0, &refused("S"));
-        acks.take(2, &refused("S"));
+    fn a_held_rejection_counts_after_a_later_ack_or_its_deadline() {
+        let mut acks = acks(Clustering::default());
+        acks.add_neighbour("S");
+        acks.on_reply(0, &refused("S"));
+        acks.on_reply(2, &refused("S"));
         assert_eq!(acks.next(), None);
-        acks.take(1, &stored("S", "leaf", 1));
+        acks.on_reply(1, &stored("S", "leaf", 1));
         assert_eq!(outcomes(&mut acks), [(0, Outcome::Failed(full())), (1, at(1))]);
-        assert!(acks.deadline().is_some_and(|deadline| deadline <= Instant::now() + REFUSAL));
+        assert!(acks.deadline().is_some_and(|deadline| deadline <= Instant::now() + REJECTION_HOLD));
         acks.release();
         assert_eq!(outcomes(&mut acks), [(2, Outcome::Failed(full()))]);
     }
@@ -280,8 +287,8 @@ mod tests {
     #[test]
     fn another_streams_ack_alone_is_a_mapping_unless_the_destination_may_have_dropped_the_record() {
         for (may_drop, domain, is_mapping) in [(false, "hub", true), (true, "leaf", true), (true, "hub", false)] {
-            let mut acks = acks(Destination { may_drop, is_replicated: may_drop });
-            acks.take(0, &stored("T", domain, 1));
+            let mut acks = acks(Clustering { may_drop, is_replicated: may_drop });
+            acks.on_reply(0, &stored("T", domain, 1));
             acks.release();
             assert_eq!(acks.next(), is_mapping.then(|| (0, Outcome::Elsewhere("T".into()))), "{may_drop} {domain}");
         }
@@ -290,9 +297,9 @@ mod tests {
     #[test]
     fn a_second_ack_is_another_streams_unless_a_new_leader_may_have_sent_it() {
         for is_replicated in [false, true] {
-            let mut acks = acks(Destination { may_drop: true, is_replicated });
-            acks.take(0, &stored("S", "leaf", 1));
-            assert_eq!(acks.take(0, &stored("S", "leaf", 1)), !is_replicated);
+            let mut acks = acks(Clustering { may_drop: true, is_replicated });
+            acks.on_reply(0, &stored("S", "leaf", 1));
+            assert_eq!(acks.on_reply(0, &stored("S", "leaf", 1)), !is_replicated);
             assert_eq!(outcomes(&mut acks), [(0, at(1))]);
         }
     }

@@ -1,28 +1,24 @@
-//! Sends a burst of records, as one fast ingest batch where the stream allows that, and tallies the replies.
+//! Tracks the current burst: records that are sent together, as one fast ingest batch or with consecutive marks.
+//!
+//! It parses their replies into a [`Tally`], and learns from them whether the server accepts batches.
 
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::headers::{Condition, Stamp};
-use rhio_core::messages::subscriber::applier::Outgoing;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tracing::info;
 
 use super::acks::Acks;
-use super::lines::SHORT;
 use super::tally::{Tally, fault};
-use super::{ReplyTo, Sink, SinkError};
-use crate::fault::{DUPLICATE_IN_FLIGHT, ServerFault};
-use crate::raw::js::batch::{self, BatchReply, ReplySubjects};
-use crate::raw::js::{AnswerError, PubAck, PubReply};
-use crate::raw::parse::Message;
+use crate::connection::protocol::parse::Message;
+use crate::jetstream::wire::batch::{self, BatchReply};
+use crate::jetstream::wire::{AnswerError, PubAck, PubReply};
 
-/// The mark of every reply to a batch. No record reaches it.
+/// The mark of every reply to a batch. Records' marks stay below it.
 pub(super) const BATCH_MARK: u64 = 1 << 47;
 /// How long records are sent one at a time after the server has declined a batch.
 const BATCH_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The last burst of a connection.
 #[derive(Debug, Default)]
 pub(super) struct Burst {
     /// The stream has `allow_batched`, as far as its replies show.
@@ -40,17 +36,36 @@ impl Burst {
         Self { allows_batches, ..Self::default() }
     }
 
+    pub fn allows_batches(&self) -> bool {
+        self.allows_batches
+    }
+
+    /// Whether the server has declined a batch within the last [`BATCH_BACKOFF`].
+    pub fn is_backing_off(&self) -> bool {
+        self.declined_at.is_some_and(|at| at.elapsed() < BATCH_BACKOFF)
+    }
+
+    pub fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    /// Starts the next burst, of `len` records.
+    pub fn begin(&mut self, first_mark: u64, len: usize, batch: Option<u64>) {
+        *self = Self { batch, first_mark, tally: Tally::new(len), ..*self };
+    }
+
     /// Passes a reply to the tally and to `acks`. Returns it if it is the ack of another stream.
-    pub fn take<'a>(&mut self, acks: &mut Acks, mark: u64, message: &'a Message) -> Option<PubReply<'a>> {
+    pub fn on_reply<'a>(&mut self, acks: &mut Acks, mark: u64, message: &'a Message) -> Option<PubReply<'a>> {
         if mark == BATCH_MARK {
-            return self.take_batch_reply(acks, message);
+            return self.on_batch_reply(acks, message);
         }
-        let (reply, own) = (PubReply::read(message), acks.own());
+        let reply = PubReply::read(message);
+        let own = acks.own();
         let index = mark.checked_sub(self.first_mark).and_then(|index| usize::try_from(index).ok());
         if let Some(index) = index.filter(|index| *index < self.tally.verdicts().len()) {
             match &reply {
-                PubReply::Stored { stream, domain, seq } if *stream == own.name && *domain == own.domain => {
-                    // Acks of duplicates only matter if the whole burst is one, so the others are parsed once.
+                PubReply::Stored { stream, domain, seq } if own.is(stream, domain) => {
+                    // The duplicate flag matters only for a burst of one record, so later acks are not parsed again.
                     let is_duplicate = index == 0 && PubAck::read(message).is_ok_and(|ack| ack.duplicate);
                     self.tally.ack(index, LocalSeq(*seq), is_duplicate);
                 }
@@ -59,18 +74,19 @@ impl Burst {
                 PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => {}
             }
         }
-        acks.take(mark, &reply).then_some(reply)
+        acks.on_reply(mark, &reply).then_some(reply)
     }
 
-    fn take_batch_reply<'a>(&mut self, acks: &mut Acks, message: &'a Message) -> Option<PubReply<'a>> {
-        let ((id, index), own) = (batch::place(message.subject())?, acks.own());
+    fn on_batch_reply<'a>(&mut self, acks: &mut Acks, message: &'a Message) -> Option<PubReply<'a>> {
+        let (id, index) = batch::place(message.subject())?;
+        let own = acks.own();
         match BatchReply::read(message) {
-            BatchReply::Ended { stream, domain, seq, .. } if stream != own.name || domain != own.domain => {
-                acks.note_neighbour(&stream);
+            BatchReply::Ended { stream, domain, seq, .. } if !own.is(&stream, &domain) => {
+                acks.add_neighbour(&stream);
                 return Some(PubReply::Stored { stream, domain, seq });
             }
             BatchReply::Rejected { stream, .. } if !stream.is_empty() && stream != own.name => {
-                acks.note_neighbour(&stream);
+                acks.add_neighbour(&stream);
             }
             BatchReply::Rejected { error, .. } => {
                 self.allows_batches &= !fault(&error).is_batching_disabled();
@@ -92,118 +108,5 @@ impl Burst {
             BatchReply::Other => {}
         }
         None
-    }
-}
-
-impl Sink {
-    /// Whether bursts are sent as batches. A second stream that captures the records might refuse a batch, and its flow
-    /// acks would look like the destination's.
-    pub fn allows_batches(&self) -> bool {
-        self.burst.allows_batches && !self.acks.has_neighbour()
-    }
-
-    /// Whether the stream had `allow_batched` when the sink was opened.
-    pub fn is_batching_configured(&self) -> bool {
-        self.stream.cached_info().config.allow_batch_publish
-    }
-
-    /// Why bursts are not [sent as batches](Self::allows_batches), if they are not.
-    pub fn unbatched_reason(&self) -> Option<&'static str> {
-        if !self.capabilities.acks {
-            Some("it has no_ack")
-        } else if !self.burst.allows_batches {
-            Some("allow_batched is off")
-        } else {
-            self.acks.has_neighbour().then_some("a second stream captures its subjects")
-        }
-    }
-
-    /// Whether the server has just declined a batch. Only single records keep their order then.
-    pub fn is_batch_declined(&self) -> bool {
-        self.burst.declined_at.is_some_and(|at| at.elapsed() < BATCH_BACKOFF)
-    }
-
-    /// Whether a record can be sent together with others. One that may fail to send would leave a batch uncommitted.
-    pub fn fits_burst(&self, stamp: &Stamp, record: &Outgoing, largest: usize) -> bool {
-        let subject = &record.parts.subject;
-        subject.len() <= SHORT
-            && self.check_subject(subject).is_ok()
-            && self.excess(stamp, record, true, largest).is_none()
-    }
-
-    /// Starts a new [tally](Self::tally), for `len` records with consecutive marks.
-    pub fn begin_burst(&mut self, first_mark: u64, len: usize) {
-        self.burst = Burst { batch: None, first_mark, tally: Tally::new(len), ..self.burst };
-    }
-
-    /// Sends records with consecutive marks. `condition` takes a record's index.
-    ///
-    /// # Errors
-    /// See [`Sink::publish`].
-    pub async fn send_burst<'a>(
-        &mut self,
-        stamp: &Stamp,
-        records: &'a [Outgoing],
-        first_mark: u64,
-        condition: impl Fn(u64, &'a Outgoing) -> Option<Condition<'a>>,
-    ) -> Result<(), SinkError> {
-        self.begin_burst(first_mark, records.len());
-        self.burst.batch = (records.len() > 1 && self.allows_batches()).then(|| fastrand::u64(..1 << 48));
-        let mut subjects = self.burst.batch.map(|id| ReplySubjects::new(self.exchange.inbox(), id, records.len()));
-        for (index, record) in records.iter().enumerate() {
-            let reply = match &mut subjects {
-                Some(subjects) => ReplyTo::Batch(subjects.of(index)),
-                None => ReplyTo::Mark(first_mark + index as u64),
-            };
-            self.send(stamp, record, reply, condition(index as u64, record)).await?;
-            failpoint::hit("record-published");
-        }
-        Ok(())
-    }
-
-    /// Receives replies until each record of the burst has a verdict, or none arrives for `silence`.
-    ///
-    /// # Errors
-    /// When the connection is gone, a write is denied, or the account maps a record's subject.
-    pub async fn receive_burst(&mut self, silence: Duration) -> Result<(), SinkError> {
-        loop {
-            while let Some(incoming) = self.exchange.reader.next_ready() {
-                self.take(incoming)?;
-            }
-            while let Some((_, outcome)) = self.ready_outcome().await? {
-                if let Err(mapped @ SinkError::Mapped { .. }) = outcome {
-                    return Err(mapped);
-                }
-            }
-            // A held rejection may be a namesake's.
-            if !self.burst.tally.is_pending() && self.acks.deadline().is_none() {
-                return Ok(());
-            }
-            let Ok(received) = timeout(silence, self.receive()).await else { return Ok(()) };
-            received?;
-        }
-    }
-
-    /// The replies to the last burst so far, including those that arrived during a [probe](Self::end).
-    pub fn tally(&self) -> &Tally {
-        &self.burst.tally
-    }
-
-    /// Checks that the rest of the last burst can be sent again.
-    ///
-    /// # Errors
-    /// When the stream has rejected a record for a lasting reason, such as a limit.
-    pub fn check_retryable(&self) -> Result<(), SinkError> {
-        self.burst.tally.refusal.clone().map_or(Ok(()), |refusal| Err(self.refused(refusal)))
-    }
-
-    /// The error for an [id conflict](Tally::has_id_conflict) that outlasts everything in flight.
-    pub fn id_conflict(&self) -> SinkError {
-        let window = self.stream.cached_info().config.duplicate_window;
-        let reason = format!(
-            "NATS remembers the id of a message that it did not store, and rejects it for up to the duplicate window \
-             ({window:?})"
-        );
-        SinkError::Refused { stream: self.name.clone(), fault: ServerFault::Refused(DUPLICATE_IN_FLIGHT), reason }
     }
 }

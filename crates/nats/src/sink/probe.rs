@@ -1,70 +1,72 @@
-//! Probes: messages that take the way of the records, and that every stream refuses.
+//! Probes: messages that follow the same path as records, and that no stream stores.
 //!
-//! From NATS 2.11 on a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles it in
-//! its queue, but outside its Raft log. So a replicated stream is also sent an API request that goes through the log and
-//! changes nothing. Where either is impossible, the probe is an ordinary empty message, which core subscribers receive.
+//! From NATS 2.11 on, a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles it in
+//! its ingest queue, but outside its Raft log. So a replicated stream is also sent a no-op API request that goes through the
+//! log. Where either is impossible, the probe is an empty message with an unsatisfiable expected sequence. Every stream
+//! rejects that, but core subscribers receive it.
 
 use std::time::Duration;
 
-use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::stream::{Info, Stream};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::SinkError;
 use super::acks::StreamId;
+use super::destination::Destination;
+use super::error::SinkError;
 use crate::client::Client;
+use crate::connection::protocol::encode::Publish;
+use crate::connection::protocol::parse::Message;
+use crate::connection::protocol::reply::inbox;
+use crate::connection::raw::Incoming;
+use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::last_given;
+use crate::jetstream::types::{ErrorCode, StreamConfig, StreamInfo};
+use crate::jetstream::wire::{AnswerError, PubReply, QUESTION, Trace};
+use crate::jetstream::{self, ErrorKind};
 use crate::leader::is_clustered;
-use crate::raw::connection::Incoming;
-use crate::raw::encode::Publish;
-use crate::raw::exchange::{AskError, Exchange};
-use crate::raw::js::{AnswerError, Api, PubReply, QUESTION, Trace, inbox};
-use crate::raw::parse::Message;
 
-/// How long a request may take through a stream's Raft log, at least.
-const COMMIT: Duration = Duration::from_millis(1500);
+pub(super) mod mqtt;
 
-/// Takes the replies to other messages that arrive during a probe.
-pub(super) type Others<'a> = &'a mut (dyn FnMut(u64, &Message) + Send);
+/// Minimum timeout of a request that goes through a stream's Raft log.
+const MIN_COMMIT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Takes a reply and its mark.
+type ReplyHandler<'a> = &'a mut (dyn FnMut(u64, &Message) + Send);
 
 /// A probe on one connection.
 pub(super) struct Probe<'a> {
     pub exchange: &'a mut Exchange,
     /// The subject to publish to.
     pub subject: &'a [u8],
-    /// The mark of its replies, and their subject.
-    pub reply: (u64, String),
+    /// The mark and the subject of its replies.
+    pub mark: u64,
+    pub reply: String,
     pub timeout: Duration,
-    pub others: Option<Others<'a>>,
+    /// Receives the replies to other messages that arrive during the probe.
+    pub on_other_reply: Option<ReplyHandler<'a>>,
 }
 
-/// The stream that a probe is for.
-pub(super) struct Target<'a> {
-    pub client: &'a Client,
-    pub stream: &'a Stream,
-    pub id: &'a StreamId,
-    /// A stream of the same name answers too.
-    pub has_namesake: bool,
-}
-
-/// What came of waiting for a stream to process all that was sent before.
+/// The result of waiting for a stream to process all earlier messages.
 #[derive(Debug)]
 pub(super) enum Flushed {
-    /// It has. This is the last sequence number that it has given.
-    At(u64),
-    /// It has. This number may be another stream's, or too low.
-    About(u64),
-    /// It refused the probe before it looked at its sequence number.
-    Refused(AnswerError),
-    /// The probe does not reach it: it has no leader, or does not capture the subject.
-    Nobody,
+    /// It has processed them, and this is its last assigned sequence.
+    Exact(u64),
+    /// It has processed them, but this sequence may be too low, or another stream's.
+    Approximate(u64),
+    /// It rejected the probe before comparing sequences.
+    Rejected(AnswerError),
+    /// It has no leader, or does not capture the subject.
+    Unreachable,
     TimedOut,
 }
 
-/// What came of a request through a stream's Raft log.
+/// A request that goes through a stream's Raft log and removes nothing.
+enum NoOp {
+    Delete,
+    Purge,
+}
+
+/// The result of a [`NoOp`].
 enum Barrier {
     Passed,
     TimedOut,
@@ -73,67 +75,70 @@ enum Barrier {
 }
 
 /// Whether a stream has a Raft log. One with a single replica has one while it is moved.
-pub(super) fn is_replicated(info: &Info) -> bool {
+pub(super) fn is_replicated(info: &StreamInfo) -> bool {
     info.config.num_replicas > 1 || info.cluster.as_ref().is_some_and(|cluster| !cluster.replicas.is_empty())
 }
 
 impl<'a> Probe<'a> {
-    /// A probe on a connection that nothing else is in flight on.
-    pub fn alone(exchange: &'a mut Exchange, subject: &'a [u8], timeout: Duration) -> Self {
+    /// A probe on a connection with nothing else in flight.
+    pub fn on_idle(exchange: &'a mut Exchange, subject: &'a [u8], timeout: Duration) -> Self {
         let mark = exchange.next_mark();
-        let reply = (mark, exchange.answer_subject(mark));
-        Self { exchange, subject, reply, timeout, others: None }
+        let reply = exchange.answer_subject(mark);
+        Self { exchange, subject, mark, reply, timeout, on_other_reply: None }
     }
 
-    /// Waits until the stream has processed all that reached it before the probe.
-    pub async fn flush(&mut self, target: &Target<'_>) -> Result<Flushed, SinkError> {
-        if let Some(flushed) = self.flush_unseen(target).await? {
+    /// Waits until the stream has processed every message that reached it before the probe. `has_namesake`: a second stream
+    /// of the same name replies too.
+    pub async fn flush(&mut self, destination: &Destination, has_namesake: bool) -> Result<Flushed, SinkError> {
+        if let Some(flushed) = self.flush_by_trace(destination).await? {
             return Ok(flushed);
         }
-        if target.stream.cached_info().config.no_ack {
-            return Ok(Flushed::Nobody);
+        if destination.config().no_ack {
+            return Ok(Flushed::Unreachable);
         }
-        let refusals = self.refusals(&target.id.name, 1 + usize::from(target.has_namesake)).await?;
-        let given = refusals.iter().filter_map(|refusal| match refusal {
+        let rejections = self.rejections(destination.name(), 1 + usize::from(has_namesake)).await?;
+        let last_seq = rejections.iter().filter_map(|rejection| match rejection {
             AnswerError::Server { description, .. } => last_given(description),
             AnswerError::Nobody | AnswerError::Unreadable => None,
         });
-        Ok(match (given.min(), refusals.into_iter().next()) {
-            (Some(given), _) if target.has_namesake => Flushed::About(given),
-            (Some(given), _) => Flushed::At(given),
-            (None, Some(AnswerError::Nobody)) => Flushed::Nobody,
-            (None, Some(refusal)) => Flushed::Refused(refusal),
+        Ok(match (last_seq.min(), rejections.into_iter().next()) {
+            (Some(last_seq), _) if has_namesake => Flushed::Approximate(last_seq),
+            (Some(last_seq), _) => Flushed::Exact(last_seq),
+            (None, Some(AnswerError::Nobody)) => Flushed::Unreachable,
+            (None, Some(rejection)) => Flushed::Rejected(rejection),
             (None, None) => Flushed::TimedOut,
         })
     }
 
-    /// The same without a message that subscribers receive; `None` where that is impossible.
-    async fn flush_unseen(&mut self, target: &Target<'_>) -> Result<Option<Flushed>, SinkError> {
-        let queued = self.pass_queue(target.id).await?;
-        if !is_clustered(target.stream.cached_info()) || !matches!(queued, Some(Flushed::At(_) | Flushed::About(_))) {
+    /// Flushes without a message that subscribers receive. `None` if that is impossible.
+    async fn flush_by_trace(&mut self, destination: &Destination) -> Result<Option<Flushed>, SinkError> {
+        let queued = self.pass_queue(&destination.id).await?;
+        if !is_clustered(destination.info_at_open())
+            || !matches!(queued, Some(Flushed::Exact(_) | Flushed::Approximate(_)))
+        {
             return Ok(queued);
         }
-        // It may have got replicas since it was opened.
-        let Ok(info) = target.stream.get_info().await else { return Ok(Some(Flushed::TimedOut)) };
+        // The stream may have gained replicas since it was opened.
+        let Ok(info) = destination.stream.get_info().await else { return Ok(Some(Flushed::TimedOut)) };
         if !is_replicated(&info) {
             return Ok(queued);
         }
-        match barrier(target.client, &info, self.timeout.max(COMMIT)).await? {
-            // The leader has applied what it had only proposed before.
-            Barrier::Passed => self.pass_queue(target.id).await,
+        match barrier(&destination.client, &info.config, self.timeout.max(MIN_COMMIT_TIMEOUT)).await? {
+            // The leader has now applied its earlier proposals, so its sequence is current.
+            Barrier::Passed => self.pass_queue(&destination.id).await,
             Barrier::TimedOut => Ok(Some(Flushed::TimedOut)),
             Barrier::Impossible => Ok(None),
         }
     }
 
-    /// Traces a message through the stream's queue; `None` when traces do not get there.
+    /// Traces a message through the stream's ingest queue. `None` if traces do not reach it.
     async fn pass_queue(&mut self, id: &StreamId) -> Result<Option<Flushed>, SinkError> {
         let reached = |trace: &Trace| {
-            let own = trace.streams().iter().find(|stream| stream.name == id.name && stream.domain == id.domain);
-            own.map(|stream| stream.last.map_or(Flushed::About(0), Flushed::At))
+            let own = trace.streams().iter().find(|stream| id.is(&stream.name, &stream.domain));
+            own.map(|stream| stream.last.map_or(Flushed::Approximate(0), Flushed::Exact))
         };
         let Some(trace) = self.trace(|trace| reached(trace).is_some()).await? else { return Ok(None) };
-        let otherwise = if trace.is_complete() { Flushed::Nobody } else { Flushed::TimedOut };
+        let otherwise = if trace.is_complete() { Flushed::Unreachable } else { Flushed::TimedOut };
         Ok(reached(&trace).or((!trace.is_cut()).then_some(otherwise)))
     }
 
@@ -143,44 +148,46 @@ impl<'a> Probe<'a> {
         if !Trace::is_supported(&self.exchange.writer.info().version) {
             return Ok(None);
         }
-        let (block, mut trace) = (Trace::headers(&self.reply.1), Trace::default());
-        let take = |event: &Message| {
+        let block = Trace::headers(&self.reply);
+        let mut trace = Trace::default();
+        let on_reply = |event: &Message| {
             trace.add(event.payload());
             trace.is_complete() || is_enough(&trace)
         };
-        match self.send(&block, false, take).await {
-            Err(AskError::Denied(denied)) if denied.subject == self.reply.1.as_bytes() => Ok(None),
+        match self.send(&block, false, on_reply).await {
+            Err(AskError::Denied(denied)) if denied.subject == self.reply.as_bytes() => Ok(None),
             sent => sent.map(|()| Some(trace)),
         }
     }
 
-    /// Sends an ordinary empty message, and collects the refusals of streams of this name: `count`, or fewer by the timeout.
-    pub async fn refusals(&mut self, name: &str, count: usize) -> Result<Vec<AnswerError>, AskError> {
-        let mut refusals = Vec::new();
-        let take = |reply: &Message| match PubReply::read(reply) {
+    /// Publishes the empty message, and collects the rejections by streams of this name: `count`, or fewer by the timeout.
+    pub async fn rejections(&mut self, name: &str, count: usize) -> Result<Vec<AnswerError>, AskError> {
+        let mut rejections = Vec::new();
+        let on_reply = |reply: &Message| match PubReply::read(reply) {
             PubReply::Refused { stream, error } if stream == name => {
-                refusals.push(error);
-                refusals.len() >= count
+                rejections.push(error);
+                rejections.len() >= count
             }
             PubReply::Nobody => {
-                refusals.push(AnswerError::Nobody);
+                rejections.push(AnswerError::Nobody);
                 true
             }
             PubReply::Refused { .. } | PubReply::Stored { .. } | PubReply::Other => false,
         };
-        self.send(QUESTION, true, take).await?;
-        Ok(refusals)
+        self.send(QUESTION, true, on_reply).await?;
+        Ok(rejections)
     }
 
-    /// Passes the replies to `is_enough` until it says so, or the timeout.
+    /// Publishes the probe, and passes its replies to `is_enough` until that returns `true` or the timeout expires.
     async fn send(
         &mut self,
         block: &[u8],
         wants_reply: bool,
         mut is_enough: impl FnMut(&Message) -> bool + Send,
     ) -> Result<(), AskError> {
-        let (deadline, payload) = (Instant::now() + self.timeout, Bytes::new());
-        let reply = wants_reply.then_some(self.reply.1.as_bytes());
+        let deadline = Instant::now() + self.timeout;
+        let payload = Bytes::new();
+        let reply = wants_reply.then_some(self.reply.as_bytes());
         let probe = Publish { subject: self.subject, reply, headers: &[block], payload: &payload };
         let Ok(sent) = timeout_at(deadline, self.exchange.writer.publish(&probe)).await else { return Ok(()) };
         sent?;
@@ -188,8 +195,8 @@ impl<'a> Probe<'a> {
             match incoming? {
                 Incoming::Message(message) => {
                     let Some(mark) = Exchange::answered(&message) else { continue };
-                    if mark != self.reply.0 {
-                        self.others.iter_mut().for_each(|others| others(mark, &message));
+                    if mark != self.mark {
+                        self.on_other_reply.iter_mut().for_each(|handle| handle(mark, &message));
                     } else if is_enough(&message) {
                         return Ok(());
                     }
@@ -203,48 +210,34 @@ impl<'a> Probe<'a> {
     }
 }
 
-#[derive(Deserialize)]
-struct Response {
-    #[serde(default)]
-    success: bool,
-    error: Option<ResponseError>,
-}
-
-#[derive(Deserialize)]
-struct ResponseError {
-    err_code: u64,
-    description: String,
-}
-
-impl Response {
-    /// Whether the stream has applied the request. The leader denies one with the same code before it proposes it.
-    fn is_applied(&self) -> bool {
-        let not_found = [ErrorCode::STREAM_MESSAGE_DELETE_FAILED.0, ErrorCode::SEQUENCE_NOT_FOUND.0];
-        let is_not_found =
-            |error: &ResponseError| not_found.contains(&error.err_code) && !error.description.contains("not permitted");
-        self.success || self.error.as_ref().is_some_and(is_not_found)
-    }
-}
-
-/// Waits until a replicated stream has applied all that its leader has proposed so far.
-async fn barrier(client: &Client, info: &Info, timeout: Duration) -> Result<Barrier, AskError> {
-    let (settings, config) = (client.pool.settings(), &info.config);
-    let requests = [
-        // No message has this number. One beyond the last would make old servers reset the stream's replicas.
-        (config.deny_delete, "MSG.DELETE", json!({"seq": 0, "no_erase": true})),
-        // No message has this subject, and none is before the first.
-        (config.deny_purge, "PURGE", json!({"seq": 1, "filter": inbox(settings)})),
-    ];
-    for (_, verb, request) in requests.into_iter().filter(|(is_denied, ..)| !is_denied) {
-        let subject = Api::new(settings).subject(&format!("STREAM.{verb}.{}", config.name));
-        let mut lent = client.pool.lend().await?;
-        let is_applied = match lent.exchange()?.ask(&subject, request.to_string().into(), timeout).await {
-            Ok(answer) => serde_json::from_slice(answer.payload()).is_ok_and(|answer: Response| answer.is_applied()),
-            Err(AskError::TimedOut(_)) => false,
-            Err(AskError::Denied(_)) => continue,
-            Err(error) => return Err(error),
+/// Waits until a replicated stream has applied everything that its leader has proposed so far.
+async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> Result<Barrier, AskError> {
+    let allowed = [(!config.deny_delete).then_some(NoOp::Delete), (!config.deny_purge).then_some(NoOp::Purge)];
+    for request in allowed.into_iter().flatten() {
+        let mut pooled = client.pool.lend().await?;
+        let mut jetstream = client.jetstream.over(pooled.exchange()?, timeout);
+        let response = match request {
+            // No message has sequence 0. A sequence beyond the last would make old servers reset the stream's replicas.
+            NoOp::Delete => jetstream.delete_message(&config.name, 0, false).await,
+            // No message has this subject, and none precedes sequence 1.
+            NoOp::Purge => jetstream.purge(&config.name, Some(&inbox(client.pool.settings())), Some(1)).await,
+        };
+        let is_applied = match response.map_err(jetstream::Error::into_kind) {
+            Ok(success) => success,
+            Err(ErrorKind::Response(error)) => is_not_found(&error),
+            Err(ErrorKind::Transport(AskError::Denied(_))) => continue,
+            Err(ErrorKind::Transport(error)) if !matches!(error, AskError::TimedOut(_)) => return Err(error),
+            Err(_) => false,
         };
         return Ok(if is_applied { Barrier::Passed } else { Barrier::TimedOut });
     }
     Ok(Barrier::Impossible)
+}
+
+/// Whether the stream has applied a delete and found no such message. The leader uses the same code when it denies a delete
+/// without proposing it.
+fn is_not_found(error: &AnswerError) -> bool {
+    let AnswerError::Server { err_code, description, .. } = error else { return false };
+    let codes = [ErrorCode::STREAM_MESSAGE_DELETE_FAILED.0, ErrorCode::SEQUENCE_NOT_FOUND.0];
+    codes.contains(&u64::from(*err_code)) && !description.contains("not permitted")
 }

@@ -1,123 +1,150 @@
-//! Receives the replies to records. [`acks`](super::acks) decides which of them count.
+//! Receives the replies to records and turns them into outcomes.
+//!
+//! Each reply goes to the current burst's tally and to [`Acks`](super::acks::Acks), which decides whether it is the
+//! destination's. Acks of other streams go to the loop guard.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use rhio_core::id::LocalSeq;
-use serde::Deserialize;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::acks::Outcome;
-use super::tally::fault;
+use super::tally::Tally;
 use super::{Sink, SinkError};
-use crate::client::Client;
-use crate::raw::connection::Incoming;
-use crate::raw::exchange::{AskError, Exchange};
-use crate::raw::js::{AnswerError, Api, PubReply};
+use crate::connection::raw::Incoming;
+use crate::connection::raw::exchange::Exchange;
+use crate::fault::{DUPLICATE_IN_FLIGHT, ServerFault};
+use crate::jetstream::wire::PubReply;
 
-/// How long the stream's description may take.
-const DESCRIBE: Duration = Duration::from_secs(5);
-
-/// The JetStream domain that a stream names in its acks. The account may lead to another one than the server's
-/// (`default_js_domain`), and the library leaves it out of a stream's description.
-pub(super) async fn domain_of(exchange: &mut Exchange, client: &Client, stream: &str) -> Result<String, AskError> {
-    #[derive(Deserialize)]
-    struct Described {
-        #[serde(default)]
-        domain: String,
-        error: Option<serde::de::IgnoredAny>,
-    }
-    let settings = client.pool.settings();
-    if let Some(domain) = &settings.domain {
-        return Ok(domain.clone());
-    }
-    let subject = Api::new(settings).subject(&format!("STREAM.INFO.{stream}"));
-    let answer = exchange.ask(&subject, Bytes::new(), DESCRIBE).await?;
-    Ok(match serde_json::from_slice(answer.payload()) {
-        Ok(Described { domain, error: None }) => domain,
-        _ => exchange.writer.info().domain.clone().unwrap_or_default(),
-    })
-}
+/// How long the second record waits for other streams' acks of the first, where message tracing is unavailable.
+const FOREIGN_ACK_WINDOW: Duration = Duration::from_millis(500);
 
 impl Sink {
-    /// The next answer: the mark, and the sequence number that the stream gave, or why the server refused the message.
-    /// Cancel-safe.
-    ///
-    /// # Errors
-    /// When the connection is gone, or the server forbids writing.
+    /// The next outcome: a record's mark, with its sequence or the reason for its rejection. The outer error is a lost
+    /// connection, a permissions violation, a subject mapping or a loop. Cancel-safe.
+    // rename: next_ack
     pub async fn told(&mut self) -> Result<(u64, Result<LocalSeq, SinkError>), SinkError> {
         loop {
             if let Some(outcome) = self.ready_outcome().await? {
                 return Ok(outcome);
             }
-            self.stop_at_overlap()?;
+            self.loops.fail_on_overlap(&self.destination, &self.acks)?;
             self.receive().await?;
         }
     }
 
-    /// The next outcome among the replies that have arrived. Cancel-safe.
-    pub(super) async fn ready_outcome(&mut self) -> Result<Option<(u64, Result<LocalSeq, SinkError>)>, SinkError> {
+    /// Receives replies until each record of the burst has a verdict, or none arrives for `idle_timeout`. Rejections are
+    /// left in the [tally](Self::tally).
+    pub async fn receive_burst(&mut self, idle_timeout: Duration) -> Result<(), SinkError> {
         loop {
-            if let Some(first) = self.prove().await {
-                let (mark, local) = first?;
+            while let Some(incoming) = self.exchange.reader.next_ready() {
+                self.on_incoming(incoming)?;
+            }
+            while let Some((_, outcome)) = self.ready_outcome().await? {
+                if let Err(mapped @ SinkError::Mapped { .. }) = outcome {
+                    return Err(mapped);
+                }
+            }
+            // A held rejection may come from another stream of the same name.
+            if !self.tally().is_pending() && self.acks.deadline().is_none() {
+                return Ok(());
+            }
+            let Ok(received) = timeout(idle_timeout, self.receive()).await else { return Ok(()) };
+            received?;
+        }
+    }
+
+    /// The replies to the last burst so far, including those that arrived during a [probe](Self::probe_end).
+    pub fn tally(&self) -> &Tally {
+        self.burst.tally()
+    }
+
+    /// Checks that the rest of the last burst can be sent again. Fails after a permanent rejection, such as by a limit.
+    pub fn check_retryable(&self) -> Result<(), SinkError> {
+        self.tally().permanent_rejection.clone().map_or(Ok(()), |rejection| Err(self.destination.rejected(rejection)))
+    }
+
+    /// The error for an [id conflict](Tally::has_id_conflict) that outlasts everything in flight.
+    pub fn id_conflict(&self) -> SinkError {
+        let window = self.destination.config().duplicate_window;
+        let reason = format!(
+            "NATS remembers the id of a message that it did not store, and rejects it for up to the duplicate window \
+             ({window:?})"
+        );
+        self.destination.refused(ServerFault::Refused(DUPLICATE_IN_FLIGHT), reason)
+    }
+
+    /// Waits until it is known whether the records so far have reached their source stream, and fails if they have.
+    pub(super) async fn finish_loop_check(&mut self) -> Result<(), SinkError> {
+        if self.loops.awaits_foreign_acks && self.mapping.is_done() {
+            let deadline = Instant::now() + FOREIGN_ACK_WINDOW;
+            while !self.loops.is_verifying()
+                && let Ok(incoming) = timeout_at(deadline, self.exchange.reader.next()).await
+            {
+                self.on_incoming(incoming?)?;
+            }
+            self.loops.awaits_foreign_acks = false;
+        }
+        if self.loops.is_verifying() {
+            self.loops.verified().await;
+        }
+        self.loops.fail_on_overlap(&self.destination, &self.acks)
+    }
+
+    /// The next outcome among the replies that have arrived. Cancel-safe.
+    async fn ready_outcome(&mut self) -> Result<Option<(u64, Result<LocalSeq, SinkError>)>, SinkError> {
+        loop {
+            if let Some((mark, local)) = self.mapping.read_back(&self.destination).await? {
                 return Ok(Some((mark, Ok(local))));
             }
             let Some((mark, outcome)) = self.acks.next() else { return Ok(None) };
-            self.end_reply(mark);
-            let answer = self.read_outcome(outcome);
-            if !matches!(&answer, Ok(local) if self.proof.store(mark, *local)) {
-                return Ok(Some((mark, answer)));
+            self.control_lines.release_reply_subject(&self.exchange, mark);
+            let result = self.outcome_to_result(outcome);
+            if !matches!(&result, Ok(local) if self.mapping.on_stored(mark, *local)) {
+                return Ok(Some((mark, result)));
             }
         }
     }
 
     /// Waits for one event that may decide an outcome. Cancel-safe.
-    pub(super) async fn receive(&mut self) -> Result<(), SinkError> {
+    async fn receive(&mut self) -> Result<(), SinkError> {
         if let Some(incoming) = self.exchange.reader.next_ready() {
-            return self.take(incoming);
+            return self.on_incoming(incoming);
         }
         tokio::select! {
             biased;
-            incoming = self.exchange.reader.next() => self.take(incoming?)?,
-            () = self.guard.verified() => {}
-            Some(()) = OptionFuture::from(self.acks.deadline().map(tokio::time::sleep_until)) => self.acks.release(),
+            incoming = self.exchange.reader.next() => self.on_incoming(incoming?)?,
+            () = self.loops.verified() => {}
+            Some(()) = OptionFuture::from(self.acks.deadline().map(sleep_until)) => self.acks.release(),
         }
         Ok(())
     }
 
-    /// Takes what the connection has received.
-    pub(super) fn take(&mut self, incoming: Incoming) -> Result<(), SinkError> {
+    fn on_incoming(&mut self, incoming: Incoming) -> Result<(), SinkError> {
         match incoming {
             Incoming::Message(message) => {
-                // What is no answer asks whether this connection is still there.
+                // Other messages are probes of this connection's claim.
                 let Some(mark) = Exchange::answered(&message) else { return Ok(()) };
-                if let Some(PubReply::Stored { stream, domain, seq }) = self.burst.take(&mut self.acks, mark, &message)
-                {
-                    self.note_foreign_ack(&stream, &domain, seq);
+                let foreign_ack = self.burst.on_reply(&mut self.acks, mark, &message);
+                if let Some(PubReply::Stored { stream, domain, seq }) = foreign_ack {
+                    self.loops.on_foreign_ack(&self.destination, &stream, &domain, seq);
                 }
                 Ok(())
             }
             Incoming::Denied(denied) => Err(SinkError::Denied(denied)),
-            // Before it shuts down it closes the connection, which is noticed then.
+            // Lame duck mode needs no handling: the server closes the connection before it shuts down.
             Incoming::Info(_) => Ok(()),
         }
     }
 
-    pub(super) fn read_outcome(&self, outcome: Outcome) -> Result<LocalSeq, SinkError> {
+    pub(super) fn outcome_to_result(&self, outcome: Outcome) -> Result<LocalSeq, SinkError> {
         match outcome {
             Outcome::Stored(local) => Ok(local),
-            Outcome::Failed(refusal) => Err(self.refused(refusal)),
+            Outcome::Failed(rejection) => Err(self.destination.rejected(rejection)),
             Outcome::Elsewhere(stream) => {
-                Err(self.mapped(self.proof.subject(), format!("a subject of stream '{stream}'")))
+                Err(self.destination.mapped(self.mapping.subject(), format!("a subject of stream '{stream}'")))
             }
         }
-    }
-
-    pub(super) fn refused(&self, refusal: AnswerError) -> SinkError {
-        let reason = match refusal {
-            AnswerError::Nobody => "no responders (no stream captures the subject)".to_owned(),
-            _ => refusal.to_string(),
-        };
-        SinkError::Refused { stream: self.name.clone(), fault: fault(&refusal), reason }
     }
 }

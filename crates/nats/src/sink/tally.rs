@@ -6,16 +6,14 @@
 use rhio_core::id::LocalSeq;
 
 use crate::fault::ServerFault;
-use crate::raw::js::AnswerError;
+use crate::jetstream::wire::AnswerError;
 
-/// What the replies say about one record.
+/// The state of one record, according to the replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may be stored or not.
+    /// It may or may not be stored.
     Unknown,
-    /// It is stored.
     Acked,
-    /// It is not stored.
     Rejected,
 }
 
@@ -26,7 +24,7 @@ pub struct Tally {
     /// The highest sequence in an ack.
     last: Option<LocalSeq>,
     /// The first rejection that a retry would not overcome.
-    pub(super) refusal: Option<AnswerError>,
+    pub(super) permanent_rejection: Option<AnswerError>,
     /// The first record of a batch that hit a limit. If a single server notices that only while it stores the record, it
     /// continues the batch and counts the record.
     over_limit: Option<usize>,
@@ -60,7 +58,7 @@ impl Tally {
         self.last
     }
 
-    /// Whether an ack named an earlier copy of its record.
+    /// Whether an ack reported its record as a duplicate.
     pub fn has_duplicates(&self) -> bool {
         self.has_duplicates
     }
@@ -87,7 +85,7 @@ impl Tally {
         *verdict = Verdict::Rejected;
         self.has_id_conflict |= index == 0 && fault(error).is_id_conflict();
         if !fault(error).is_retryable_write() {
-            self.refusal.get_or_insert_with(|| error.clone());
+            self.permanent_rejection.get_or_insert_with(|| error.clone());
         }
     }
 
@@ -119,6 +117,7 @@ impl Tally {
     }
 }
 
+/// Classifies a rejection.
 pub(super) fn fault(error: &AnswerError) -> ServerFault {
     match error {
         AnswerError::Nobody => ServerFault::Missing,
@@ -143,7 +142,7 @@ mod tests {
         assert_eq!(tally.verdicts(), [Unknown, Rejected, Rejected]);
         tally.end_batch(3, LocalSeq(9));
         tally.fail_batch(2, &error(10208));
-        assert!(tally.is_complete() && tally.refusal.is_none());
+        assert!(tally.is_complete() && tally.permanent_rejection.is_none());
     }
 
     #[test]
@@ -152,6 +151,6 @@ mod tests {
         tally.fail_batch(1, &error(10002));
         tally.end_batch(3, LocalSeq(9));
         assert_eq!(tally.verdicts(), [Acked, Rejected, Rejected]);
-        assert_eq!(tally.refusal, Some(error(10002)));
+        assert_eq!(tally.permanent_rejection, Some(error(10002)));
     }
 }

@@ -1,12 +1,12 @@
-//! The subjects of the state stream: what stands where. They all begin with `$RHIO.<node>.`, so nodes can share a stream.
+//! The subjects of the state stream. They all begin with `$RHIO.<node>.`, so nodes can share a stream.
 //!
-//! | subject | what the messages hold |
+//! | subject | content |
 //! | --- | --- |
-//! | `ops.<node>.<log>` | own log: one commit with one operation each |
-//! | `ops.<author>.<log>.<subscription>` | a log as it was applied: commits; the last one is the cursor |
+//! | `ops.<node>.<log>` | an own log: commits of one operation each |
+//! | `ops.<author>.<log>.<subscription>` | a subscription's copy of a log: commits, of which the last is the checkpoint |
 //! | `log.<author>.<log>` | the log's descriptor |
 //! | `catalog.<author>.<log>` | a bucket log's descriptor in [format 1](super::format1); no longer written |
-//! | `filter.<stream>.<created>.<subscription>` | a filter under which a local stream, in this life of it, is written to or was |
+//! | `filter.<stream>.<created>.<subscription>` | a filter under which this incarnation of a destination stream is or was written |
 //! | `alias.<key>` | JSON: the id of a source or destination stream whose `Created` time has changed |
 //! | `returned.<key>` | JSON: where a publication's stream holds messages that a failback has copied back |
 //! | `drained.<key>` | JSON: the position before which every message has left a published queue |
@@ -16,6 +16,7 @@
 //! | `intents.<key>` | JSON: the uncommitted writes to an exclusive destination stream |
 //! | `reserve` | padding that is purged when storage is full, so that a source queue can drain |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
+//! | `original.<key>` | JSON: `true` if the original rhio has delivered an author's messages into a destination stream |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `pins.<key>` | JSON: the prefixes that an on-demand subscription replicates |
 //! | `denied.<key>` | JSON: whether a bucket subscription was refused, and not admitted since |
@@ -27,160 +28,112 @@
 //! | `adopted.<name>` | JSON: an object that was adopted without being marked |
 //! | `verified.<shard>` | JSON: digests of verified object versions whose metadata does not name their ETag |
 //! | `inflight.<subscription>` | JSON: the object writes and deletes that the leader has in flight |
-//! | `suspects.<subscription>` | JSON: the keys on which an earlier leader's request may still land |
-//! | `receipt.<name>` | a reader's latest receipt for one log and subscription |
+//! | `suspects.<subscription>` | JSON: the keys on which an earlier leader's request may still take effect |
+//! | `receipt.<name>` | a subscriber's latest receipt for one log and subscription |
 //! | `coverage.<name>` | JSON: what a destination stream stores of a log, or keys that a bucket has lost |
 //! | `peers` | JSON: the joined peers and the hashes of invites |
 //! | `lease` | JSON: the replica that leads; only the last message counts |
-//! | `server.<log>` | id of the NATS server that acknowledged the end of an own log |
-//! | `seen.<log>` | how far an own log's stream was looked at, of which not every message is in the log; only the last one counts |
+//! | `server.<log>` | the id of the NATS server that acknowledged the end of an own log |
+//! | `seen.<log>` | how far an own log's source stream was checked for lost messages; only the last message counts |
 //! | `landed.<log>.<subscription>` | which entries of a bucket's log are settled; only the last message counts |
-//! | `charter.<author>.<offer>` | the newest charter about a publication; only the last message counts |
+//! | `charter.<author>.<offer>` | the newest forwarding grant of a publication; only the last message counts |
 //! | `fork.<author>.<log>` | two operations of the log that contradict each other: see [`rhio_core::log::fork`] |
-//! | `address.<node>` | where another node was; only the last message counts |
-//! | `upload.<name>` | an upload in parts that is under way; only the last message counts |
-//! | `blob.<hash>` | a blob that a message has named, and that is not here yet |
+//! | `address.<node>` | a peer's signed addresses; only the last message counts |
+//! | `upload.<name>` | a multipart upload in progress; only the last message counts |
+//! | `blob.<hash>` | a blob that a message refers to, and that is not fetched yet |
 
 use std::fmt::Display;
 
 use rhio_core::id::{BlobHash, LogId, PublicKey};
 
-/// One subject.
+/// A subject without the node's prefix. The [module's table](self) describes each one's content.
+///
+/// Every string is one subject token.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StateSubject {
-    /// Operations of a log: a subscription's copy, or the author's own when there is none.
     Operations {
-        /// Who signs it.
         author: PublicKey,
-        /// The log.
         log: LogId,
-        /// Whose copy it is: 16 hex digits.
+        /// The id of the subscription that holds this copy, as 16 hex digits; `None` for an own log.
         subscription: Option<String>,
     },
-    /// What a log is about.
     Descriptor {
-        /// Who signs it.
         author: PublicKey,
-        /// The log.
         log: LogId,
     },
-    /// What a bucket's log in format 1 is about.
     Format1Catalog {
-        /// Who signs it.
         author: PublicKey,
-        /// The log.
         log: LogId,
     },
-    /// The filter of a subscription.
     Filter {
-        /// The local stream.
         stream: String,
-        /// When that was created.
+        /// The destination stream's incarnation.
         created: u64,
-        /// The subscription.
         subscription: String,
     },
-    /// The id of a stream whose `Created` time has changed. Each of these four has a key of one token.
     Alias(String),
-    /// Where a publication's stream holds returned messages.
     Returned(String),
-    /// How far a published queue has been drained.
     Drained(String),
-    /// The payloads of a published queue that a subscription was sent.
     Sent {
-        /// The stream's id: one token.
+        /// The queue's id.
         stream: String,
-        /// The log.
         log: LogId,
         /// The subscriber.
         peer: PublicKey,
-        /// A hash of the subscription's subjects: one token.
+        /// A hash of the subscription's subjects.
         subjects: String,
     },
-    /// Where a subscription last skipped a message while a replica served it.
     Skipped(String),
-    /// Where a destination queue last rejected a write.
     Rejected(String),
-    /// The uncommitted writes to an exclusive destination stream.
     Intents(String),
-    /// Padding that is purged when storage is full.
     Reserve,
-    /// Where the source's clock went back in an applied log.
     Peaks(String),
-    /// That a destination stream has messages of an author which the original rhio delivered.
     Original(String),
-    /// A subscription's pause and pending resync.
     Control(String),
-    /// A subscription's pinned prefixes.
     Pins(String),
-    /// Whether a bucket subscription was refused, and not admitted since.
     Denied(String),
-    /// A subscription's resolved start position.
     Start(String),
-    /// The consumers that rhio manages in a destination stream.
     Consumers(String),
-    /// The last known state of the consumers at a subscription's source.
     Snapshot(String),
-    /// The prefixes of the subscriptions that share a local bucket and local prefix.
     Slots(String),
-    /// The generation of a subscription's or publication's bucket.
     Generation(String),
-    /// An object that was adopted without being marked, by a name of one token.
     Adopted(String),
-    /// One shard of the verified object versions, by a name of one token.
     Verified(String),
-    /// A bucket subscription's writes and deletes in flight.
     InFlight(String),
-    /// The keys that a bucket subscription rechecks after a failover.
     Suspects(String),
-    /// A reader's receipt, by a name of one token.
     Receipt(String),
-    /// What a destination stream stores of a log, or what a destination bucket has lost, by a name of one token.
     Coverage(String),
-    /// The joined peers and the invites.
     Peers,
-    /// The leader's lease.
     Lease,
-    /// Which server acknowledged the end of an own log.
     Server(LogId),
-    /// How far the stream of an own log was looked at.
-    Seen(LogId),
-    /// What is settled of a bucket's log.
-    Landed {
-        /// The log.
+    /// Stored as `seen`.
+    LossCheckpoint(LogId),
+    /// Stored as `landed`.
+    CatalogProgress {
         log: LogId,
-        /// Which subscription has settled it.
         subscription: String,
     },
-    /// What an author says about a publication.
-    Charter {
-        /// Who signs it.
+    /// Stored as `charter`.
+    Grant {
         author: PublicKey,
-        /// The publication: 16 hex digits.
+        /// The publication's id, as 16 hex digits.
         offer: String,
     },
-    /// What proves that an author has signed two versions of a log.
     Fork {
-        /// Who signed them.
         author: PublicKey,
-        /// The log.
         log: LogId,
     },
-    /// Where another node was.
     Address(PublicKey),
-    /// An upload, by its name: one token.
     Upload(String),
-    /// A blob that a message has named.
     Blob(BlobHash),
 }
 
-/// The beginning of every subject of a node.
 fn prefix(node: impl Display) -> String {
     format!("$RHIO.{node}")
 }
 
 impl StateSubject {
-    /// The subject in the stream of this node, or of all nodes with `*`.
+    /// The full subject under a node's key, or a filter over all nodes with `*`.
     pub fn of(&self, node: impl Display) -> String {
         let prefix = prefix(node);
         match self {
@@ -216,9 +169,9 @@ impl StateSubject {
             Self::Peers => format!("{prefix}.peers"),
             Self::Lease => format!("{prefix}.lease"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
-            Self::Seen(log) => format!("{prefix}.seen.{log}"),
-            Self::Landed { log, subscription } => format!("{prefix}.landed.{log}.{subscription}"),
-            Self::Charter { author, offer } => format!("{prefix}.charter.{author}.{offer}"),
+            Self::LossCheckpoint(log) => format!("{prefix}.seen.{log}"),
+            Self::CatalogProgress { log, subscription } => format!("{prefix}.landed.{log}.{subscription}"),
+            Self::Grant { author, offer } => format!("{prefix}.charter.{author}.{offer}"),
             Self::Fork { author, log } => format!("{prefix}.fork.{author}.{log}"),
             Self::Address(of) => format!("{prefix}.address.{of}"),
             Self::Upload(name) => format!("{prefix}.upload.{name}"),
@@ -226,7 +179,7 @@ impl StateSubject {
         }
     }
 
-    /// Reads a subject of this node; `None` for any other, and for an unknown kind.
+    /// Parses a full subject; `None` if it is another node's, or of an unknown kind.
     pub fn parse(node: PublicKey, subject: &str) -> Option<Self> {
         let rest = subject.strip_prefix(&prefix(node))?.strip_prefix('.')?;
         let tokens: Vec<&str> = rest.split('.').collect();
@@ -276,9 +229,9 @@ impl StateSubject {
             ["peers"] => Self::Peers,
             ["lease"] => Self::Lease,
             ["server", log] => Self::Server(log.parse().ok()?),
-            ["seen", log] => Self::Seen(log.parse().ok()?),
-            ["landed", log, id] => Self::Landed { log: log.parse().ok()?, subscription: id.to_owned() },
-            ["charter", author, offer] => Self::Charter { author: author.parse().ok()?, offer: offer.to_owned() },
+            ["seen", log] => Self::LossCheckpoint(log.parse().ok()?),
+            ["landed", log, id] => Self::CatalogProgress { log: log.parse().ok()?, subscription: id.to_owned() },
+            ["charter", author, offer] => Self::Grant { author: author.parse().ok()?, offer: offer.to_owned() },
             ["fork", author, log] => Self::Fork { author: author.parse().ok()?, log: log.parse().ok()? },
             ["address", of] => Self::Address(of.parse().ok()?),
             ["upload", name] => Self::Upload(name.to_owned()),
@@ -288,59 +241,47 @@ impl StateSubject {
     }
 }
 
-/// Subjects that have something in common, to look for them.
+/// A wildcard filter over one kind of [`StateSubject`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StatePattern {
-    /// All that a node has.
     Everything,
-    /// Operations, own ones and copies.
+    /// All own logs and copies.
     Operations,
-    /// Operations of a log as its author keeps them.
+    /// An own log.
     Log(LogId),
-    /// The copies of a log, whoever signs it.
+    /// The copies of a log whose author is not known.
     CopiesOf(LogId),
-    /// The copies of a log that this author signs.
     Copies {
-        /// Who signs it.
         author: PublicKey,
-        /// The log.
         log: LogId,
     },
-    /// What each log of an author is about.
+    /// The descriptors of an author's logs.
     Descriptors(PublicKey),
-    /// What each format 1 catalog of an author is about.
+    /// The descriptors of an author's format 1 catalogs.
     Format1Catalogs(PublicKey),
-    /// The filters under which a local stream is written to.
+    /// The filters of one incarnation of a destination stream.
     Filters {
-        /// The stream.
         stream: String,
-        /// When it was created.
         created: u64,
     },
-    /// The filters of a local stream under all of its ids.
+    /// The filters of all incarnations of a destination stream.
     Destinations(String),
     /// The copies of all logs under a subscription's id.
     Checkpoints(String),
-    /// What a subscription has settled of any log.
-    Landings(String),
-    /// What was sent of a published queue, by the stream's id.
+    /// The progress in all catalogs under a subscription's id.
+    CatalogProgress(String),
+    /// What was sent of a published queue, by the queue's id.
     Sent(String),
-    /// All charters.
-    Charters,
-    /// All receipts.
+    Grants,
     Receipts,
-    /// All forks.
     Forks,
-    /// All addresses.
     Addresses,
-    /// All uploads.
     Uploads,
-    /// All blobs that messages have named.
     Blobs,
 }
 
 impl StatePattern {
-    /// The filter that finds them in the stream of this node, or of all nodes with `*`.
+    /// The full filter under a node's key, or over all nodes with `*`.
     pub fn of(&self, node: impl Display) -> String {
         let prefix = prefix(node);
         match self {
@@ -354,9 +295,9 @@ impl StatePattern {
             Self::Filters { stream, created } => format!("{prefix}.filter.{stream}.{created}.*"),
             Self::Destinations(stream) => format!("{prefix}.filter.{stream}.*.*"),
             Self::Checkpoints(subscription) => format!("{prefix}.ops.*.*.{subscription}"),
-            Self::Landings(subscription) => format!("{prefix}.landed.*.{subscription}"),
+            Self::CatalogProgress(subscription) => format!("{prefix}.landed.*.{subscription}"),
             Self::Sent(stream) => format!("{prefix}.sent.{stream}.>"),
-            Self::Charters => format!("{prefix}.charter.>"),
+            Self::Grants => format!("{prefix}.charter.>"),
             Self::Receipts => format!("{prefix}.receipt.*"),
             Self::Forks => format!("{prefix}.fork.>"),
             Self::Addresses => format!("{prefix}.address.*"),
@@ -373,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_find_what_they_say_and_nothing_else() {
+    fn each_pattern_matches_only_its_subjects() {
         let key = |fill| p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key().into();
         let (node, author): (PublicKey, PublicKey) = (key(1), key(2));
         let (log, other) = (LogId::from_bytes([5; 32]), LogId::from_bytes([6; 32]));
@@ -387,8 +328,8 @@ mod tests {
             elsewhere.clone(),
             StateSubject::Descriptor { author, log },
             StateSubject::Filter { stream: stream.clone(), created, subscription: id.clone() },
-            StateSubject::Landed { log, subscription: id.clone() },
-            StateSubject::Charter { author, offer: id.clone() },
+            StateSubject::CatalogProgress { log, subscription: id.clone() },
+            StateSubject::Grant { author, offer: id.clone() },
             StateSubject::Fork { author, log },
             StateSubject::Address(author),
             StateSubject::Upload(id.clone()),
@@ -403,8 +344,8 @@ mod tests {
             (StatePattern::Copies { author: node, log: other }, of_this(&elsewhere)),
             (StatePattern::Descriptors(author), of_this(&all[3])),
             (StatePattern::Filters { stream, created }, of_this(&all[4])),
-            (StatePattern::Landings(id), of_this(&all[5])),
-            (StatePattern::Charters, of_this(&all[6])),
+            (StatePattern::CatalogProgress(id), of_this(&all[5])),
+            (StatePattern::Grants, of_this(&all[6])),
             (StatePattern::Forks, of_this(&all[7])),
             (StatePattern::Addresses, of_this(&all[8])),
             (StatePattern::Uploads, of_this(&all[9])),
@@ -417,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn subjects_read_back_and_others_are_told_apart() {
+    fn subjects_round_trip_and_foreign_ones_do_not_parse() {
         let key = |fill| p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key().into();
         let (node, author): (PublicKey, PublicKey) = (key(1), key(2));
         let log = LogId::from_bytes([5; 32]);
@@ -444,9 +385,9 @@ mod tests {
             (StateSubject::InFlight(id()), format!("inflight.{}", id())),
             (StateSubject::Suspects(id()), format!("suspects.{}", id())),
             (StateSubject::Server(log), format!("server.{log}")),
-            (StateSubject::Seen(log), format!("seen.{log}")),
-            (StateSubject::Landed { log, subscription: id() }, format!("landed.{log}.{}", id())),
-            (StateSubject::Charter { author, offer: id() }, format!("charter.{author}.{}", id())),
+            (StateSubject::LossCheckpoint(log), format!("seen.{log}")),
+            (StateSubject::CatalogProgress { log, subscription: id() }, format!("landed.{log}.{}", id())),
+            (StateSubject::Grant { author, offer: id() }, format!("charter.{author}.{}", id())),
             (StateSubject::Fork { author, log }, format!("fork.{author}.{log}")),
             (StateSubject::Address(author), format!("address.{author}")),
             (StateSubject::Upload(id()), format!("upload.{}", id())),

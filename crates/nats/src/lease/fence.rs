@@ -1,0 +1,67 @@
+//! Evicts the NATS connections of a replica that is frozen or cut off.
+//!
+//! Stream writers, the service connection and the readers of queue consumers subscribe to their replica's flood subjects. A live
+//! process discards the flood. For any other, the server's write blocks, and it closes the connection at its write deadline.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
+
+use crate::client::Client;
+use crate::connection::eviction::{Replica, ReplicaSubjects};
+use crate::connection::raw::exchange::AskError;
+
+pub(crate) mod claim;
+
+/// How long [`evict`] waits for the connections to close.
+const EVICT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay after a NATS error, and between two checks for the connections.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A connection that outlasts NATS's default write deadline was not blocked: a proxy's buffers have taken the flood.
+const FLOOD_INTERVAL: Duration = Duration::from_secs(11);
+/// Bytes that block a direct connection with limited buffers. The server holds them once for each connection.
+const SMALL_FLOOD: usize = 1 << 20;
+
+/// Makes a client's connections evictable under a replica's id. Call it before the client is used; later calls have no effect.
+pub fn register(client: &Client, replica_id: &str) {
+    let servers = client.pool.settings();
+    servers.replica.get_or_init(|| Replica::new(ReplicaSubjects::new(&servers.inbox_prefix, replica_id)));
+}
+
+/// Has NATS close a replica's connections unless the replica reads them. Returns when they are gone, or after 30 s. Of several
+/// concurrent callers, one sends the flood. Cancel-safe.
+pub async fn evict(client: &Client, replica_id: &str) {
+    let subjects = ReplicaSubjects::new(&client.pool.settings().inbox_prefix, replica_id);
+    let evicting = async {
+        let mut flooded = None;
+        while let Err(error) = attempt(client, &subjects, &mut flooded).await {
+            debug!(%error, "failed to evict the leader's NATS connections; retrying");
+            sleep(RETRY_DELAY).await;
+        }
+    };
+    let is_gone = timeout(EVICT_TIMEOUT, evicting).await.is_ok();
+    debug!(replica_id, is_gone, "eviction of the leader's NATS connections ended");
+}
+
+async fn attempt(client: &Client, subjects: &ReplicaSubjects, flooded: &mut Option<Instant>) -> Result<(), AskError> {
+    let mut pooled = client.pool.lend().await?;
+    let exchange = pooled.exchange()?;
+    while !claim::is_vacant(exchange, subjects.presence()).await? {
+        match *flooded {
+            Some(at) if at.elapsed() < FLOOD_INTERVAL => sleep(RETRY_DELAY).await,
+            Some(_) => {
+                claim::flood(exchange, &subjects.large_flood(), claim::LARGE_FLOOD).await?;
+                *flooded = Some(Instant::now());
+            }
+            None if claim::try_acquire(exchange, &subjects.evictor()).await? => {
+                claim::flood(exchange, &subjects.small_flood(), SMALL_FLOOD).await?;
+                claim::flood(exchange, &subjects.large_flood(), claim::LARGE_FLOOD - SMALL_FLOOD).await?;
+                *flooded = Some(Instant::now());
+            }
+            None => {}
+        }
+        claim::pause().await;
+    }
+    Ok(())
+}

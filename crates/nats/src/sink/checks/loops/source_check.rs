@@ -1,0 +1,76 @@
+//! Decides whether a stream that captures a sink's records, and has the name of their source stream, is that source.
+//!
+//! It is if it has the source's `Created` time, or a message with a record's source sequence and timestamp.
+
+use rhio_core::log::descriptor::Source;
+
+use super::REQUEST_TIMEOUT;
+use crate::client::Client;
+use crate::jetstream::JetStream;
+use crate::jetstream::wire::{GetRequest, Single};
+use crate::sink::destination::Destination;
+use crate::sink::error::{Overlap, OverlapKind};
+
+pub struct SourceCheck {
+    client: Client,
+    /// The API of the suspect's domain; `None` if it cannot be addressed from here.
+    jetstream: Option<JetStream>,
+    /// The source's `Created` time, in nanoseconds since the Unix epoch.
+    source_created: u64,
+    suspect: Overlap,
+    /// The suspect's last sequence, if known.
+    last_seq: Option<u64>,
+}
+
+impl SourceCheck {
+    pub fn new(destination: &Destination, source: &Source, suspect: Overlap, last_seq: Option<u64>) -> Self {
+        let client = destination.client.clone();
+        // A JetStream without a domain of its own is reachable only through its own servers.
+        let jetstream = match suspect.other.domain.as_str() {
+            domain if domain == destination.id.domain => None,
+            "" => client.is_far().then(|| client.jetstream.in_domain(None)),
+            domain => Some(client.jetstream.in_domain(Some(domain))),
+        };
+        Self { client, jetstream, source_created: source.created, suspect, last_seq }
+    }
+
+    /// Returns the suspect's domain if it is not the source. `copy_seq` is where it has stored one of the sink's records.
+    pub async fn run(mut self, copy_seq: Option<u64>) -> Result<String, Overlap> {
+        let position = self.suspect.position;
+        if self.last_seq.is_some_and(|last| last < position.seq.0) {
+            return Ok(self.suspect.other.domain);
+        }
+        let (created, original) = tokio::join!(self.created(), self.message(position.seq.0));
+        // Either match suffices: restores and edits change `Created`, and the message may be gone.
+        if created == Some(self.source_created)
+            || matches!(&original, Some(Some(message)) if message.time == position.time)
+        {
+            self.suspect.kind = OverlapKind::Source;
+        } else if matches!((created, original), (_, Some(Some(_))) | (Some(_), Some(None))) {
+            return Ok(self.suspect.other.domain);
+        }
+        // The leaf node connection may carry only some subjects, so report one that has crossed it.
+        if let Some(seq) = copy_seq
+            && let Some(Some(Single { subject: Ok(subject), .. })) = self.message(seq).await
+        {
+            self.suspect.subject = subject;
+        }
+        Err(self.suspect)
+    }
+
+    /// The suspect's `Created` time; `None` if the request fails.
+    async fn created(&self) -> Option<u64> {
+        let jetstream = self.jetstream.as_ref()?;
+        let mut pooled = self.client.pool.lend().await.ok()?;
+        let mut requests = jetstream.over(pooled.exchange().ok()?, REQUEST_TIMEOUT);
+        requests.stream_info(&self.suspect.other.name).await.ok()?.created()
+    }
+
+    /// `None` if the request fails, `Some(None)` if the suspect has no such message.
+    async fn message(&self, seq: u64) -> Option<Option<Single>> {
+        let jetstream = self.jetstream.as_ref()?;
+        let mut pooled = self.client.pool.lend().await.ok()?;
+        let mut requests = jetstream.over(pooled.exchange().ok()?, REQUEST_TIMEOUT);
+        requests.get_message(&self.suspect.other.name, &GetRequest { seq, filter: None }).await.ok()
+    }
+}

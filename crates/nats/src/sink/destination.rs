@@ -1,0 +1,254 @@
+//! A destination stream as it was when a sink opened it: its identity, configuration and the user's publish permissions.
+//!
+//! Nothing here changes afterwards, so every part of a sink can borrow it.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use rhio_core::id::{LocalSeq, PublicKey};
+use rhio_core::messages::headers::{Condition, Stamp, TtlPolicy};
+use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
+use rhio_core::subject::Filter;
+
+use super::acks::StreamId;
+use super::error::SinkError;
+use super::tally::fault;
+use crate::client::Client;
+use crate::connection::raw::Denied;
+use crate::connection::raw::exchange::{AskError, Exchange};
+use crate::fault::ServerFault;
+use crate::jetstream::facts::StreamFacts;
+use crate::jetstream::subjects::changes;
+use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig, StreamInfo};
+use crate::jetstream::wire::{AnswerError, GetRequest, Single};
+use crate::jetstream::{self, ErrorKind, Stream};
+use crate::leader;
+use crate::read::ReadError;
+use crate::read::single::glance;
+use permissions::PublishPermissions;
+
+mod permissions;
+
+/// Upper bound on the bytes that a [`Condition`] adds to a header block.
+pub(super) const MAX_CONDITION_LEN: usize = 60;
+/// Timeout of the request for the stream's domain.
+const DOMAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Destination {
+    pub client: Client,
+    pub stream: Stream,
+    pub id: StreamId,
+    /// The author whose records are written.
+    pub author: PublicKey,
+    pub capabilities: StreamCapabilities,
+    /// The subjects that the stream captures.
+    pub subjects: Vec<Filter>,
+    /// The stream's `max_msg_size`, which counts headers and payload.
+    pub max_message_size: Option<usize>,
+    permissions: PublishPermissions,
+    /// The API prefix of the stream's domain, if the connected server is in another domain.
+    remote_prefix: Option<String>,
+}
+
+impl Destination {
+    /// Gets the stream's info from its leader, and checks that records under `filter` can be written to it.
+    pub async fn open(
+        client: &Client,
+        exchange: &mut Exchange,
+        name: &str,
+        filter: &Filter,
+        author: PublicKey,
+    ) -> Result<Self, SinkError> {
+        client.look_home().await;
+        let mut stream =
+            client.jetstream.get_stream(name).await.map_err(|error| SinkError::from_lookup(name, error))?;
+        let confirmed = Box::pin(leader::confirm(&mut stream)).await;
+        confirmed.map_err(|source| SinkError::Nats { stream: name.to_owned(), source })?;
+        let info = stream.cached_info();
+        let subjects: Vec<Filter> = captured_subjects(&info.config).collect();
+        check_writable(name, &info.config, &subjects, filter)?;
+
+        let remote_prefix = client.is_far().then(|| client.jetstream.api().subject(""));
+        // A prefixed subject is outside the filter.
+        let everything = remote_prefix.as_ref().and_then(|_| Filter::parse(">").ok());
+        let permissions = PublishPermissions::request(client, everything.as_ref().unwrap_or(filter)).await;
+        let id = StreamId { name: name.to_owned(), domain: ack_domain(client, exchange, name).await? };
+        Ok(Self {
+            client: client.clone(),
+            id,
+            author,
+            capabilities: capabilities(client, info),
+            subjects,
+            max_message_size: usize::try_from(info.config.max_message_size).ok().filter(|max| *max > 0),
+            permissions,
+            remote_prefix,
+            stream,
+        })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.id.name
+    }
+
+    pub fn info_at_open(&self) -> &StreamInfo {
+        self.stream.cached_info()
+    }
+
+    pub fn config(&self) -> &StreamConfig {
+        &self.info_at_open().config
+    }
+
+    pub fn is_work_queue(&self) -> bool {
+        self.config().retention == RetentionPolicy::WorkQueue
+    }
+
+    pub fn captures(&self, subject: &[u8]) -> bool {
+        self.subjects.iter().any(|filter| filter.matches(subject))
+    }
+
+    /// The subject to publish a record to. NATS keeps `$KV.>` and `$OBJ.>` off leaf node connections. With a domain's API
+    /// prefix they cross them, and that domain strips the prefix.
+    pub fn publish_subject<'a>(&self, subject: &'a [u8]) -> Cow<'a, [u8]> {
+        match &self.remote_prefix {
+            Some(prefix) if subject.starts_with(b"$KV.") || subject.starts_with(b"$OBJ.") => {
+                [prefix.as_bytes(), subject].concat().into()
+            }
+            _ => subject.into(),
+        }
+    }
+
+    /// The permissions violation that publishing a record with this subject would cause.
+    pub fn violation(&self, subject: &[u8]) -> Option<Denied> {
+        self.permissions.violation(&self.publish_subject(subject))
+    }
+
+    /// Checks that the stream captures a subject, and that the user may publish to it.
+    pub fn check_subject(&self, subject: &[u8]) -> Result<(), SinkError> {
+        if !self.captures(subject) {
+            let subjects = self.subjects.iter().map(Filter::as_str).collect::<Vec<_>>().join(", ");
+            return Err(self.not_captured(subject, subjects));
+        }
+        self.violation(subject).map_or(Ok(()), |denied| Err(SinkError::Denied(denied)))
+    }
+
+    /// Appends a record's headers, with those that rhio adds, to `block`.
+    pub fn put_headers(&self, block: &mut Vec<u8>, stamp: &Stamp, record: &Outgoing, condition: Option<Condition<'_>>) {
+        stamp.put_if(block, &record.parts.headers, record.index, record.position, self.ttl_policy(), condition);
+    }
+
+    /// The length of that header block. Allocates.
+    pub fn headers_len(&self, stamp: &Stamp, record: &Outgoing, condition: Option<Condition<'_>>) -> usize {
+        let mut block = Vec::new();
+        self.put_headers(&mut block, stamp, record, condition);
+        block.len()
+    }
+
+    /// Which records keep their per-message TTL.
+    fn ttl_policy(&self) -> TtlPolicy {
+        match (self.config().allow_message_ttl, self.config().max_messages_per_subject) {
+            (false, _) => TtlPolicy::None,
+            (true, 1) => TtlPolicy::OfAll,
+            (true, _) => TtlPolicy::OfValues,
+        }
+    }
+
+    /// Requests the stream's info from its leader.
+    pub async fn current_info(&self) -> Result<StreamInfo, SinkError> {
+        Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))
+    }
+
+    /// The last sequence that the stream has assigned.
+    pub async fn last_seq(&self) -> Result<LocalSeq, SinkError> {
+        Ok(LocalSeq(self.current_info().await?.state.last_sequence))
+    }
+
+    /// Gets the message with this sequence.
+    pub async fn message(&self, seq: LocalSeq) -> Result<Option<Single>, ReadError> {
+        glance(&self.client, self.name(), GetRequest { seq: seq.0, filter: None }).await
+    }
+
+    /// The error for a failed JetStream request.
+    pub fn failed(&self, source: jetstream::Error) -> SinkError {
+        SinkError::Nats { stream: self.id.name.clone(), source }
+    }
+
+    /// The error for a write that the stream has rejected.
+    pub fn rejected(&self, rejection: AnswerError) -> SinkError {
+        let reason = match rejection {
+            AnswerError::Nobody => "no responders (no stream captures the subject)".to_owned(),
+            _ => rejection.to_string(),
+        };
+        self.refused(fault(&rejection), reason)
+    }
+
+    pub fn refused(&self, fault: ServerFault, reason: String) -> SinkError {
+        SinkError::Refused { stream: self.id.name.clone(), fault, reason }
+    }
+
+    pub fn mapped(&self, subject: &[u8], other: String) -> SinkError {
+        let subject = String::from_utf8_lossy(subject).into_owned();
+        SinkError::Mapped { stream: self.id.name.clone(), subject, other }
+    }
+
+    pub fn not_captured(&self, subject: &[u8], subjects: String) -> SinkError {
+        let subject = String::from_utf8_lossy(subject).into_owned();
+        SinkError::NotCaptured { stream: self.id.name.clone(), subject, subjects }
+    }
+}
+
+pub(super) fn captured_subjects(config: &StreamConfig) -> impl Iterator<Item = Filter> {
+    config.subjects.iter().filter_map(|subject| Filter::parse(subject).ok())
+}
+
+/// Checks that the stream accepts writes, and stores some subjects under `filter` without transforming them.
+fn check_writable(name: &str, config: &StreamConfig, captured: &[Filter], filter: &Filter) -> Result<(), SinkError> {
+    let stream = name.to_owned();
+    if !captured.iter().any(|subjects| subjects.overlaps(filter)) {
+        return Err(SinkError::NotCaptured {
+            stream,
+            subject: filter.to_string(),
+            subjects: config.subjects.join(", "),
+        });
+    }
+    if let Some(destination) = changes(config, filter) {
+        return Err(SinkError::Changes { stream, filter: filter.clone(), destination: destination.to_owned() });
+    }
+    let reason = if config.sealed {
+        "the stream is sealed"
+    } else if config.mirror.is_some() {
+        "the stream is a mirror"
+    } else if config.allow_message_counter {
+        "the stream is a counter (allow_msg_counter)"
+    } else {
+        return Ok(());
+    };
+    Err(SinkError::Refused { stream, fault: ServerFault::ReadOnly, reason: reason.to_owned() })
+}
+
+fn capabilities(client: &Client, info: &StreamInfo) -> StreamCapabilities {
+    let config = &info.config;
+    let cluster = info.cluster.as_ref().and_then(|cluster| cluster.name.as_deref());
+    StreamCapabilities {
+        acks: !config.no_ack,
+        deletes: !config.deny_delete,
+        is_queue: config.retention != RetentionPolicy::Limits,
+        is_short_lived: config.max_messages_per_subject > 0 || StreamFacts::from(info).has_short_retention(),
+        // Even a stream with one replica can be scaled or moved at any time.
+        may_drop: cluster.is_some_and(|name| !name.is_empty()) || client.is_far(),
+        may_reject: config.discard != DiscardPolicy::Old || config.max_message_size > 0,
+    }
+}
+
+/// The JetStream domain that a stream names in its acks. With `default_js_domain`, it can differ from the server's.
+async fn ack_domain(client: &Client, exchange: &mut Exchange, stream: &str) -> Result<String, AskError> {
+    if let Some(domain) = &client.pool.settings().domain {
+        return Ok(domain.clone());
+    }
+    let info = client.jetstream.over(exchange, DOMAIN_TIMEOUT).stream_info(stream).await;
+    match info.map_err(jetstream::Error::into_kind) {
+        Ok(info) => Ok(info.domain),
+        Err(ErrorKind::Transport(error)) => Err(error),
+        Err(_) => Ok(exchange.writer.info().domain.clone().unwrap_or_default()),
+    }
+}

@@ -1,0 +1,142 @@
+//! Waits until the stream has processed what was sent to it, and finds its last sequence at that point.
+//!
+//! A server reads messages into the stream's ingest queue before it stores them. Stream info can overtake that queue, so
+//! these methods send a [probe](super::probe) through it.
+
+use std::time::Duration;
+
+use rhio_core::id::LocalSeq;
+use rhio_core::messages::subscriber::burst::StreamEnd;
+use rhio_core::subject::Filter;
+use tokio::time::{Instant, sleep};
+
+use super::acks::Outcome;
+use super::probe::{Flushed, Probe, mqtt};
+use super::{Sink, SinkError};
+use crate::connection::protocol::parse::Message;
+use crate::connection::raw::exchange::AskError;
+use crate::fault::ServerFault;
+use crate::leader::gate::{LeaderWait, Raw};
+use crate::read::single::checkout;
+
+/// Timeout of a probe that follows this connection's records.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of a probe that follows the backlog of earlier connections. The caller retries with a new sink.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a `no_ack` stream may take to store what its server has read, and how often it is polled meanwhile.
+const NO_ACK_TIMEOUT: Duration = Duration::from_secs(1);
+const NO_ACK_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+impl Sink {
+    /// Waits until this connection reaches a sole leader. A deposed one would reject what its successor stores, and respond
+    /// to a probe with an old sequence. Replies that arrive meanwhile are kept.
+    pub async fn await_leader(&mut self) -> Result<LeaderWait, SinkError> {
+        let on_other_reply = |mark, reply: &Message| _ = self.burst.on_reply(&mut self.acks, mark, reply);
+        let connection = Raw::new(&mut self.exchange, on_other_reply);
+        match self.destination.client.await_leader(connection, self.destination.name()).await {
+            Err(AskError::TimedOut(_)) => Ok(LeaderWait::TimedOut),
+            wait => Ok(wait?),
+        }
+    }
+
+    /// Probes for the stream's last sequence. When it returns, every earlier record is either stored or dropped. Replies that
+    /// arrive meanwhile only reach the [tally](Self::tally). `None` if the stream has no leader.
+    // rename: probe_end
+    pub async fn end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, SinkError> {
+        let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, mark).await?;
+        let subject = self.destination.publish_subject(subject);
+        let has_namesake = self.acks.has_namesake();
+        let mut on_other_reply = |mark, reply: &Message| _ = self.burst.on_reply(&mut self.acks, mark, reply);
+        let mut probe = Probe {
+            exchange: &mut self.exchange,
+            subject: &subject,
+            mark,
+            reply,
+            timeout: PROBE_TIMEOUT,
+            on_other_reply: Some(&mut on_other_reply),
+        };
+        let flushed = Box::pin(probe.flush(&self.destination, has_namesake)).await?;
+        self.control_lines.release_reply_subject(&self.exchange, mark);
+        self.discard_outcomes()?;
+        let (assigned, is_exact) = match flushed {
+            Flushed::Exact(seq) => (LocalSeq(seq), true),
+            Flushed::Approximate(seq) => (LocalSeq(seq), false),
+            Flushed::Rejected(rejection) => match self.destination.rejected(rejection) {
+                SinkError::Refused { fault: ServerFault::Missing, .. } => return Ok(None),
+                error => return Err(error),
+            },
+            Flushed::Unreachable | Flushed::TimedOut => return Ok(None),
+        };
+        // The server that responded may have lost the leadership since.
+        let Ok(stored) = self.last().await else { return Ok(None) };
+        Ok(Some(StreamEnd { given: if is_exact { assigned } else { assigned.max(stored) }, stored }))
+    }
+
+    /// Drops the outcomes that arrived during a probe. Fails on a subject mapping, which would divert every probe too.
+    fn discard_outcomes(&mut self) -> Result<(), SinkError> {
+        if self.acks.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
+            self.acks.release();
+        }
+        while let Some((mark, outcome)) = self.acks.next() {
+            self.control_lines.release_reply_subject(&self.exchange, mark);
+            if matches!(outcome, Outcome::Elsewhere(_)) {
+                self.outcome_to_result(outcome)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the stream has stored what its server has read from any connection. A standalone server queues up to
+    /// 100,000 messages, and may store only a few hundred per second. Does not wait if the user may not publish a probe
+    /// under `filter`.
+    // rename: drain_ingest_queue
+    pub async fn settle(&self, filter: &Filter) -> Result<(), SinkError> {
+        let destination = &self.destination;
+        if Box::pin(mqtt::is_used(&destination.client)).await
+            && Box::pin(mqtt::flush(destination, BACKLOG_TIMEOUT)).await?
+        {
+            return Ok(());
+        }
+        let Some(subject) = probe_subject(&destination.subjects, filter) else { return Ok(()) };
+        if destination.violation(subject.as_bytes()).is_some() {
+            return Ok(());
+        }
+        let subject = destination.publish_subject(subject.as_bytes());
+        let mut pooled = checkout(&destination.client, destination.name()).await?;
+        let mut probe = Probe::on_idle(pooled.exchange()?, &subject, BACKLOG_TIMEOUT);
+        match Box::pin(probe.flush(destination, self.acks.has_namesake())).await {
+            Ok(Flushed::Exact(_) | Flushed::Approximate(_) | Flushed::Unreachable) | Err(SinkError::Denied(_)) => {
+                Ok(())
+            }
+            Ok(Flushed::Rejected(rejection)) => match destination.rejected(rejection) {
+                // A full queue rejects the probe at once, ahead of the queued messages.
+                error @ SinkError::Refused { fault: ServerFault::Overrun, .. } => Err(error),
+                _ => Ok(()),
+            },
+            Ok(Flushed::TimedOut) => Err(AskError::TimedOut(BACKLOG_TIMEOUT).into()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Polls a `no_ack` stream for up to a second, until it has assigned `wanted`. Returns its last sequence.
+    // rename: wait_for_seq
+    pub async fn grown(&mut self, wanted: LocalSeq) -> Result<LocalSeq, SinkError> {
+        // After this, the server has read every record.
+        self.exchange.writer.round_trip().await?;
+        let deadline = Instant::now() + NO_ACK_TIMEOUT;
+        loop {
+            let last = self.last().await?;
+            if last >= wanted || Instant::now() > deadline {
+                return Ok(last);
+            }
+            sleep(NO_ACK_POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// A literal subject under `filter` that the stream captures.
+fn probe_subject(captured: &[Filter], filter: &Filter) -> Option<String> {
+    let common = captured.iter().find_map(|captured| captured.intersection(filter))?;
+    let tokens = common.as_str().split('.').map(|token| if matches!(token, "*" | ">") { "rhio" } else { token });
+    Some(tokens.collect::<Vec<_>>().join("."))
+}

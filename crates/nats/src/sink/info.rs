@@ -1,0 +1,191 @@
+//! What a sink reports about its stream: the configuration when it was opened, and the current state on request.
+
+use rhio_core::id::LocalSeq;
+use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
+use rhio_core::subject::Filter;
+
+use super::destination::captured_subjects;
+use super::{Sink, SinkError};
+use crate::jetstream::facts::StreamFacts;
+use crate::jetstream::types::{RetentionPolicy, StreamConfig, unix_nanos};
+use crate::state::storage_id;
+
+/// The stream's state at one poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: PolledState
+pub struct Look {
+    /// The first sequence that is still stored.
+    pub first: LocalSeq,
+    /// The last sequence that was assigned.
+    pub last: LocalSeq,
+    pub messages: u64,
+    /// The message count, if the stream has `max_msgs_per_subject`. Its first sequence may then never advance.
+    // rename: compacted_messages
+    pub newest: Option<u64>,
+    /// Whether the configuration and the `Created` time are the same as when the sink was opened.
+    // rename: is_unchanged
+    pub alike: bool,
+}
+
+/// Everything that determines a stream's free capacity. While it stays equal, a full stream is still full.
+#[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StreamUsage
+pub struct Filling {
+    config: StreamConfig,
+    created: u64,
+    messages: u64,
+    last: u64,
+}
+
+/// As of opening. These send no request.
+impl Sink {
+    pub fn info(&self) -> StreamFacts {
+        self.destination.info_at_open().into()
+    }
+
+    pub fn capabilities(&self) -> StreamCapabilities {
+        self.destination.capabilities
+    }
+
+    /// When the stream was created, in nanoseconds since the Unix epoch.
+    pub fn created(&self) -> u64 {
+        self.destination.stream.created()
+    }
+
+    // rename: last_seq_at_open
+    pub fn end_when_opened(&self) -> LocalSeq {
+        LocalSeq(self.destination.info_at_open().state.last_sequence)
+    }
+
+    /// The sequence and timestamp of the oldest message.
+    pub fn oldest(&self) -> Option<(LocalSeq, u64)> {
+        let state = &self.destination.info_at_open().state;
+        (state.messages > 0).then_some((LocalSeq(state.first_sequence), unix_nanos(state.first_timestamp)))
+    }
+
+    // rename: configured_first_seq
+    pub fn first_ever(&self) -> LocalSeq {
+        LocalSeq(self.destination.config().first_sequence.unwrap_or(1).max(1))
+    }
+
+    // rename: usage_at_open
+    pub fn filling(&self) -> Filling {
+        let info = self.destination.info_at_open();
+        Filling {
+            config: info.config.clone(),
+            created: self.destination.stream.created(),
+            messages: info.state.messages,
+            last: info.state.last_sequence,
+        }
+    }
+
+    /// Identifies what stores the acknowledged writes: a single server, whose id changes at every restart, or the stream's
+    /// replicas. When it changes, acknowledged writes may be lost.
+    // rename: storage_id
+    pub fn keeper(&self) -> String {
+        let client = &self.destination.client;
+        let server =
+            || if client.is_far() { client.server_id() } else { self.exchange.writer.info().server_id.clone() };
+        storage_id(self.destination.config().num_replicas, server)
+    }
+
+    /// Whether the stream has `allow_batched`.
+    pub fn is_batching_configured(&self) -> bool {
+        self.destination.config().allow_batch_publish
+    }
+
+    /// Whether the stream lets a message remove earlier ones (`allow_rollup_hdrs`).
+    pub fn allows_rollups(&self) -> bool {
+        let config = self.destination.config();
+        config.allow_rollup && !config.deny_purge
+    }
+
+    /// Whether the stream rejects a message whose subject is at its limit.
+    pub fn refuses_per_subject(&self) -> bool {
+        self.destination.config().discard_new_per_subject
+    }
+
+    /// Whether the stream keeps more than the last message of a subject.
+    pub fn keeps_history(&self) -> bool {
+        self.destination.config().max_messages_per_subject != 1
+    }
+
+    /// Whether the stream has `max_bytes`.
+    pub fn limits_bytes(&self) -> bool {
+        self.destination.config().max_bytes > 0
+    }
+
+    /// Whether the stream captures any subject under a filter.
+    pub fn captures_any(&self, filter: &Filter) -> bool {
+        self.destination.subjects.iter().any(|captured| captured.overlaps(filter))
+    }
+}
+
+/// These request the stream's current info.
+impl Sink {
+    /// Polls the stream, sharing the request with its other pollers. The future does not borrow the sink.
+    // rename: poll_state
+    pub fn look(&self) -> impl Future<Output = Result<Look, SinkError>> + Send + 'static {
+        let stream = self.destination.stream.clone();
+        let client = self.destination.client.clone();
+        async move {
+            let opened = stream.cached_info();
+            let current =
+                client.polls.poll(&stream).await.map_err(|error| SinkError::from_lookup(stream.name(), error))?;
+            Ok(Look {
+                first: LocalSeq(current.state.first_sequence),
+                last: LocalSeq(current.state.last_sequence),
+                messages: current.state.messages,
+                newest: (current.config.max_messages_per_subject > 0).then_some(current.state.messages),
+                alike: opened.config == current.config && opened.created == current.created,
+            })
+        }
+    }
+
+    /// The first sequence that is still stored.
+    // rename: first_seq
+    pub async fn first(&self) -> Result<LocalSeq, SinkError> {
+        Ok(LocalSeq(self.destination.current_info().await?.state.first_sequence))
+    }
+
+    /// The last sequence that the stream has assigned.
+    // rename: last_seq
+    pub async fn last(&self) -> Result<LocalSeq, SinkError> {
+        self.destination.last_seq().await
+    }
+
+    /// Whether no message was ever removed from the stream.
+    // rename: has_all_messages
+    pub async fn is_whole(&self) -> Result<bool, SinkError> {
+        let state = self.destination.current_info().await?.state;
+        Ok(state.messages == state.last_sequence)
+    }
+
+    /// Whether the stream's `Created` time has changed since it was opened.
+    pub async fn is_replaced(&self) -> Result<bool, SinkError> {
+        Ok(self.destination.current_info().await?.created != self.destination.info_at_open().created)
+    }
+
+    /// Whether it is an interest stream without a consumer.
+    pub async fn lacks_interest(&self) -> Result<bool, SinkError> {
+        Ok(self.destination.config().retention == RetentionPolicy::Interest
+            && StreamFacts::from(&self.destination.current_info().await?).lacks_interest())
+    }
+
+    /// Checks that the stream still exists and captures a subject. Any other failure of the request is ignored, because the
+    /// stream may be electing a leader.
+    // rename: check_captures
+    pub async fn check(&self, subject: &[u8]) -> Result<(), SinkError> {
+        let destination = &self.destination;
+        let stream = match destination.client.jetstream.get_stream(destination.name()).await {
+            Ok(stream) => stream,
+            Err(error) if error.is_missing() => return Err(SinkError::Missing(destination.name().to_owned())),
+            Err(_) => return Ok(()),
+        };
+        let config = &stream.cached_info().config;
+        if captured_subjects(config).any(|filter| filter.matches(subject)) {
+            return Ok(());
+        }
+        Err(destination.not_captured(subject, config.subjects.join(", ")))
+    }
+}

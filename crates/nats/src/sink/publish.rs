@@ -1,0 +1,248 @@
+//! Sends records, singly or in bursts, and checks beforehand that the server and the stream would accept them.
+//!
+//! The checks protect the order: a server that rejects one pipelined record still stores those that follow it.
+
+use std::borrow::Cow;
+
+use rhio_core::id::{LocalSeq, OpHash};
+use rhio_core::log::record::MAX_HEADERS_LEN;
+use rhio_core::messages::headers::{Condition, Stamp};
+use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::messages::subscriber::burst::BurstLimit;
+
+use super::checks::capacity;
+use super::checks::control_line::SHORT_SUBJECT_LEN;
+use super::destination::MAX_CONDITION_LEN;
+use super::{Sink, SinkError};
+use crate::connection::protocol::encode::Publish;
+use crate::connection::raw::WriteError;
+use crate::fault::{Limit, ServerFault};
+use crate::jetstream::wire::batch::ReplySubjects;
+
+/// Where the replies to a record go.
+#[derive(Clone, Copy)]
+enum ReplyTo<'a> {
+    Nowhere,
+    Mark(u64),
+    Batch(&'a [u8]),
+}
+
+/// Checks before a write.
+impl Sink {
+    /// The headers that rhio adds to every record of an operation.
+    pub fn stamp(&self, incarnation: &str, operation: OpHash) -> Stamp {
+        Stamp::new(self.destination.author, incarnation, operation)
+    }
+
+    /// Whether a record's headers, with those that rhio adds, are within NATS's limit.
+    // rename: headers_fit
+    pub fn has_room_for_headers(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool) -> bool {
+        record.parts.headers.len() <= MAX_HEADERS_LEN / 4
+            || self.max_headers_len(stamp, record, is_conditional) <= MAX_HEADERS_LEN
+    }
+
+    /// The lower of the server's `max_payload` and the stream's `max_msg_size`. Both count headers and payload.
+    // rename: max_message_size
+    pub fn largest(&self) -> usize {
+        let server = usize::try_from(self.exchange.writer.info().max_payload).ok().filter(|max| *max > 0);
+        server.into_iter().chain(self.destination.max_message_size).min().unwrap_or(usize::MAX)
+    }
+
+    /// A record's size with the headers that rhio adds, if that exceeds `max_size`.
+    // rename: oversized_len
+    pub fn excess(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool, max_size: usize) -> Option<usize> {
+        let payload = record.parts.payload.len();
+        // An upper bound on the block with rhio's headers and name prefixes, which avoids building it.
+        if 3 * record.parts.headers.len() + 320 + payload <= max_size {
+            return None;
+        }
+        Some(self.max_headers_len(stamp, record, is_conditional) + payload).filter(|len| *len > max_size)
+    }
+
+    fn max_headers_len(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool) -> usize {
+        self.destination.headers_len(stamp, record, None) + if is_conditional { MAX_CONDITION_LEN } else { 0 }
+    }
+
+    /// Tests whether the server accepts the control lines of these records. Call it before checking or sending them.
+    // rename: probe_control_lines
+    pub async fn try_lines(&mut self, stamp: &Stamp, records: &[Outgoing]) -> Result<(), SinkError> {
+        self.control_lines.probe(&self.destination, stamp, records).await
+    }
+
+    /// The length of a record's shortest possible control line, if the server rejects even that.
+    // rename: oversized_control_line
+    pub fn long_line(&self, stamp: &Stamp, record: &Outgoing) -> Option<usize> {
+        self.control_lines.oversized(&self.destination, stamp, record)
+    }
+
+    /// Checks that the stream has capacity for a record with a `Nats-Msg-Id`, where a rejection would block its retries for
+    /// the duplicate window.
+    pub async fn check_capacity(&self, stamp: &Stamp, record: &Outgoing) -> Result<(), SinkError> {
+        capacity::check_record(&self.destination, stamp, record).await
+    }
+
+    /// Lowers `limit` so that a burst cannot fill a stream that rejects messages when it is full.
+    // rename: burst_capacity
+    pub async fn room(&self, limit: BurstLimit) -> Result<BurstLimit, SinkError> {
+        capacity::limit_burst(&self.destination, limit).await
+    }
+
+    /// Whether a record can be sent together with others. One that may fail to send would leave a batch uncommitted.
+    pub fn fits_burst(&self, stamp: &Stamp, record: &Outgoing, max_size: usize) -> bool {
+        let subject = &record.parts.subject;
+        subject.len() <= SHORT_SUBJECT_LEN
+            && self.destination.check_subject(subject).is_ok()
+            && self.excess(stamp, record, true, max_size).is_none()
+    }
+
+    /// Whether records may be pipelined. The first one is sent alone, because a subject mapping would affect them all.
+    // rename: is_mapping_checked
+    pub fn is_proven(&self) -> bool {
+        self.mapping.is_done()
+    }
+
+    /// Whether bursts are sent as fast ingest batches. A second stream that captures the records might reject a batch, and
+    /// its flow acks would be indistinguishable from the destination's.
+    pub fn allows_batches(&self) -> bool {
+        self.burst.allows_batches() && !self.acks.has_neighbour()
+    }
+
+    /// Why bursts are not [sent as batches](Self::allows_batches), if they are not.
+    pub fn unbatched_reason(&self) -> Option<&'static str> {
+        if !self.destination.capabilities.acks {
+            Some("it has no_ack")
+        } else if !self.burst.allows_batches() {
+            Some("allow_batched is off")
+        } else {
+            self.acks.has_neighbour().then_some("a second stream captures its subjects")
+        }
+    }
+
+    /// Whether the server has just declined a batch. Only single records keep their order then.
+    pub fn is_batch_declined(&self) -> bool {
+        self.burst.is_backing_off()
+    }
+}
+
+/// Writes.
+impl Sink {
+    /// Sends a record. With a `mark`, which must be unique among the records in flight, [`Sink::next_ack`] returns its
+    /// outcome. Without one, no reply is requested.
+    ///
+    /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records, so
+    /// the next attempt finds them.
+    pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, mark: Option<u64>) -> Result<(), SinkError> {
+        self.publish_behind(stamp, record, mark, None).await
+    }
+
+    /// Like [`Sink::publish`]. With `last`, the stream rejects the record ([`ServerFault::is_outdated`]) unless that is the
+    /// last sequence of its subject; 0 stands for an empty subject.
+    // rename: publish_if_last
+    pub async fn publish_behind(
+        &mut self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        mark: Option<u64>,
+        last: Option<LocalSeq>,
+    ) -> Result<(), SinkError> {
+        let reply = mark.map_or(ReplyTo::Nowhere, ReplyTo::Mark);
+        self.send(stamp, record, reply, last.map(Condition::LastOfSubject)).await
+    }
+
+    /// Starts a new [tally](Self::tally), for `len` records with consecutive marks.
+    pub fn begin_burst(&mut self, first_mark: u64, len: usize) {
+        self.burst.begin(first_mark, len, None);
+    }
+
+    /// Sends records with consecutive marks, as one batch if the stream allows that. `condition` takes a record's index.
+    /// Fails like [`Sink::publish`].
+    pub async fn send_burst<'a>(
+        &mut self,
+        stamp: &Stamp,
+        records: &'a [Outgoing],
+        first_mark: u64,
+        condition: impl Fn(u64, &'a Outgoing) -> Option<Condition<'a>>,
+    ) -> Result<(), SinkError> {
+        let batch = (records.len() > 1 && self.allows_batches()).then(|| fastrand::u64(..1 << 48));
+        self.burst.begin(first_mark, records.len(), batch);
+        let mut subjects = batch.map(|id| ReplySubjects::new(self.exchange.inbox(), id, records.len()));
+        for (index, record) in records.iter().enumerate() {
+            let reply = match &mut subjects {
+                Some(subjects) => ReplyTo::Batch(subjects.of(index)),
+                None => ReplyTo::Mark(first_mark + index as u64),
+            };
+            self.send(stamp, record, reply, condition(index as u64, record)).await?;
+            failpoint::hit("record-published");
+        }
+        Ok(())
+    }
+
+    async fn send(
+        &mut self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        reply: ReplyTo<'_>,
+        condition: Option<Condition<'_>>,
+    ) -> Result<(), SinkError> {
+        let sent = self.try_send(stamp, record, reply, condition).await;
+        if matches!(&sent, Err(error) if !matches!(error, SinkError::Lost(_))) {
+            // Flushes the earlier records. If that fails, the next attempt sends them again.
+            let _ = self.exchange.writer.round_trip().await;
+        }
+        sent
+    }
+
+    async fn try_send(
+        &mut self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        reply: ReplyTo<'_>,
+        condition: Option<Condition<'_>>,
+    ) -> Result<(), SinkError> {
+        let subject = &record.parts.subject;
+        self.destination.check_subject(subject)?;
+        let publish_subject = self.destination.publish_subject(subject);
+        if self.loops.is_pending() {
+            Box::pin(self.finish_loop_check()).await?;
+        }
+        self.headers.clear();
+        self.destination.put_headers(&mut self.headers, stamp, record, condition);
+        let len = self.headers.len() + record.parts.payload.len();
+        if let Some(max) = self.destination.max_message_size.filter(|max| len > *max) {
+            let reason =
+                format!("message of {len} bytes, including headers, exceeds the stream's max_msg_size ({max})");
+            return Err(self.destination.refused(ServerFault::Full(Limit::MessageSize), reason));
+        }
+        if let Some(len) = self.long_line(stamp, record) {
+            return Err(SinkError::TooLong(len));
+        }
+        let (mark, reply) = match reply {
+            ReplyTo::Nowhere => (None, None),
+            ReplyTo::Mark(mark) => {
+                let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, mark).await?;
+                self.mapping.on_sent(mark, subject);
+                (Some(mark), Some(Cow::Owned(reply.into_bytes())))
+            }
+            ReplyTo::Batch(reply) => (None, Some(Cow::Borrowed(reply))),
+        };
+        let message = Publish {
+            subject: &publish_subject,
+            reply: reply.as_deref(),
+            headers: &[&self.headers],
+            payload: &record.parts.payload,
+        };
+        let sent = self.exchange.writer.publish(&message).await;
+        if let Err(WriteError::TooLarge { len, .. }) = &sent {
+            // The next connection prefers a server with a larger `max_payload`.
+            self.destination.client.pool.refused(*len);
+        }
+        sent?;
+        if let Some(mark) = mark {
+            self.loops.on_sent(record);
+            if self.destination.capabilities.acks {
+                self.acks.expect(mark);
+            }
+        }
+        Ok(())
+    }
+}

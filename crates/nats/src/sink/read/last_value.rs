@@ -1,0 +1,72 @@
+//! Reads the last message of subjects and identifies who wrote it, for streams that several authors write keys to.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use rhio_core::id::{LocalSeq, PublicKey};
+use rhio_core::messages::headers;
+use rhio_core::messages::subscriber::applier::{LastValue, ValueVersion};
+
+use crate::jetstream::wire::{LastRequest, Single};
+use crate::read::single::checkout;
+use crate::sink::destination::Destination;
+use crate::sink::error::SinkError;
+
+/// Requests that are pipelined, and their shared timeout.
+const MAX_IN_FLIGHT: usize = 64;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a request can name exactly this subject: JSON needs UTF-8, and a wildcard token would match other subjects.
+// rename: is_queryable
+pub fn can_be_asked_for(subject: &[u8]) -> bool {
+    std::str::from_utf8(subject).is_ok_and(|subject| !subject.split('.').any(|token| matches!(token, "*" | ">")))
+}
+
+/// The sequence and origin of each queryable subject's last message.
+pub(super) async fn read<'a>(
+    destination: &Destination,
+    subjects: impl IntoIterator<Item = &'a [u8]>,
+    local_node: PublicKey,
+) -> Result<HashMap<&'a [u8], (LocalSeq, LastValue)>, SinkError> {
+    let subjects = subjects.into_iter().filter(|subject| can_be_asked_for(subject));
+    let requests: Vec<LastRequest<'a>> =
+        subjects.filter_map(|subject| Some(LastRequest { filter: std::str::from_utf8(subject).ok()? })).collect();
+    let mut found = HashMap::new();
+    if requests.is_empty() {
+        return Ok(found);
+    }
+    let mut pooled = checkout(&destination.client, destination.name()).await?;
+    let mut jetstream = destination.client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
+    for requests in requests.chunks(MAX_IN_FLIGHT) {
+        let messages = jetstream.get_messages(destination.name(), requests).await.map_err(SinkError::from_raw)?;
+        for (request, last) in requests.iter().zip(messages) {
+            let value = match last {
+                Some(last) => (LocalSeq(last.seq), origin(&last, destination.author, local_node)),
+                None => (LocalSeq(0), LastValue::Nothing),
+            };
+            found.insert(request.filter.as_bytes(), value);
+        }
+    }
+    Ok(found)
+}
+
+/// Classifies a message by its writer: the sink's author, another author, or an application at `local_node`.
+fn origin(message: &Single, sink_author: PublicKey, local_node: PublicKey) -> LastValue {
+    if is_expiry_marker(message) {
+        return LastValue::End;
+    }
+    let author = headers::get(&message.headers, headers::PUBLIC_KEY);
+    let author = author.and_then(|author| std::str::from_utf8(author).ok()?.parse::<PublicKey>().ok());
+    let source = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);
+    match (author, source) {
+        (Some(author), Some((_, position))) if author == sink_author => LastValue::Own(position),
+        (Some(author), Some((_, position))) => LastValue::Others(ValueVersion { time: position.time, author }),
+        _ => LastValue::Others(ValueVersion { time: message.time, author: local_node }),
+    }
+}
+
+/// Whether it is the marker that a server, here or at the source, leaves when a value reaches `max_age`.
+fn is_expiry_marker(message: &Single) -> bool {
+    let source_headers = headers::restore(&message.headers).map(|(block, _)| block);
+    headers::is_max_age_marker(source_headers.as_ref().unwrap_or(&message.headers), &message.payload)
+}

@@ -1,0 +1,35 @@
+//! The errors of the state stream.
+
+use rhio_core::codec::DecodeError;
+use thiserror::Error;
+
+use crate::connection::raw::exchange::AskError;
+use crate::jetstream;
+use crate::read::ReadError;
+
+#[derive(Debug, Error)]
+pub enum StateError {
+    /// A request failed. The outcome of a write is unknown.
+    #[error("state stream {stream}: {source}")]
+    Nats { stream: String, source: jetstream::Error },
+    /// A request was denied, or its connection failed.
+    #[error("state stream {stream}: {error}")]
+    // rename: Request
+    Ask { stream: String, error: AskError },
+    /// A compare-and-set failed: another process has written to the subject since this one read it.
+    #[error(
+        "write conflict in state stream {stream}: another process appended to the log; run only one rhio per private \
+         key"
+    )]
+    // rename: Conflict
+    Refused { stream: String },
+    /// A message is corrupt, or was not written by rhio.
+    #[error("state stream {stream}, message {seq} is corrupt: {reason}")]
+    // rename: Corrupt
+    Damaged { stream: String, seq: u64, reason: String },
+    #[error("state stream {stream}, message {seq}: unsupported format, written by another version of rhio ({format})")]
+    Format { stream: String, seq: u64, format: DecodeError },
+    /// Reading a range of messages failed.
+    #[error("state stream: {0}")]
+    Read(#[from] ReadError),
+}

@@ -1,0 +1,91 @@
+//! Measures a server's limit on a stream's ingest queue (`max_buffered_msgs`, `max_buffered_size`).
+//!
+//! The server drops messages beyond the limit and accepts later ones, which would reorder a burst. It does not announce the
+//! limit, but applies it to all its streams. So the state stream, which no application reads, is sent messages that it
+//! rejects, faster than it can process them ([0018](../../../../docs/decisions/0018-bursts-for-replicated-streams.md)).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rhio_core::id::PublicKey;
+use tokio::sync::Mutex;
+
+use super::subject::StateSubject;
+use crate::client::Client;
+use crate::connection::protocol::encode::Publish;
+use crate::fault::ServerFault;
+use crate::jetstream::wire::{AnswerError, PubAck, QUESTION};
+
+/// The messages of one probe. At least a quarter of them are queued at once.
+const PROBE_MESSAGES: usize = 4096;
+/// Large enough that a low byte limit shows too.
+const PROBE_PAYLOAD: &[u8] = &[0; 256];
+/// Timeout for all replies.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The result of a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: IngestLimit
+pub enum Intake {
+    /// The server dropped nothing.
+    // rename: NotReached
+    Wide,
+    /// The server dropped messages when at most this many were queued.
+    // rename: AtMost
+    Narrow(usize),
+}
+
+/// Caches the last probe's result, with the id of its server.
+#[derive(Debug, Default)]
+pub(super) struct IngestProbe(Mutex<Option<(String, Intake)>>);
+
+impl IngestProbe {
+    /// Probes the current server, unless its result is cached. `None` if the probe fails. Cancel-safe.
+    pub async fn limit(&self, client: &Client, node: PublicKey) -> Option<Intake> {
+        let mut cached = self.0.lock().await;
+        let server = client.server_id();
+        if cached.as_ref().is_none_or(|(probed, _)| *probed != server) {
+            let intake = probe(client, node).await?;
+            tracing::debug!(?intake, "probed the JetStream ingest queue limit");
+            *cached = Some((server, intake));
+        }
+        cached.as_ref().map(|(_, limit)| *limit)
+    }
+}
+
+async fn probe(client: &Client, node: PublicKey) -> Option<Intake> {
+    let subject = StateSubject::Address(node).of(node);
+    let payload = Bytes::from_static(PROBE_PAYLOAD);
+    let message = Publish { subject: subject.as_bytes(), reply: None, headers: &[QUESTION], payload: &payload };
+    let mut pooled = client.pool.lend().await.ok()?;
+    let exchange = pooled.exchange().ok()?;
+    let replies = exchange.ask_each(std::iter::repeat_n(message, PROBE_MESSAGES), PROBE_TIMEOUT).await.ok()?;
+    let mut dropped = Vec::with_capacity(PROBE_MESSAGES);
+    for reply in &replies {
+        let Err(AnswerError::Server { err_code, description, .. }) = PubAck::read(reply) else { return None };
+        dropped.push(ServerFault::answered(err_code.into(), &description) == ServerFault::Overrun);
+    }
+    Some(estimate(&dropped))
+}
+
+/// A stream drains its whole queue at once, so each run of accepted messages that ends with a drop has filled the queue.
+fn estimate(dropped: &[bool]) -> Intake {
+    if !dropped.contains(&true) {
+        return Intake::Wide;
+    }
+    let runs = dropped.rsplit(|is_dropped| *is_dropped).skip(1).map(<[bool]>::len);
+    Intake::Narrow(runs.filter(|len| *len > 0).min().unwrap_or(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_run_before_a_drop_is_the_limit() {
+        let limit = |text: &str| estimate(&text.bytes().map(|byte| byte == b'x').collect::<Vec<_>>());
+        assert_eq!(limit("......"), Intake::Wide);
+        assert_eq!(limit(".....xx...x."), Intake::Narrow(3));
+        assert_eq!(limit("xxx"), Intake::Narrow(1));
+    }
+}

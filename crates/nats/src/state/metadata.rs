@@ -1,0 +1,199 @@
+//! The state stream's records that are not generic JSON: subscription filters, publisher checkpoints, object progress, and
+//! signed statements such as forwarding grants, peer records and receipts. Callers decode what is returned as bytes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
+use rhio_core::log::fork::Fork;
+use rhio_core::log::record::Position;
+use rhio_core::messages::publisher::signer::LossCheckpoint;
+use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::peers::grant::SignedGrant;
+use rhio_core::peers::record::SignedPeerRecord;
+
+use super::records::Note;
+use super::stream::StateMessage;
+use super::subject::{StatePattern, StateSubject};
+use super::{StateError, StateStore};
+
+impl StateStore {
+    /// Stores the filter of a subscription that writes to the incarnation `created` of a destination stream, unless it has one.
+    pub async fn put_filter(
+        &self,
+        (stream, created): (&str, u64),
+        subscription: &str,
+        scope: &Scope,
+    ) -> Result<(), StateError> {
+        let subject =
+            StateSubject::Filter { stream: stream.to_owned(), created, subscription: subscription.to_owned() };
+        let subject = subject.of(self.node);
+        match self.stream.last_message(&subject).await? {
+            Some(_) => Ok(()),
+            None => self.stream.put(subject, Bytes::from(scope.to_string())).await,
+        }
+    }
+
+    /// The filters of all subscriptions that have ever written to this incarnation of a destination stream, oldest first.
+    pub async fn filters(&self, (stream, created): (&str, u64)) -> Result<Vec<Scope>, StateError> {
+        let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
+        let mut messages = self.stream.messages(&pattern.of(self.node), 1).await?;
+        let mut filters = Vec::new();
+        while let Some(message) = messages.next().await? {
+            filters.extend(std::str::from_utf8(&message.payload).ok().and_then(Scope::parse));
+        }
+        Ok(filters)
+    }
+
+    /// The [storage id](Self::storage_id) under which the end of an own log was acknowledged, and the source position after
+    /// which the log was started or continued there.
+    // rename: log_storage
+    pub async fn noted_server(&self, log: LogId) -> Result<Option<(String, Position)>, StateError> {
+        let message = self.stream.last_message(&StateSubject::Server(log).of(self.node)).await?;
+        Ok(message.map(|message| {
+            let text = String::from_utf8_lossy(&message.payload);
+            let mut fields = text.split(' ');
+            let storage_id = fields.next().unwrap_or_default().to_owned();
+            (storage_id, Position { seq: SourceSeq(next_number(&mut fields)), time: next_number(&mut fields) })
+        }))
+    }
+
+    // rename: put_log_storage
+    pub async fn note_server(&self, log: LogId, storage_id: &str, after: Position) -> Result<(), StateError> {
+        let text = format!("{storage_id} {} {}", after.seq, after.time);
+        self.stream.replace(StateSubject::Server(log).of(self.node), text.into()).await
+    }
+
+    /// How far the source stream of an own log has been checked for lost messages.
+    // rename: loss_checkpoint
+    pub async fn seen(&self, log: LogId) -> Result<Option<LossCheckpoint>, StateError> {
+        let message = self.stream.last_message(&StateSubject::LossCheckpoint(log).of(self.node)).await?;
+        Ok(message.map(|message| {
+            let text = String::from_utf8_lossy(&message.payload);
+            let mut fields = text.split(' ');
+            let mut next = || next_number(&mut fields);
+            LossCheckpoint { next: SourceSeq(next()), holes: next(), unsaid: next() }
+        }))
+    }
+
+    // rename: put_loss_checkpoint
+    pub async fn put_seen(&self, log: LogId, checkpoint: LossCheckpoint) -> Result<(), StateError> {
+        let text = format!("{} {} {}", checkpoint.next, checkpoint.holes, checkpoint.unsaid);
+        self.stream.replace(StateSubject::LossCheckpoint(log).of(self.node), text.into()).await
+    }
+
+    /// Which entries of a catalog a subscription has settled.
+    // rename: catalog_progress
+    pub async fn landed(&self, log: LogId, subscription: &str) -> Result<(Note, Option<Bytes>), StateError> {
+        self.raw_record(&StateSubject::CatalogProgress { log, subscription: subscription.to_owned() }).await
+    }
+
+    /// Purges the progress under a subscription's id in every catalog but `logs`. That progress was made for another source
+    /// of the same destination bucket, and no longer describes the bucket's contents.
+    // rename: drop_other_catalog_progress
+    pub async fn drop_other_landings(&self, subscription: &str, logs: &[LogId]) -> Result<(), StateError> {
+        let filter = StatePattern::CatalogProgress(subscription.to_owned()).of(self.node);
+        for subject in self.stream.subjects(&filter, usize::MAX).await? {
+            let is_current = matches!(
+                StateSubject::parse(self.node, &subject),
+                Some(StateSubject::CatalogProgress { log, .. }) if logs.contains(&log)
+            );
+            if !is_current {
+                self.stream.purge(&subject).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The state of a multipart upload. `name` is one subject token.
+    pub async fn upload(&self, name: &str) -> Result<(Note, Option<Bytes>), StateError> {
+        self.raw_record(&StateSubject::Upload(name.to_owned())).await
+    }
+
+    /// The states of all multipart uploads.
+    pub async fn uploads(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Uploads).await
+    }
+
+    /// The records of the blobs that messages refer to, and that are not fetched yet.
+    pub async fn named_blobs(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Blobs).await
+    }
+
+    pub async fn put_named_blob(&self, hash: BlobHash, record: Bytes) -> Result<(), StateError> {
+        self.stream.put(StateSubject::Blob(hash).of(self.node), record).await
+    }
+
+    pub async fn drop_named_blob(&self, hash: BlobHash) -> Result<(), StateError> {
+        self.drop_subject(&StateSubject::Blob(hash)).await
+    }
+
+    /// The forwarding grants of all authors.
+    // rename: grants
+    pub async fn charters(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Grants).await
+    }
+
+    /// Replaces the forwarding grant of a publication.
+    // rename: put_grant
+    pub async fn put_charter(&self, grant: &SignedGrant) -> Result<(), StateError> {
+        let subject = StateSubject::Grant { author: grant.by(), offer: grant.statement().offer.name() };
+        self.stream.replace(subject.of(self.node), grant.raw().clone()).await
+    }
+
+    /// The signed addresses of all known peers.
+    // rename: peer_records
+    pub async fn whereabouts(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Addresses).await
+    }
+
+    // rename: put_peer_record
+    pub async fn put_whereabouts(&self, record: &SignedPeerRecord) -> Result<(), StateError> {
+        self.stream.replace(StateSubject::Address(record.by()).of(self.node), record.raw().clone()).await
+    }
+
+    // rename: drop_peer_record
+    pub async fn drop_whereabouts(&self, peer: PublicKey) -> Result<(), StateError> {
+        self.drop_subject(&StateSubject::Address(peer)).await
+    }
+
+    /// The receipts that this node keeps as an author, or forwards as a replica.
+    pub async fn receipts(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Receipts).await
+    }
+
+    /// Replaces the receipt with this name.
+    pub async fn put_receipt(&self, name: &str, receipt: &Bytes) -> Result<(), StateError> {
+        self.stream.replace(StateSubject::Receipt(name.to_owned()).of(self.node), receipt.clone()).await
+    }
+
+    /// Every fork proof, with the time at which it was stored, in milliseconds since the Unix epoch.
+    pub async fn forks(&self) -> Result<Vec<(u64, Bytes)>, StateError> {
+        let mut messages = self.stream.messages(&StatePattern::Forks.of(self.node), 1).await?;
+        let mut forks = Vec::new();
+        while let Some(message) = messages.next().await? {
+            forks.push((message.time / 1_000_000, StateMessage::copy_of(&message).payload));
+        }
+        Ok(forks)
+    }
+
+    pub async fn put_fork(&self, fork: &Fork) -> Result<(), StateError> {
+        let subject = StateSubject::Fork { author: fork.first().author(), log: fork.first().log() };
+        self.stream.put(subject.of(self.node), fork.encode()).await
+    }
+
+    /// The last payload of each subject that matches a pattern, in the order of the subjects.
+    async fn last_of_each(&self, pattern: &StatePattern) -> Result<Vec<Bytes>, StateError> {
+        let mut messages = self.stream.messages(&pattern.of(self.node), 1).await?;
+        let mut last = BTreeMap::new();
+        while let Some(message) = messages.next().await? {
+            last.insert(message.subject.clone(), StateMessage::copy_of(&message).payload);
+        }
+        Ok(last.into_values().collect())
+    }
+}
+
+/// Parses the next field of a space-separated record; 0 if it is missing or invalid.
+fn next_number<'a>(fields: &mut impl Iterator<Item = &'a str>) -> u64 {
+    fields.next().and_then(|field| field.parse().ok()).unwrap_or_default()
+}

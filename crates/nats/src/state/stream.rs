@@ -1,0 +1,224 @@
+//! The JetStream requests for the state stream. It knows nothing of the subjects' meaning or the payloads' formats.
+//!
+//! Reads wait for a sole [leader](crate::leader), because a deposed one would report stored messages as missing.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use rhio_core::codec::DecodeError;
+use tokio::time::{Instant, sleep};
+
+use super::error::StateError;
+use crate::client::Client;
+use crate::fault::ServerFault;
+use crate::jetstream::types::{ErrorCode, StreamConfig, StreamMessage, unix_nanos};
+use crate::jetstream::{self, Appender, Detail, Stream};
+use crate::leader;
+use crate::read::range::{BinarySubjects, Range, Walk};
+use crate::read::{ReadError, Scanned};
+
+mod open;
+
+/// A replicated stream's response while another write to the subject is not committed yet.
+const WRITE_IN_FLIGHT: ServerFault = ServerFault::Refused(ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0);
+/// How long that write is awaited before it counts as a conflict.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A stored message. Ordered by sequence.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StateMessage {
+    pub seq: u64,
+    /// When it was stored, in nanoseconds since the Unix epoch.
+    pub time: u64,
+    pub payload: Bytes,
+}
+
+impl StateMessage {
+    /// Copies the payload, which would otherwise keep the connection's read buffer alive.
+    pub fn copy_of(message: &Scanned) -> Self {
+        Self { seq: message.seq, time: message.time, payload: Bytes::copy_from_slice(&message.payload) }
+    }
+}
+
+impl From<StreamMessage> for StateMessage {
+    fn from(message: StreamMessage) -> Self {
+        Self { seq: message.sequence, time: unix_nanos(message.time), payload: message.payload }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct StateStream {
+    client: Client,
+    stream: Stream,
+    appender: Appender,
+    /// The configuration with which a deleted stream is recreated.
+    wanted: StreamConfig,
+}
+
+impl StateStream {
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    pub fn name(&self) -> &str {
+        self.stream.name()
+    }
+
+    /// The number of replicas when the stream was opened.
+    pub fn replicas(&self) -> usize {
+        self.stream.cached_info().config.num_replicas
+    }
+
+    /// Whether both have the same name and `Created` time.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.name() == other.name() && self.stream.cached_info().created == other.stream.cached_info().created
+    }
+
+    pub async fn check_available(&self) -> Result<(), StateError> {
+        self.client.look_home().await;
+        self.stream.get_info().await.map(drop).map_err(|error| self.failed(error))
+    }
+
+    /// Waits until only the stream's current leader responds.
+    pub async fn await_leader(&self) -> Result<(), StateError> {
+        let wait = self.client.await_leader(self.client.reconnecting.scatter_gather(), self.name()).await;
+        let wait = wait.map_err(|error| StateError::Ask { stream: self.name().to_owned(), error })?;
+        wait.into_result().map_err(|error| self.failed(self.client.jetstream.explain(error)))
+    }
+
+    /// The last message of a subject.
+    pub async fn last_message(&self, subject: &str) -> Result<Option<StateMessage>, StateError> {
+        self.await_leader().await?;
+        self.last_message_of_any_leader(subject).await
+    }
+
+    /// Like [`Self::last_message`] without waiting for a sole leader, so the result may be stale.
+    pub async fn last_message_of_any_leader(&self, subject: &str) -> Result<Option<StateMessage>, StateError> {
+        let message = self.stream.last_message(subject).await.map_err(|error| self.failed(error))?;
+        Ok(message.map(StateMessage::from))
+    }
+
+    /// The first message under a filter, at or after sequence `from`.
+    pub async fn next_message(&self, filter: &str, from: u64) -> Result<Option<StateMessage>, StateError> {
+        self.await_leader().await?;
+        let message = self.stream.next_message(filter, from).await.map_err(|error| self.failed(error))?;
+        Ok(message.map(StateMessage::from))
+    }
+
+    /// Reads the messages under a filter, from sequence `from` to the stream's current end.
+    pub async fn messages(&self, filter: &str, from: u64) -> Result<Walk, ReadError> {
+        Walk::snapshot(&self.client, &self.stream, Range::new(filter, from..=u64::MAX, BinarySubjects::Fail)).await
+    }
+
+    /// Up to `limit` of the subjects under a filter that have messages.
+    pub async fn subjects(&self, filter: &str, limit: usize) -> Result<Vec<String>, StateError> {
+        let subjects = self.subject_counts(filter).await?.take(limit).map_ok(|(subject, _)| subject);
+        subjects.try_collect().await.map_err(|error| self.failed(error))
+    }
+
+    /// The number of messages of a subject.
+    pub async fn count(&self, subject: &str) -> Result<u64, StateError> {
+        let first = self.subject_counts(subject).await?.try_next().await.map_err(|error| self.failed(error))?;
+        Ok(first.map_or(0, |(_, count)| count))
+    }
+
+    async fn subject_counts(
+        &self,
+        filter: &str,
+    ) -> Result<BoxStream<'static, Result<(String, u64), jetstream::Error>>, StateError> {
+        let details = Box::pin(leader::details(&self.stream, Detail::Subjects(filter))).await;
+        Ok(details.map_err(|error| self.failed(error))?.into_subjects())
+    }
+
+    /// Appends a message unconditionally.
+    pub async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
+        let ack = self.appender.send(subject, &[], payload).await.map_err(|error| self.failed(error))?;
+        ack.stored().await.map(drop).map_err(|error| self.failed(error))
+    }
+
+    /// Appends a message unconditionally, then purges the subject's earlier ones.
+    pub async fn replace(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
+        self.put(subject.clone(), payload).await?;
+        if let Some(last) = self.last_message(&subject).await? {
+            self.purge_before(&subject, last.seq).await?;
+        }
+        Ok(())
+    }
+
+    /// Appends a message if the subject's last one has the sequence `expected`, which is 0 for an empty subject. Returns the
+    /// new sequence. Unless the server rejects the write, an error leaves its outcome unknown.
+    ///
+    /// Before it fails with [`StateError::Conflict`], it waits for the competing write, so that the caller's next read finds
+    /// it. A deposed leader reports false conflicts, unless the caller has [awaited a sole leader](Self::await_leader).
+    ///
+    /// `on_sent` runs before the acknowledgement is awaited, for a fail point.
+    pub async fn compare_and_set(
+        &self,
+        subject: &str,
+        expected: u64,
+        header: Option<(&str, &str)>,
+        payload: Bytes,
+        on_sent: impl Fn(),
+    ) -> Result<u64, StateError> {
+        let deadline = Instant::now() + COMMIT_TIMEOUT;
+        let expected = expected.to_string();
+        let condition = ("Nats-Expected-Last-Subject-Sequence", expected.as_str());
+        let headers: &[_] = match header {
+            Some(header) => &[header, condition],
+            None => &[condition],
+        };
+        loop {
+            let sent = self.appender.send(subject.to_owned(), headers, payload.clone()).await;
+            let ack = sent.map_err(|error| self.failed(error))?;
+            on_sent();
+            let error = match ack.stored().await {
+                Ok(seq) => return Ok(seq),
+                Err(error) => error,
+            };
+            match error.fault() {
+                WRITE_IN_FLIGHT if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                fault if fault.is_outdated() => return Err(self.conflict()),
+                _ => return Err(self.failed(error)),
+            }
+        }
+    }
+
+    /// Removes all messages of a subject.
+    pub async fn purge(&self, subject: &str) -> Result<(), StateError> {
+        self.stream.purge(subject, None).await.map_err(|error| self.failed(error))
+    }
+
+    /// Removes a subject's messages before sequence `keep_from`.
+    pub async fn purge_before(&self, subject: &str, keep_from: u64) -> Result<(), StateError> {
+        self.stream.purge(subject, Some(keep_from)).await.map_err(|error| self.failed(error))
+    }
+
+    pub fn conflict(&self) -> StateError {
+        StateError::Refused { stream: self.name().to_owned() }
+    }
+
+    pub fn corrupt(&self, seq: u64, reason: impl Display) -> StateError {
+        StateError::Damaged { stream: self.name().to_owned(), seq, reason: reason.to_string() }
+    }
+
+    /// The error for a message that is corrupt, or in another version's format.
+    pub fn undecodable(&self, seq: u64, error: DecodeError) -> StateError {
+        match error {
+            format @ DecodeError::Version { .. } => StateError::Format { stream: self.name().to_owned(), seq, format },
+            error => self.corrupt(seq, error),
+        }
+    }
+
+    /// The error for a value that cannot be serialised.
+    pub fn unencodable(&self, error: serde_json::Error) -> StateError {
+        self.failed(error.into())
+    }
+
+    fn failed(&self, source: jetstream::Error) -> StateError {
+        StateError::Nats { stream: self.name().to_owned(), source }
+    }
+}
