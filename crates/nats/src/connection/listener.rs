@@ -1,6 +1,9 @@
-//! Listens to subjects, with messages as bytes: what others have put into headers and subjects can't end it. A lost
-//! connection is made anew, and said, because what was sent meanwhile is gone.
+//! Keeps core NATS subscriptions on a raw connection, and restores them after a reconnect.
+//!
+//! Anyone may publish to these subjects, so async-nats cannot carry them: a malformed header makes it drop its connection.
+//! A [`Listener`] is driven by its one reader. `shared` drives one in a task, for all subscriptions of a client.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +12,9 @@ use rhio_core::settings::nats::Nats;
 use tokio::time::sleep;
 
 use super::protocol::parse::Message;
-use super::raw::connect::{ConnectError, connect};
+use super::raw::connect::{ConnectError, Needs, connect_with};
 use super::raw::exchange::AskError;
-use super::raw::{Incoming, ReadHalf, WriteHalf};
+use super::raw::{Incoming, Lost, ReadHalf, WriteError, WriteHalf};
 use super::servers::Servers;
 
 pub(crate) mod shared;
@@ -19,68 +22,114 @@ pub(crate) mod shared;
 /// The backoff between attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
-/// What a listener learns.
 #[derive(Debug)]
+// rename: ListenerEvent
 pub enum Heard {
-    /// A message.
     Message(Message),
-    /// The connection is lost, for this reason. It is made again when the next thing is asked for.
+    /// The connection was lost for this reason, and messages may have been missed. The next call reconnects.
     Interrupted(String),
 }
 
-/// Listens to the subjects under a filter.
-#[derive(Debug)]
-pub struct Listener {
-    servers: Arc<Servers>,
-    filter: String,
-    connection: Option<(WriteHalf, ReadHalf)>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// A command-line or library client.
+    Client,
+    /// A daemon's connection, which other replicas can evict.
+    Service,
 }
 
-impl Listener {
-    /// Begins. When this returns, the server has heard of it.
-    ///
-    /// # Errors
-    /// When no server takes us, or it forbids the subject.
-    pub async fn open(settings: Nats, filter: String) -> Result<Self, AskError> {
-        let servers = Servers::new(settings);
-        let connection = Some(listen(&servers, &filter).await?);
-        Ok(Self { servers, filter, connection })
-    }
+#[derive(Debug)]
+struct Interest {
+    subject: String,
+    group: Option<&'static str>,
+}
 
-    /// The next thing to know, waiting for it as long as it takes. Cancel-safe, but for a connection that is being made.
-    ///
-    /// # Errors
-    /// When the server forbids the subject, or refuses our credentials.
-    pub async fn next(&mut self) -> Result<Heard, AskError> {
-        let mut backoff = BACKOFF.start();
-        loop {
-            let Some((_, reader)) = &mut self.connection else {
-                match listen(&self.servers, &self.filter).await {
-                    Ok(connection) => self.connection = Some(connection),
-                    Err(AskError::Lost(_) | AskError::Connect(ConnectError::Unreachable { .. })) => {
-                        sleep(backoff.next_delay()).await;
-                    }
-                    Err(error) => return Err(error),
-                }
-                continue;
-            };
-            match reader.next().await {
-                Ok(Incoming::Message(message)) => return Ok(Heard::Message(message)),
-                Ok(Incoming::Denied(denied)) => return Err(AskError::Denied(denied)),
-                Ok(Incoming::Info(_)) => {}
-                Err(lost) => {
-                    self.connection = None;
-                    return Ok(Heard::Interrupted(lost.to_string()));
-                }
-            }
+impl Interest {
+    async fn subscribe(&self, writer: &WriteHalf, sid: u64) -> Result<(), WriteError> {
+        match self.group {
+            Some(group) => writer.join(self.subject.as_bytes(), group.as_bytes(), sid).await,
+            None => writer.subscribe(self.subject.as_bytes(), sid).await,
         }
     }
 }
 
-async fn listen(servers: &Arc<Servers>, filter: &str) -> Result<(WriteHalf, ReadHalf), AskError> {
-    let (writer, reader) = connect(servers, "client").await?;
-    writer.subscribe(filter.as_bytes(), 1).await?;
-    // What it forbids comes before this answer, and is read next.
-    writer.round_trip().await?;
-    Ok((writer, reader))
+/// A set of subscriptions and their connection.
+#[derive(Debug)]
+pub struct Listener {
+    servers: Arc<Servers>,
+    role: Role,
+    /// By subscription id.
+    interests: BTreeMap<u64, Interest>,
+    connection: Option<(WriteHalf, ReadHalf)>,
+}
+
+impl Listener {
+    fn new(servers: Arc<Servers>, role: Role) -> Self {
+        Self { servers, role, interests: BTreeMap::new(), connection: None }
+    }
+
+    /// Connects and subscribes to a filter. The server has read the subscription when this returns.
+    pub async fn open(settings: Nats, filter: String) -> Result<Self, AskError> {
+        let mut listener = Self::new(Servers::new(settings), Role::Client);
+        listener.interests.insert(1, Interest { subject: filter, group: None });
+        listener.connect().await?;
+        Ok(listener)
+    }
+
+    /// Waits for the next event, and reconnects without limit. Cancelling it loses only a connection attempt.
+    ///
+    /// Fails when the server denies the subscription or rejects the connection.
+    pub async fn next(&mut self) -> Result<Heard, AskError> {
+        let mut backoff = BACKOFF.start();
+        while self.connection.is_none() {
+            match self.connect().await {
+                Ok(_) => {}
+                Err(AskError::Lost(_) | AskError::Connect(ConnectError::Unreachable { .. })) => {
+                    sleep(backoff.next_delay()).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        match self.receive().await {
+            Err(AskError::Lost(lost)) => Ok(Heard::Interrupted(lost.to_string())),
+            received => received.map(Heard::Message),
+        }
+    }
+
+    /// Makes one attempt to connect, and sends all subscriptions.
+    async fn connect(&mut self) -> Result<WriteHalf, AskError> {
+        let is_service = self.role == Role::Service;
+        let purpose = if is_service { "service" } else { "client" };
+        let needs = Needs { small_buffers: is_service, ..Needs::default() };
+        let (writer, reader) = connect_with(&self.servers, purpose, needs).await?;
+        if is_service {
+            // A dead member of a queue group would swallow requests.
+            writer.allow_eviction().await?;
+        }
+        for (sid, interest) in &self.interests {
+            interest.subscribe(&writer, *sid).await?;
+        }
+        if !is_service {
+            // A denial precedes this response, and is read next.
+            writer.round_trip().await?;
+        }
+        self.connection = Some((writer.clone(), reader));
+        Ok(writer)
+    }
+
+    /// The next message. The connection survives a denial. Cancel-safe.
+    async fn receive(&mut self) -> Result<Message, AskError> {
+        let (_, reader) = self.connection.as_mut().ok_or(Lost::GivenUp)?;
+        loop {
+            match reader.next().await {
+                Ok(Incoming::Message(message)) => return Ok(message),
+                Ok(Incoming::Denied(denied)) => return Err(AskError::Denied(denied)),
+                Ok(Incoming::Info(_)) => {}
+                Err(lost) => {
+                    self.connection = None;
+                    return Err(lost.into());
+                }
+            }
+        }
+    }
 }

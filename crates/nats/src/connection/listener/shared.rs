@@ -1,6 +1,4 @@
-//! Subscriptions to subjects that anybody may publish to. They share one raw connection, which is made again when it is lost.
-//!
-//! async-nats can't carry them: a malformed header makes it drop its connection.
+//! Runs one listener in a task for all subscriptions of a client, each of which has a bounded queue.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,10 +11,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
+use super::{Interest, Listener, Role};
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
-use crate::connection::raw::connect::{ConnectError, Needs, connect_with};
-use crate::connection::raw::{Incoming, Lost, ReadHalf, WriteError, WriteHalf};
+use crate::connection::raw::connect::ConnectError;
+use crate::connection::raw::exchange::AskError;
+use crate::connection::raw::{Lost, WriteError, WriteHalf};
 use crate::connection::servers::Servers;
 
 /// The backoff between attempts to connect. A connection that outlasts the maximum resets it.
@@ -42,18 +42,15 @@ struct Task {
 
 #[derive(Debug)]
 enum Command {
-    Subscribe(u64, Interest),
+    Subscribe {
+        sid: u64,
+        interest: Interest,
+        queue: mpsc::Sender<Message>,
+    },
     Unsubscribe(u64),
     /// Answered when the server has read the commands before it.
     Confirm(oneshot::Sender<()>),
     Reconnect,
-}
-
-#[derive(Debug)]
-struct Interest {
-    subject: String,
-    group: Option<&'static str>,
-    messages: mpsc::Sender<Message>,
 }
 
 /// The messages under some subjects, until it is dropped.
@@ -93,9 +90,10 @@ impl Inbound {
 
     fn task(&self) -> &Task {
         self.task.get_or_init(|| {
-            let ((commands, receiver), (current, writer)) = (mpsc::unbounded_channel(), watch::channel(None));
-            let servers = Arc::clone(&self.servers);
-            tokio::spawn(Worker { servers, commands: receiver, current, interests: BTreeMap::new() }.run());
+            let (commands, receiver) = mpsc::unbounded_channel();
+            let (current, writer) = watch::channel(None);
+            let listener = Listener::new(Arc::clone(&self.servers), Role::Service);
+            tokio::spawn(Worker { listener, commands: receiver, current, queues: BTreeMap::new() }.run());
             Task { commands, writer }
         })
     }
@@ -110,7 +108,7 @@ impl Inbound {
         let (messages, receiver) = mpsc::channel(self.capacity);
         let subscribe = |subject| {
             let sid = self.last_sid.fetch_add(1, Ordering::Relaxed) + 1;
-            self.send(Command::Subscribe(sid, Interest { subject, group, messages: messages.clone() }));
+            self.send(Command::Subscribe { sid, interest: Interest { subject, group }, queue: messages.clone() });
             sid
         };
         Messages { inbound: Arc::clone(self), sids: subjects.into_iter().map(subscribe).collect(), receiver }
@@ -143,95 +141,96 @@ impl Inbound {
 }
 
 struct Worker {
-    servers: Arc<Servers>,
+    listener: Listener,
     commands: mpsc::UnboundedReceiver<Command>,
+    /// The latest connection, for replies.
     current: watch::Sender<Option<WriteHalf>>,
-    interests: BTreeMap<u64, Interest>,
+    /// By subscription id.
+    queues: BTreeMap<u64, mpsc::Sender<Message>>,
 }
 
 impl Worker {
     async fn run(mut self) {
         let mut backoff = BACKOFF.start();
         while !self.commands.is_closed() {
-            match connect_with(&self.servers, "service", Needs { small_buffers: true, ..Needs::default() }).await {
-                Ok((writer, reader)) => {
+            let served = match self.listener.connect().await {
+                Ok(writer) => {
                     let since = Instant::now();
-                    if let Err(error) = self.serve(writer, reader).await {
-                        debug!(%error, "NATS service connection closed; reconnecting");
-                    }
+                    let served = self.serve(writer).await;
+                    self.listener.connection = None;
                     if since.elapsed() > BACKOFF.max {
                         backoff.reset();
                     }
+                    served
                 }
-                Err(error @ ConnectError::Crowded { .. }) => {
-                    if let Some(again) = self.servers.due(&error.to_string()) {
-                        warn!(
-                            code = "nats_service_connection_limit",
-                            %error,
-                            again,
-                            "cannot register the NATS service: connection or subscription limit reached; retrying"
-                        );
-                    }
-                }
-                // The client's own connection reports outages.
-                Err(error) => debug!(%error, "failed to connect the NATS service; retrying"),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = served {
+                self.log(&error);
             }
             sleep(backoff.next_delay()).await;
         }
     }
 
-    async fn serve(&mut self, writer: WriteHalf, mut reader: ReadHalf) -> Result<(), WriteError> {
-        // A dead member of a queue group would swallow requests.
-        writer.allow_eviction().await?;
-        for (sid, interest) in &self.interests {
-            subscribe(&writer, *sid, interest).await?;
+    fn log(&self, error: &AskError) {
+        match error {
+            AskError::Connect(ConnectError::Crowded { .. }) => {
+                if let Some(again) = self.listener.servers.due(&error.to_string()) {
+                    warn!(
+                        code = "nats_service_connection_limit",
+                        %error,
+                        again,
+                        "cannot register the NATS service: connection or subscription limit reached; retrying"
+                    );
+                }
+            }
+            // The reconnecting connection reports outages.
+            AskError::Connect(_) => debug!(%error, "failed to connect the NATS service; retrying"),
+            _ => debug!(%error, "NATS service connection closed; reconnecting"),
         }
+    }
+
+    async fn serve(&mut self, writer: WriteHalf) -> Result<(), AskError> {
         self.current.send_replace(Some(writer.clone()));
         loop {
             tokio::select! {
                 command = self.commands.recv() => match command {
-                    Some(Command::Subscribe(sid, interest)) => {
-                        subscribe(&writer, sid, self.interests.entry(sid).or_insert(interest)).await?;
+                    Some(Command::Subscribe { sid, interest, queue }) => {
+                        self.queues.insert(sid, queue);
+                        self.listener.interests.entry(sid).or_insert(interest).subscribe(&writer, sid).await?;
                     }
                     Some(Command::Unsubscribe(sid)) => {
-                        self.interests.remove(&sid);
+                        self.queues.remove(&sid);
+                        self.listener.interests.remove(&sid);
                         writer.forget(sid);
                     }
                     Some(Command::Confirm(confirmed)) => {
-                        // The answer comes behind messages, which this loop has to take meanwhile.
+                        // The PONG follows messages, which this loop has to read meanwhile.
                         let writer = writer.clone();
                         tokio::spawn(async move { writer.round_trip().await.map(|()| confirmed.send(())) });
                     }
                     Some(Command::Reconnect) | None => return Ok(()),
                 },
-                incoming = reader.next() => match incoming? {
-                    Incoming::Message(message) => self.deliver(message),
-                    Incoming::Denied(denied) => self.servers.complain(&denied.text),
-                    Incoming::Info(_) => {}
+                received = self.listener.receive() => match received {
+                    Ok(message) => self.deliver(message),
+                    Err(AskError::Denied(denied)) => self.listener.servers.complain(&denied.text),
+                    Err(error) => return Err(error),
                 },
             }
         }
     }
 
     fn deliver(&self, message: Message) {
-        let Some(interest) = self.interests.get(&message.sid()) else { return };
-        if let Err(mpsc::error::TrySendError::Full(_)) = interest.messages.try_send(message) {
-            let subject = &interest.subject;
-            if let Some(again) = self.servers.due(&format!("slow consumer on {subject}")) {
-                warn!(
-                    code = "nats_slow_consumer",
-                    subject,
-                    again,
-                    "slow consumer: dropped messages of a NATS subscription; check this process's CPU load"
-                );
-            }
+        let sid = message.sid();
+        if let Some(queue) = self.queues.get(&sid)
+            && let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(message)
+            && let Some(Interest { subject, .. }) = self.listener.interests.get(&sid)
+            && let Some(again) = self.listener.servers.due(&format!("slow consumer on {subject}"))
+        {
+            warn!(
+                code = "nats_slow_consumer",
+                subject, again, "slow consumer: dropped messages of a NATS subscription; check this process's CPU load"
+            );
         }
-    }
-}
-
-async fn subscribe(writer: &WriteHalf, sid: u64, interest: &Interest) -> Result<(), WriteError> {
-    match interest.group {
-        Some(group) => writer.join(interest.subject.as_bytes(), group.as_bytes(), sid).await,
-        None => writer.subscribe(interest.subject.as_bytes(), sid).await,
     }
 }
