@@ -1,4 +1,4 @@
-//! A connection to NATS, as the rest of rhio sees it.
+//! A NATS client: the connections of one user, and core publish, subscribe and request over them.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use rhio_core::settings::nats::Credentials;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 
-use crate::connection::listener::shared::{Inbound, Messages};
+use crate::connection::listener::shared::{Messages, SharedListener};
 use crate::connection::pool::Pool;
 use crate::connection::raw::exchange::AskError;
 use crate::connection::reconnecting::{self, Reconnecting, RequestErrorKind, Subject};
@@ -24,13 +24,13 @@ mod domain_server;
 pub mod inspector;
 pub(crate) mod polls;
 
-use domain_server::Home;
+use domain_server::DomainServer;
 use polls::Polls;
 
 /// How often a confirmed publish checks the connection.
 const CONNECTION_POLL: Duration = Duration::from_millis(50);
 
-/// NATS did not do what it was asked for, in the words of the library.
+/// A publish or subscription failed.
 #[derive(Debug, Error)]
 #[error(transparent)]
 pub struct ClientError(Box<dyn std::error::Error + Send + Sync>);
@@ -41,52 +41,44 @@ impl ClientError {
     }
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
-    /// Nobody serves the subject.
     #[error("no responders for the NATS request")]
+    // rename: NoResponders
     NobodyServes,
-    /// Nothing came in time.
     #[error("NATS request timed out")]
     TimedOut,
-    /// The library's words.
     #[error("{0}")]
     Failed(String),
 }
 
-/// What a service answered.
+/// The response of a NATS service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Its number for what went wrong, such as 404, when something did.
+    /// `Nats-Service-Error-Code`, such as 404.
     pub code: Option<u16>,
-    /// The content.
     pub payload: Bytes,
-    /// The error that the service named, by the rules of NATS services.
+    /// `Nats-Service-Error`.
     pub error: Option<String>,
 }
 
-/// The server at the other end.
+/// The server of the reconnecting connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerInfo {
-    /// Another one after every restart.
+    /// Changes at every restart.
     pub server_id: String,
-    /// Its name.
     pub server_name: String,
-    /// Its version.
     pub version: String,
-    /// Its TCP port.
     pub port: u16,
 }
 
-/// A message that was delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Its content.
     pub payload: Bytes,
 }
 
-/// What is delivered under a subject, until it is dropped.
+/// A core NATS subscription, which ends when it is dropped.
 #[derive(Debug)]
 pub struct Subscription(pub(crate) Messages);
 
@@ -99,11 +91,11 @@ impl Stream for Subscription {
     }
 }
 
-/// Where a message of a work queue is acknowledged.
+/// The ack subject of a queue's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ack(pub(crate) Subject);
 
-/// A connection to NATS. Cheap to clone.
+/// The connections of one NATS user. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) sdk: async_nats::Client, // legacy
@@ -113,9 +105,10 @@ pub struct Client {
     /// Raw connections for reads and one-off requests.
     pub(crate) pool: Arc<Pool>,
     /// The raw connection for subscriptions.
-    pub(crate) inbound: Arc<Inbound>,
+    // rename: listener
+    pub(crate) inbound: Arc<SharedListener>,
     pub(crate) polls: Arc<Polls>,
-    home: Arc<Home>,
+    domain_server: Arc<DomainServer>,
     gate: Arc<Gate>,
 }
 
@@ -142,20 +135,21 @@ impl Client {
         self.reconnecting.pins_server
     }
 
-    /// The server that this connection leads to now, or led to last.
+    /// The connected server, or the last one during an outage.
     pub fn server_info(&self) -> ServerInfo {
         let info = self.reconnecting.server_info();
         ServerInfo { server_id: info.server_id, server_name: info.server_name, version: info.version, port: info.port }
     }
 
-    /// The server that the streams depend on; another one after every restart. That is the one that this connection leads
-    /// to, unless they are in another JetStream domain and the one that keeps them has said who it is.
+    /// The id of the server that stores the streams, which changes at every restart. For another JetStream domain it is
+    /// that domain's server, once that has responded. Otherwise it is the connected one.
     pub fn server_id(&self) -> String {
-        let far = if self.is_far() { self.home.server() } else { None };
-        far.unwrap_or_else(|| self.reconnecting.server_info().server_id)
+        let remote = if self.is_far() { self.domain_server.id() } else { None };
+        remote.unwrap_or_else(|| self.reconnecting.server_info().server_id)
     }
 
-    /// Whether the streams are in another JetStream domain than the server that this connection leads to.
+    /// Whether the streams are in another JetStream domain than the connected server.
+    // rename: is_remote_domain
     pub(crate) fn is_far(&self) -> bool {
         self.pool.settings().domain.is_some() && self.is_other_domain(&self.reconnecting.server_info())
     }
@@ -166,15 +160,17 @@ impl Client {
         domain.is_some() && *domain != server.domain
     }
 
-    /// Asks who keeps the streams, if they are far.
+    /// Updates [`Self::server_id`] if the streams are in another domain.
+    // rename: refresh_domain_server
     pub(crate) async fn look_home(&self) {
         if let Some(domain) = self.pool.settings().domain.as_ref().filter(|_| self.is_far()) {
-            self.home.look(&self.pool, domain).await;
+            self.domain_server.refresh(&self.pool, domain).await;
         }
     }
 
-    /// Makes the connection anew when the server has taken from it the subject that answers come under: that is not given back
-    /// when it is allowed again.
+    /// Reconnects if the server has denied the inbox subscription. The server does not restore a subscription when its
+    /// permission returns.
+    // rename: reconnect_if_denied
     pub(crate) async fn hear_again(&self) {
         if self.reconnecting.server_errors.take_inbox_denied() {
             self.inbound.reconnect();
@@ -183,7 +179,8 @@ impl Client {
         }
     }
 
-    /// What the servers say when they refuse our credentials, as long as they do.
+    /// The server's error message, while it rejects the credentials.
+    // rename: auth_error
     pub fn refusal(&self) -> Option<String> {
         self.reconnecting.server_errors.auth_error()
     }
@@ -218,12 +215,12 @@ impl Client {
         Box::pin(self.gate.pass(&mut connection, subject)).await
     }
 
-    /// Whether this process is one of several replicas: see [`crate::fence::register`].
+    /// Whether this process is registered as one of several replicas.
     pub(crate) fn is_replica(&self) -> bool {
         self.pool.settings().replica.get().is_some()
     }
 
-    /// Whether there is a connection at this moment.
+    /// Whether the reconnecting connection is up.
     pub fn is_connected(&self) -> bool {
         self.reconnecting.is_connected()
     }
@@ -233,24 +230,19 @@ impl Client {
         self.reconnecting.connects()
     }
 
-    /// Bytes that a message may have with its headers, as the server says.
+    /// The server's limit for headers and payload together, in bytes.
     pub fn max_payload(&self) -> usize {
         self.reconnecting.client.max_payload()
     }
 
-    /// Sends a message; it is on its way when [`Self::flush`] has returned.
-    ///
-    /// # Errors
-    /// When the subject is none, or the connection is closed for good.
+    /// Queues a message; [`Self::flush`] waits until it is written. Fails if the subject is invalid or the connection
+    /// is closed for good.
     pub async fn publish(&self, subject: impl Into<String>, payload: Bytes) -> Result<(), ClientError> {
         self.reconnecting.client.publish(subject.into(), payload).await.map_err(ClientError::of)
     }
 
     /// Publishes a message, and waits until a server has read it. After a reconnect it is sent again, so it may arrive
     /// twice; streams deduplicate by `id`. The caller sets the timeout.
-    ///
-    /// # Errors
-    /// As [`Self::publish`].
     pub async fn publish_confirmed(&self, subject: &str, id: Option<&str>, payload: Bytes) -> Result<(), ClientError> {
         loop {
             // A message that is queued during an outage would always be sent twice.
@@ -267,24 +259,18 @@ impl Client {
         }
     }
 
-    /// Takes a message out of a work queue. Nothing is lost when that fails: it is delivered again.
+    /// Acknowledges a queue's message. If the ack is lost, the message is redelivered.
     pub async fn acknowledge(&self, ack: Ack) {
         let _ = self.reconnecting.client.publish(ack.0, Bytes::from_static(b"+ACK")).await;
     }
 
-    /// Waits until all that was published is written to the socket, which does not mean that the server has read it. It
-    /// needs a deadline while there is no connection.
-    ///
-    /// # Errors
-    /// When the connection is closed for good.
+    /// Waits until everything queued is written to the socket, which does not mean that the server has read it. It
+    /// waits through an outage, so the caller sets a timeout.
     pub async fn flush(&self) -> Result<(), ClientError> {
         self.reconnecting.client.flush().await.map_err(ClientError::of)
     }
 
-    /// Listens under a subject; wildcards are allowed.
-    ///
-    /// # Errors
-    /// When the subject is none.
+    /// Subscribes to a subject filter. Fails if it is invalid.
     pub async fn subscribe(&self, subject: impl Into<String>) -> Result<Subscription, ClientError> {
         let subject = subject.into();
         Filter::parse(&subject).map_err(ClientError::of)?;
@@ -293,22 +279,20 @@ impl Client {
         Ok(Subscription(messages))
     }
 
-    /// Starts making the connection for subscriptions, so that a service answers as soon as it is offered.
+    /// Starts connecting for subscriptions, so that a service responds as soon as it is registered.
+    // rename: start_listener
     pub fn prepare_to_listen(&self) {
         self.inbound.start();
     }
 
-    /// Asks a service and waits so long for its answer.
-    ///
-    /// # Errors
-    /// When there is none.
-    pub async fn request(&self, subject: &str, payload: Bytes, within: Duration) -> Result<Reply, RequestError> {
-        match self.reconnecting.request(subject.to_owned(), payload, Some(within)).await {
-            Ok(answer) => {
+    /// Sends a request to a service.
+    pub async fn request(&self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Reply, RequestError> {
+        match self.reconnecting.request(subject.to_owned(), payload, Some(timeout)).await {
+            Ok(response) => {
                 let header =
-                    |name| answer.headers.as_ref().and_then(|headers| headers.get(name)).map(ToString::to_string);
+                    |name| response.headers.as_ref().and_then(|headers| headers.get(name)).map(ToString::to_string);
                 let code = header("Nats-Service-Error-Code").and_then(|code| code.parse().ok());
-                Ok(Reply { code, error: header("Nats-Service-Error"), payload: answer.payload })
+                Ok(Reply { code, error: header("Nats-Service-Error"), payload: response.payload })
             }
             Err(error) => Err(match error.kind() {
                 RequestErrorKind::NoResponders => RequestError::NobodyServes,

@@ -31,12 +31,7 @@ const MAX_LISTED: usize = 16_384;
 pub enum ConsumerError {
     /// NATS did not reply, or replied with an error.
     #[error("CONSUMER.{request} failed: {reason}")]
-    Request {
-        /// The API subject after `CONSUMER.`.
-        request: String,
-        /// The server's or the library's error.
-        reason: String,
-    },
+    Request { request: String, reason: String },
     /// Its state is unknown.
     #[error("consumer '{0}' has no leader")]
     NoLeader(String),
@@ -48,7 +43,6 @@ pub enum ConsumerError {
 /// A consumer's configuration and state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConsumerSnapshot {
-    /// Its name.
     pub name: String,
     /// Its configuration, including the settings that rhio has suspended.
     pub config: Map<String, Value>,
@@ -183,9 +177,6 @@ pub fn is_reserved(name: &str) -> bool {
 }
 
 /// Lists a stream's consumers. An unavailable one is no error: an ephemeral consumer stays so while its server is down.
-///
-/// # Errors
-/// When the stream is missing or has too many, or NATS does not reply.
 pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerError> {
     let (mut listing, mut offset) = (Listing::default(), 0_usize);
     loop {
@@ -217,10 +208,7 @@ pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerE
     Ok(listing)
 }
 
-/// Reads one consumer.
-///
-/// # Errors
-/// When it is missing or has no leader, or NATS does not reply.
+/// Reads one consumer. Fails if it is missing or has no leader.
 pub async fn info(client: &Client, stream: &str, name: &str) -> Result<ConsumerSnapshot, ConsumerError> {
     let state = client.jetstream.consumer_state(stream, name).await;
     state
@@ -248,10 +236,7 @@ pub enum Change<'a> {
     Resume,
 }
 
-/// Changes a consumer.
-///
-/// # Errors
-/// When NATS refuses, or does not reply. Without a reply, the change may have been made.
+/// Changes a consumer. After a timeout, the change may have been made.
 pub async fn apply(client: &Client, stream: &str, name: &str, change: Change<'_>) -> Result<(), ConsumerError> {
     let create = |action: &str, config: Map<String, Value>| {
         ("CREATE", json!({ "stream_name": stream, "action": action, "config": config }))

@@ -1,43 +1,42 @@
-//! What the server's refusals and the library's errors are, as kinds.
+//! Classifies the failures of NATS requests. No IO.
 //!
-//! Wherever the server gives a code, the code decides. For some things it gives words alone: why it ends a connection,
-//! which limit of a stream has been reached, and where a stream ends. These words are read here and nowhere else.
+//! The server's error code decides wherever there is one. It gives only text for why it closes a connection, which
+//! limit a stream has reached, and a stream's last sequence. That text is parsed here.
 
 use async_nats::jetstream::ErrorCode;
 use thiserror::Error;
 
 pub(crate) use crate::legacy::Complaint; // legacy
 
-/// What a server or the connection to it did instead of what it was asked.
+/// The class of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerFault {
-    /// There is no such stream.
+    /// The stream does not exist.
     Missing,
-    /// JetStream is off for this server or account.
+    /// JetStream is disabled for this server or account.
     Disabled,
-    /// A limit is reached.
     Full(Limit),
-    /// The stream is sealed, a mirror or a counter: nobody writes messages like ours to it.
+    /// The stream is sealed, a mirror or a counter, and takes no ordinary messages.
     ReadOnly,
-    /// JetStream dropped a message, because they come faster than the stream takes them.
+    /// JetStream dropped a message because the stream's ingest queue is full.
     Overrun,
-    /// JetStream refused, with this code of its own.
+    /// Any other JetStream error, with its code.
     Refused(u64),
-    /// The server or the account takes no stream that is as this one was to be.
+    /// The server or the account rejects a setting of the stream to be created.
     Unsuited(Setting),
-    /// Nothing came in time, or nobody is there to answer.
+    /// The request timed out, or had no responders.
     Silent,
-    /// The user may not ask for it.
+    /// The user lacks the permission.
     Forbidden,
-    /// The server does not take us any more.
+    /// The server rejects the credentials.
     Credentials,
-    /// The connection is gone.
+    /// The connection was lost.
     Lost,
-    /// The library gives no reason that is known here.
+    /// Any other failure.
     Other,
 }
 
-/// What there is too much of.
+/// A limit that has been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// Messages of the stream.
@@ -56,14 +55,13 @@ pub enum Limit {
     Streams,
 }
 
-/// What a stream that is created has to have in another way.
+/// A rejected setting of a new stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
-    /// How many bytes it may take: the account wants that to be said, or less of it.
+    /// The account requires `max_bytes`, or a smaller one.
     MaxBytes,
-    /// How many replicas it has.
     Replicas,
-    /// Its subjects: another stream has them.
+    /// The subjects overlap those of another stream.
     Subjects,
 }
 
@@ -72,7 +70,6 @@ pub enum Setting {
 #[error("the stream has no leader, or two; a majority of its replicas must be running and reach each other")]
 pub(crate) struct NoLeader;
 
-/// JetStream's numbers for its own errors.
 const STREAM_NOT_FOUND: u64 = ErrorCode::STREAM_NOT_FOUND.0;
 const NOT_ENABLED: u64 = ErrorCode::JETSTREAM_NOT_ENABLED.0;
 const NOT_ENABLED_FOR_ACCOUNT: u64 = ErrorCode::JETSTREAM_NOT_ENABLED_FOR_ACCOUNT.0;
@@ -82,8 +79,9 @@ const HEADER_EXCEEDS_MAXIMUM: u64 = ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM.0;
 const TOO_MANY_REQUESTS: u64 = ErrorCode::STREAM_TOO_MANY_REQUESTS.0;
 const MAXIMUM_CONSUMERS: u64 = ErrorCode::MAXIMUM_CONSUMERS_LIMIT.0;
 const MAXIMUM_STREAMS: u64 = ErrorCode::MAXIMUM_STREAMS_LIMIT.0;
-/// Said of a message that expects another one to be the last under its subject; the second while one of them is on its way.
-const OUTDATED: [u64; 2] = [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0];
+/// A compare-and-set failed. The second code means that a competing write is still in flight.
+const WRONG_LAST_SEQUENCE: [u64; 2] =
+    [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0];
 /// The stream does not have `allow_batched`.
 const BATCHES_DISABLED: u64 = 10205;
 /// The batch's reply subject is not understood, or the server has too many batches.
@@ -94,9 +92,10 @@ const UNKNOWN_BATCH: u64 = 10208;
 pub(crate) const DUPLICATE_IN_FLIGHT: u64 = 10158;
 const SUBJECTS_OVERLAP: u64 = ErrorCode::STREAM_SUBJECT_OVERLAP.0;
 const SEALED: u64 = ErrorCode::STREAM_SEALED.0;
-const OF_MAX_BYTES: [u64; 2] = [ErrorCode::STREAM_MAX_BYTES_REQUIRED.0, ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED.0];
-/// The last one is that of an account whose limits are for certain numbers of replicas.
-const OF_REPLICAS: [u64; 3] =
+const MAX_BYTES_REJECTED: [u64; 2] =
+    [ErrorCode::STREAM_MAX_BYTES_REQUIRED.0, ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED.0];
+/// The last code is that of a tiered account without a tier for this number of replicas.
+const REPLICAS_REJECTED: [u64; 3] =
     [ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED.0, ErrorCode::CLUSTER_NO_PEERS.0, ErrorCode::NO_LIMITS.0];
 const OUT_OF_STORAGE: [u64; 4] = [
     ErrorCode::ACCOUNT_RESOURCES_EXCEEDED.0,
@@ -106,9 +105,10 @@ const OUT_OF_STORAGE: [u64; 4] = [
 ];
 
 impl ServerFault {
-    /// What JetStream's answer says: its code for the error, and its words. The words count for one code alone, that of a
-    /// message that could not be stored, which is one code for all limits.
-    pub fn answered(code: u64, words: &str) -> Self {
+    /// Classifies a JetStream error by its code. The description matters only for "store failed", which is one code for
+    /// all limits.
+    // rename: from_api_error
+    pub fn answered(code: u64, text: &str) -> Self {
         match code {
             STREAM_NOT_FOUND => Self::Missing,
             NOT_ENABLED | NOT_ENABLED_FOR_ACCOUNT => Self::Disabled,
@@ -118,17 +118,17 @@ impl ServerFault {
             MAXIMUM_STREAMS => Self::Full(Limit::Streams),
             SUBJECTS_OVERLAP => Self::Unsuited(Setting::Subjects),
             TOO_MANY_REQUESTS => Self::Overrun,
-            STORE_FAILED => limit(words).map_or(Self::Refused(code), Self::Full),
+            STORE_FAILED => limit(text).map_or(Self::Refused(code), Self::Full),
             code if OUT_OF_STORAGE.contains(&code) => Self::Full(Limit::Storage),
-            code if OF_MAX_BYTES.contains(&code) => Self::Unsuited(Setting::MaxBytes),
-            code if OF_REPLICAS.contains(&code) => Self::Unsuited(Setting::Replicas),
+            code if MAX_BYTES_REJECTED.contains(&code) => Self::Unsuited(Setting::MaxBytes),
+            code if REPLICAS_REJECTED.contains(&code) => Self::Unsuited(Setting::Replicas),
             code => Self::Refused(code),
         }
     }
 
-    /// Whether a message was refused because something else was stored that it does not know.
+    /// Whether a conditional publish was rejected because another message is the last.
     pub fn is_outdated(self) -> bool {
-        matches!(self, Self::Refused(code) if OUTDATED.contains(&code))
+        matches!(self, Self::Refused(code) if WRONG_LAST_SEQUENCE.contains(&code))
     }
 
     /// Whether a message was refused because the stream does not allow fast ingest.
@@ -155,8 +155,8 @@ impl ServerFault {
     }
 }
 
-/// Which limit the server names. It has words alone for this.
-fn limit(words: &str) -> Option<Limit> {
+/// The limit that the description of a failed store names.
+fn limit(text: &str) -> Option<Limit> {
     [
         ("maximum messages per subject", Limit::PerSubject),
         ("maximum messages", Limit::Messages),
@@ -165,33 +165,37 @@ fn limit(words: &str) -> Option<Limit> {
         ("no space left", Limit::Storage),
     ]
     .into_iter()
-    .find(|(known, _)| words.contains(known))
+    .find(|(known, _)| text.contains(known))
     .map(|(_, limit)| limit)
 }
 
-/// The last number that a stream has given, in what it says when another one was expected: "wrong last sequence: 17".
-pub(crate) fn last_given(words: &str) -> Option<u64> {
-    words.strip_prefix("wrong last sequence: ")?.parse().ok()
+/// The stream's last sequence, from the rejection of a conditional publish: "wrong last sequence: 17".
+// rename: parse_last_sequence
+pub(crate) fn last_given(text: &str) -> Option<u64> {
+    text.strip_prefix("wrong last sequence: ")?.parse().ok()
 }
 
-/// Whether the server ends a connection because a line was too long: that with a message's subject.
-pub(crate) fn is_long_line(words: &str) -> bool {
-    words.to_lowercase().contains("maximum control line")
+/// Whether a connection error is about `max_control_line`, which a long subject exceeds.
+// rename: is_control_line_error
+pub(crate) fn is_long_line(text: &str) -> bool {
+    text.to_lowercase().contains("maximum control line")
 }
 
-/// Whether the server ends a connection, or does not take it, because of who we are. It has words alone for this:
-/// "authorization violation", "authentication expired". An "authentication timeout" only means that the login came too late.
-pub(crate) fn is_refusal(words: &str) -> bool {
-    // The words may be those of several servers.
-    let words = words.to_lowercase().replace("authentication timeout", "");
-    words.contains("authorization") || words.contains("authentication")
+/// Whether a connection error is about the credentials: "authorization violation", "authentication expired". An
+/// "authentication timeout" only means that `CONNECT` came too late.
+// rename: is_auth_error
+pub(crate) fn is_refusal(text: &str) -> bool {
+    // The text may join the errors of several servers.
+    let text = text.to_lowercase().replace("authentication timeout", "");
+    text.contains("authorization") || text.contains("authentication")
 }
 
-/// Whether the server ends a connection, or does not take it, because there are as many connections or subscriptions as
-/// there may be: "maximum account active connections exceeded".
-pub(crate) fn is_crowded(words: &str) -> bool {
-    let words = words.to_lowercase();
-    words.contains("maximum") && (words.contains("connections exceeded") || words.contains("subscriptions exceeded"))
+/// Whether a connection error is about a limit of connections or subscriptions: "maximum account active connections
+/// exceeded".
+// rename: is_connection_limit
+pub(crate) fn is_crowded(text: &str) -> bool {
+    let text = text.to_lowercase();
+    text.contains("maximum") && (text.contains("connections exceeded") || text.contains("subscriptions exceeded"))
 }
 
 #[cfg(test)]
@@ -199,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jetstreams_codes_decide() {
+    fn error_codes_decide_the_class() {
         for (code, fault) in [
             (10059, ServerFault::Missing),
             (10039, ServerFault::Disabled),
@@ -223,35 +227,35 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_not_stored_is_told_apart_by_the_limit() {
-        for (words, fault) in [
+    fn a_failed_store_is_classified_by_its_limit() {
+        for (text, fault) in [
             ("maximum messages exceeded", ServerFault::Full(Limit::Messages)),
             ("maximum messages per subject exceeded", ServerFault::Full(Limit::PerSubject)),
             ("maximum bytes exceeded", ServerFault::Full(Limit::Bytes)),
             ("write /data/1.blk: no space left on device", ServerFault::Full(Limit::Storage)),
             ("something new", ServerFault::Refused(10077)),
         ] {
-            assert_eq!(ServerFault::answered(10077, words), fault, "{words}");
+            assert_eq!(ServerFault::answered(10077, text), fault, "{text}");
         }
     }
 
     #[test]
-    fn the_end_of_a_stream_is_read_in_what_it_says() {
+    fn the_last_sequence_is_parsed_from_a_rejection() {
         assert_eq!(last_given("wrong last sequence: 56105"), Some(56105));
         assert_eq!(last_given("wrong last sequence"), None);
         assert!(is_long_line("Maximum Control Line Exceeded"));
     }
 
     #[test]
-    fn what_the_server_says_of_credentials_is_known() {
-        for words in ["Authorization Violation", "User Authentication Expired", "Account Authentication Expired"] {
-            assert!(is_refusal(words), "{words}");
+    fn auth_errors_and_connection_limits_are_recognised() {
+        for text in ["Authorization Violation", "User Authentication Expired", "Account Authentication Expired"] {
+            assert!(is_refusal(text), "{text}");
         }
         assert!(!is_refusal("Authentication Timeout"));
         assert!(is_refusal("a:1: authentication timeout; b:1: authorization violation"));
-        let crowded = ["maximum connections exceeded", "maximum account active connections exceeded"];
-        for words in crowded.into_iter().chain(["Maximum Subscriptions Exceeded"]) {
-            assert!(is_crowded(words) && !is_refusal(words), "{words}");
+        let limits = ["maximum connections exceeded", "maximum account active connections exceeded"];
+        for text in limits.into_iter().chain(["Maximum Subscriptions Exceeded"]) {
+            assert!(is_crowded(text) && !is_refusal(text), "{text}");
         }
         assert!(!is_crowded("maximum payload exceeded"));
     }

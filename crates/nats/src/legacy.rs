@@ -298,7 +298,7 @@ fn of_messages(error: &(dyn std::error::Error + 'static)) -> Option<ServerFault>
 pub(crate) use creation::get_or_create;
 mod creation {
     use crate::fault::{Limit, ServerFault, Setting};
-    use crate::jetstream::account::{AccountFacts, LEAST_STATE_BYTES};
+    use crate::jetstream::account::{AccountFacts, MIN_STATE_BYTES};
     use crate::jetstream::creation::preferred;
     use async_nats::jetstream::Context;
     use async_nats::jetstream::stream::{Config as StreamConfig, StorageType, Stream};
@@ -386,8 +386,8 @@ mod creation {
                     on_limit(bytes);
                     return Ok(stream);
                 }
-                Err(error) if bytes > LEAST_STATE_BYTES && may_be_too_large(&error) => {
-                    bytes = (bytes / 4).max(LEAST_STATE_BYTES);
+                Err(error) if bytes > MIN_STATE_BYTES && may_be_too_large(&error) => {
+                    bytes = (bytes / 4).max(MIN_STATE_BYTES);
                 }
                 Err(error) => return Err(error),
             }

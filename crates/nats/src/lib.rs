@@ -1,4 +1,4 @@
-//! The NATS side: connections, rhio's own state stream, the streams that are read from and those that are written to.
+//! rhio's use of NATS: connections, the JetStream API, source and destination streams, and the state stream.
 
 #![forbid(unsafe_code)]
 
@@ -44,10 +44,9 @@ mod tests {
         size_of::<F>()
     }
 
-    /// A future is as large as its rarest branch, and is copied whenever it is made: at 10 kB that took a fifth of all time.
-    /// So what is rare there is boxed.
+    /// A future is as large as its rarest branch, and is copied each time it is created, so rare branches are boxed.
     #[test]
-    fn futures_that_are_made_for_each_message_are_small() {
+    fn per_message_futures_are_small() {
         let sizes =
             [size(crate::source::Follower::next), size(crate::read::scan::Scan::next), size(crate::sink::Sink::told)];
         assert!(sizes.iter().all(|size| *size <= 1024), "{sizes:?}");

@@ -32,9 +32,7 @@ pub struct SourceState {
     pub config: Map<String, Value>,
     /// The subjects that it captures.
     pub subjects: Vec<Filter>,
-    /// Its first sequence.
     pub first_seq: u64,
-    /// Its last sequence.
     pub last_seq: u64,
     /// Stored bytes per message; `None` if it is empty.
     pub average_size: Option<u64>,
@@ -54,7 +52,6 @@ pub enum CreateError {
     Capacity {
         /// The size that was refused.
         max_bytes: i64,
-        /// The server's error.
         cause: jetstream::Error,
     },
     /// NATS refused, or did not reply.
@@ -63,9 +60,6 @@ pub enum CreateError {
 }
 
 /// Reads a stream's configuration and state.
-///
-/// # Errors
-/// When the stream is missing or has no leader, or NATS does not reply.
 pub async fn inspect(client: &Client, stream: &str) -> Result<SourceState, SourceError> {
     let state = read_state(&client.jetstream, stream).await;
     state.map_err(|source| SourceError::Nats { stream: stream.to_owned(), source })
@@ -86,9 +80,6 @@ async fn read_state(jetstream: &JetStream, name: &str) -> Result<SourceState, je
 }
 
 /// The last sequence under a filter, or 0. If the stream has grown beyond `last_seq`, it may be that of any newer match.
-///
-/// # Errors
-/// When NATS does not reply.
 pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_seq: u64) -> Result<u64, ReadError> {
     let filter = filter.as_str();
     // Usually the last message matches, which saves the server a search of all subjects.
@@ -101,9 +92,6 @@ pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_
 }
 
 /// Creates the stream, by default with the replicas of the state stream. One that exists by now is left as it is.
-///
-/// # Errors
-/// When the plan is refused, here or by NATS.
 pub async fn create(client: &Client, plan: &Plan<'_>, state_stream: &str) -> Result<(), CreateError> {
     // Behind a leaf node, the connected server's version says nothing about the one that holds the streams.
     let state = client.jetstream.get_stream(state_stream).await.map_err(CreateError::Nats)?;

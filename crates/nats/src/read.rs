@@ -34,24 +34,24 @@ pub(crate) use crate::legacy::first_after; // legacy
 /// Reading a stream failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
-    /// The library's error.
+    /// A JetStream request failed.
     #[error("failed to read the stream: {0}")]
     Nats(#[source] jetstream::Error),
-    /// There is no connection to read over, or it is gone.
+    /// A request on a raw connection got no response.
     #[error("failed to read the stream: {0}")]
     Ask(#[from] AskError),
-    /// The server ended what was asked for.
+    /// The server ended a pull request with an error status.
     #[error("failed to read the stream: pull request ended with status {code} ({text})")]
     Ended {
-        /// As in HTTP.
+        /// The status, as in HTTP.
         code: u16,
-        /// The server's words.
+        /// The status's description.
         text: String,
     },
-    /// The server's answer about one message.
+    /// JetStream responded with an error.
     #[error("JetStream request failed: {0}")]
     Message(#[from] AnswerError),
-    /// A message under a subject that the server can't tell in an answer.
+    /// The subject of the message with this sequence is not UTF-8, and direct get is unavailable.
     #[error(
         "cannot read message {0}: its subject is not valid UTF-8, which requires direct get; set allow_direct on the \
          stream and permit DIRECT.GET"
@@ -63,13 +63,13 @@ pub enum ReadError {
          the server's version, and any account import or proxy between rhio and the stream"
     )]
     Unreadable(String),
-    /// The server says that messages are left, and sends none.
+    /// The consumer sends neither its pending messages nor heartbeats.
     #[error("the JetStream consumer stalled: timed out waiting for messages or heartbeats")]
     Stalled,
 }
 
 impl ReadError {
-    /// Whether the stream or the account has as many consumers as it may. Single messages can be read all the same.
+    /// Whether the stream or the account is at its consumer limit. Messages can still be read singly.
     pub fn lacks_consumers(&self) -> bool {
         matches!(self, Self::Nats(error) if error.fault() == ServerFault::Full(Limit::Consumers))
     }
@@ -103,23 +103,21 @@ impl From<Denied> for ReadError {
     }
 }
 
-/// A message of a stream, as bytes. What it holds may share memory with other messages: copy what is kept for long.
+/// A stored message. Its parts may share the read buffer with other messages, so copy what is kept for long.
 #[derive(Clone, Debug)]
 pub struct Scanned {
-    /// Its sequence number.
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// Its subject.
     pub subject: Bytes,
-    /// Its block of headers; empty for none.
+    /// The header block; empty if there is none.
     pub headers: Bytes,
-    /// Its payload; empty when only headers were asked for.
+    /// Empty if only headers were requested.
     pub payload: Bytes,
 }
 
 impl Scanned {
-    /// Where the stream holds it.
+    /// Its sequence and timestamp.
     pub fn position(&self) -> Position {
         Position { seq: SourceSeq(self.seq), time: self.time }
     }

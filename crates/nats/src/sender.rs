@@ -1,5 +1,5 @@
-//! Sends messages of apps as bytes, and learns what became of each. The connection is made when it is needed, and anew
-//! when it is lost.
+//! Publishes an application's messages as bytes, and reports the outcome of each. It reconnects on demand, and retries
+//! for a bounded time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,26 +22,24 @@ use crate::jetstream::{self, ErrorKind, RawRequests, stream_info};
 use crate::read::ReadError;
 use crate::read::single::{get_over, last_over};
 
-/// How long a server may take to answer.
-const ANSWER: Duration = Duration::from_secs(5);
-/// How long it is tried to connect again, and the same messages are sent again while nothing answers.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// The pause before that.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The timeout for a response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long connecting and sending are retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The delay before each retry.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A message that is ready to be sent.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// Where to.
     pub subject: String,
-    /// Its block of headers; empty for none.
+    /// The header block; empty for none.
     pub headers: Vec<u8>,
-    /// Its payload.
     pub payload: Bytes,
 }
 
 impl Outgoing {
-    /// Bytes that it takes, as a server counts them.
+    /// The bytes that count against `max_payload`.
     pub fn len(&self) -> usize {
         self.headers.len() + self.payload.len()
     }
@@ -57,41 +55,44 @@ impl Outgoing {
 pub struct Kept {
     /// The stream.
     pub stream: String,
-    /// The message's number there.
+    /// The message's sequence in the stream.
     pub seq: u64,
-    /// It was there before, or another message with its `Nats-Msg-Id`, so that nothing was stored now.
+    /// The stream already had a message with this `Nats-Msg-Id`, and stored nothing.
     pub repeated: bool,
 }
 
-/// What a service says instead of an answer.
+/// Why a request to a service failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
-    /// Nothing came.
+    /// There was no response.
     #[error(transparent)]
     Ask(#[from] AskError),
-    /// Nobody serves the subject.
     #[error("no responders for the NATS request")]
+    // rename: NoResponders
     Nobody,
-    /// It refused, in its own words.
+    /// The service responded with this error.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A stream that captures a subject, as far as it matters to whoever publishes there.
+/// What a publisher needs to know about the stream that captures its subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: CapturingStream
 pub struct Captor {
-    /// Its name.
     pub name: String,
-    /// Bytes that a message may have with its headers; `None`: as many as the server takes.
+    /// The stream's limit for one message with its headers, in bytes, if it has one.
     pub max_len: Option<u64>,
-    /// It says what became of each message.
+    /// It acknowledges publishes.
+    // rename: acks
     pub answers: bool,
-    /// It drops messages by its limits alone, not when they are consumed.
+    /// It has limits retention, so consumers do not remove its messages.
+    // rename: has_limits_retention
     pub keeps: bool,
 }
 
 impl Captor {
-    /// Without its configuration, which this user may not ask for, it is taken for one that answers and does not keep.
+    /// A user may lack the permission to read the configuration. The stream is then assumed to acknowledge, and to be a
+    /// queue.
     fn new(name: String, config: Option<stream_info::Config>) -> Self {
         let max_len = config.as_ref().and_then(|config| u64::try_from(config.max_msg_size).ok().filter(|max| *max > 0));
         let answers = config.as_ref().is_none_or(|config| !config.no_ack);
@@ -99,7 +100,6 @@ impl Captor {
     }
 }
 
-/// Sends messages.
 #[derive(Debug)]
 pub struct Sender {
     servers: Arc<Servers>,
@@ -108,117 +108,95 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Connects.
-    ///
-    /// # Errors
-    /// When no server takes us.
     pub async fn connect(settings: Nats) -> Result<Self, AskError> {
         let servers = Servers::new(settings);
         let exchange = Some(Exchange::open(&servers, "client", 0).await?);
         Ok(Self { api: Api::new(&servers), servers, exchange })
     }
 
-    /// The connection; a new one when it is lost, or when its server is about to go.
+    /// The connection. It is replaced if it is closed, or its server is in lame duck mode.
     async fn exchange(&mut self) -> Result<&mut Exchange, AskError> {
-        let good = |exchange: &Exchange| exchange.writer.why().is_none() && !exchange.writer.info().lame_duck;
-        let exchange = match self.exchange.take().filter(good) {
+        let is_usable = |exchange: &Exchange| exchange.writer.why().is_none() && !exchange.writer.info().lame_duck;
+        let exchange = match self.exchange.take().filter(is_usable) {
             Some(exchange) => exchange,
-            None => self.connect_again().await?,
+            None => self.reconnect().await?,
         };
         Ok(self.exchange.insert(exchange))
     }
 
-    async fn connect_again(&self) -> Result<Exchange, AskError> {
-        let begun = Instant::now();
+    async fn reconnect(&self) -> Result<Exchange, AskError> {
+        let start = Instant::now();
         loop {
             match Exchange::open(&self.servers, "client", 0).await {
-                Err(error) if may_pass(&error) && begun.elapsed() < PATIENCE => sleep(PAUSE).await,
+                Err(error) if is_transient(&error) && start.elapsed() < RETRY_TIMEOUT => sleep(RETRY_DELAY).await,
                 opened => return opened,
             }
         }
     }
 
-    /// The most bytes that a message may have, headers included; `None` when the server does not say.
-    ///
-    /// # Errors
-    /// When there is no connection.
+    /// The server's `max_payload` in bytes, if it reports one.
     pub async fn max_len(&mut self) -> Result<Option<u64>, AskError> {
         let max = self.exchange().await?.writer.info().max_payload;
         Ok((max > 0).then_some(max))
     }
 
-    /// The stream that captures a subject. `None` also when JetStream is off, or this user may not ask.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// The stream that captures a subject. `None` also if JetStream is disabled, or the user lacks the permission.
     pub async fn captured_by(&mut self, subject: &str) -> Result<Option<Captor>, AskError> {
         let api = self.api.clone();
-        let name = RawRequests::new(&api, self.exchange().await?, ANSWER).stream_by_subject(subject).await;
+        let name = RawRequests::new(&api, self.exchange().await?, REQUEST_TIMEOUT).stream_by_subject(subject).await;
         let Some(name) = if_available(name)?.flatten() else { return Ok(None) };
-        let info = RawRequests::new(&api, self.exchange().await?, ANSWER).stream_info(&name).await;
+        let info = RawRequests::new(&api, self.exchange().await?, REQUEST_TIMEOUT).stream_info(&name).await;
         Ok(Some(Captor::new(name, if_available(info)?.map(|info| info.config))))
     }
 
     /// The last message of a stream under a subject.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
     pub async fn last(&mut self, stream: &str, subject: &str) -> Result<Option<Single>, ReadError> {
         let api = self.api.clone();
         last_over(self.exchange().await?, &api, stream, subject).await
     }
 
-    /// The first message of a stream under a subject, from this number on.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// The first message of a stream under a filter, at or after a sequence.
     pub async fn next(&mut self, stream: &str, filter: &str, seq: u64) -> Result<Option<Single>, ReadError> {
         let api = self.api.clone();
-        let question = GetRequest { seq, filter: Some(filter) };
-        let mut found = get_over(self.exchange().await?, &api, stream, &[question]).await?;
+        let request = GetRequest { seq, filter: Some(filter) };
+        let mut found = get_over(self.exchange().await?, &api, stream, &[request]).await?;
         Ok(found.pop().flatten())
     }
 
-    /// Sends messages that a stream captures, and waits until it has stored or refused each. When the connection breaks
-    /// they are all sent again: a stream drops those that it has by their `Nats-Msg-Id`.
-    ///
-    /// # Errors
-    /// When it is not known what became of them.
+    /// Publishes messages that a stream captures, and waits until it has stored or rejected each. A retry sends all of
+    /// them again, and the stream deduplicates them by `Nats-Msg-Id`. After an error, their outcome is unknown.
     pub async fn store(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, AnswerError>>, AskError> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             match self.store_once(messages).await {
-                // Nobody listens while a server starts, or a stream has no leader.
-                Ok(answers) if answers.contains(&Err(AnswerError::Nobody)) && begun.elapsed() < PATIENCE => {}
-                Err(error) if may_pass(&error) && begun.elapsed() < PATIENCE => {}
-                answers => return answers,
+                // There are no responders while a server starts, or the stream has no leader.
+                Ok(acks) if acks.contains(&Err(AnswerError::Nobody)) && start.elapsed() < RETRY_TIMEOUT => {}
+                Err(error) if is_transient(&error) && start.elapsed() < RETRY_TIMEOUT => {}
+                outcome => return outcome,
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     async fn store_once(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, AnswerError>>, AskError> {
         let blocks: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message.headers[..]]).collect();
         let publish = messages.iter().zip(&blocks).map(|(message, block)| publish(message, block));
-        let answers = self.exchange().await?.ask_each(publish, ANSWER).await?;
+        let responses = self.exchange().await?.ask_each(publish, REQUEST_TIMEOUT).await?;
         let kept = |stored: PubAck<'_>| Kept {
             stream: stored.stream.into_owned(),
             seq: stored.seq,
             repeated: stored.duplicate,
         };
-        Ok(answers.iter().map(|answer| PubAck::read(answer).map(kept)).collect())
+        Ok(responses.iter().map(|response| PubAck::read(response).map(kept)).collect())
     }
 
-    /// Sends messages that no stream captures, and waits until the server has them. When the connection breaks meanwhile
-    /// they are sent again, so that whoever listens may get some of them twice.
-    ///
-    /// # Errors
-    /// When the server forbids it, or it is not known whether it has them.
+    /// Publishes messages that no stream captures, and waits until the server has read them. A retry sends all of them
+    /// again, so subscribers may get duplicates. Fails on a denial, or when their outcome is unknown.
     pub async fn send(&mut self, messages: &[Outgoing]) -> Result<(), AskError> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             match self.send_once(messages).await {
-                Err(error) if may_pass(&error) && begun.elapsed() < PATIENCE => sleep(PAUSE).await,
+                Err(error) if is_transient(&error) && start.elapsed() < RETRY_TIMEOUT => sleep(RETRY_DELAY).await,
                 sent => return sent,
             }
         }
@@ -230,22 +208,19 @@ impl Sender {
             let sent = exchange.writer.publish(&publish(message, &[&message.headers])).await;
             sent?;
         }
-        settle(exchange).await
+        confirm(exchange).await
     }
 
-    /// Asks a service.
-    ///
-    /// # Errors
-    /// When there is no answer in time, or it refuses.
-    pub async fn request(&mut self, subject: &str, payload: Bytes, within: Duration) -> Result<Bytes, RequestError> {
-        let answer = self.exchange().await?.ask(subject, payload, within).await?;
-        if is_nobody(&answer) {
+    /// Sends a request to a service.
+    pub async fn request(&mut self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
+        let response = self.exchange().await?.ask(subject, payload, timeout).await?;
+        if is_nobody(&response) {
             return Err(RequestError::Nobody);
         }
-        if headers::get(answer.headers(), "Nats-Service-Error").is_some() {
-            return Err(RequestError::Refused(String::from_utf8_lossy(answer.payload()).into_owned()));
+        if headers::get(response.headers(), "Nats-Service-Error").is_some() {
+            return Err(RequestError::Refused(String::from_utf8_lossy(response.payload()).into_owned()));
         }
-        Ok(answer.shared_payload())
+        Ok(response.shared_payload())
     }
 }
 
@@ -262,15 +237,15 @@ fn publish<'a>(message: &'a Outgoing, block: &'a [&'a [u8]]) -> Publish<'a> {
     Publish { subject: message.subject.as_bytes(), reply: None, headers, payload: &message.payload }
 }
 
-/// Waits until the server has read all that was sent before; what it forbids is an error.
-async fn settle(exchange: &mut Exchange) -> Result<(), AskError> {
+/// Waits until the server has read everything sent so far. Fails if it has denied any of it.
+async fn confirm(exchange: &mut Exchange) -> Result<(), AskError> {
     let writer = exchange.writer.clone();
-    let asked = async {
+    let round_trips = async {
         writer.round_trip().await?;
-        // What came before the first answer may still be on its way to this task; it has come before the second.
+        // A denial precedes the first PONG, but has certainly reached the reader only by the second.
         writer.round_trip().await
     };
-    let mut asked = std::pin::pin!(asked);
+    let mut round_trips = std::pin::pin!(round_trips);
     loop {
         tokio::select! {
             biased;
@@ -279,8 +254,8 @@ async fn settle(exchange: &mut Exchange) -> Result<(), AskError> {
                     return Err(AskError::Denied(denied));
                 }
             }
-            answered = &mut asked => {
-                answered?;
+            completed = &mut round_trips => {
+                completed?;
                 break;
             }
         }
@@ -293,7 +268,7 @@ async fn settle(exchange: &mut Exchange) -> Result<(), AskError> {
     Ok(())
 }
 
-/// Whether it may help to try again.
-fn may_pass(error: &AskError) -> bool {
+/// Whether a retry may succeed.
+fn is_transient(error: &AskError) -> bool {
     matches!(error, AskError::Lost(_) | AskError::TimedOut(_) | AskError::Connect(ConnectError::Unreachable { .. }))
 }

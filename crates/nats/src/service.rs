@@ -1,4 +1,4 @@
-//! A NATS service (micro API): requests that this node answers, discovery under `$SRV`, and calls to such a service.
+//! A NATS service (micro API): its endpoints, discovery under `$SRV`, and calls to such a service.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use crate::client::{Client, ClientError, Reply};
-use crate::connection::listener::shared::{Inbound, Messages};
+use crate::connection::listener::shared::{Messages, SharedListener};
 use crate::connection::protocol::denied::Operation;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
@@ -35,7 +35,6 @@ const PROBE_SID: u64 = 1 << 40;
 /// Why a [`call`] has no reply. Only after `NoReply` may a service have received the request.
 #[derive(Debug, Error)]
 pub enum CallError {
-    /// Nobody serves the subject.
     #[error("no responders")]
     NoResponders,
     /// The server does not let this user publish to it.
@@ -50,13 +49,10 @@ pub enum CallError {
 }
 
 /// Sends a request to a service. Unlike [`Client::request`], it reports a missing permission at once.
-///
-/// # Errors
-/// When there is no reply.
-pub async fn call(client: &Client, subject: &str, payload: Bytes, within: Duration) -> Result<Reply, CallError> {
-    let mut lent = client.pool.lend().await.map_err(CallError::NotSent)?;
-    let exchange = lent.exchange().map_err(|lost| CallError::NotSent(lost.into()))?;
-    let reply = exchange.ask(subject, payload, within).await.map_err(|error| match &error {
+pub async fn call(client: &Client, subject: &str, payload: Bytes, timeout: Duration) -> Result<Reply, CallError> {
+    let mut pooled = client.pool.lend().await.map_err(CallError::NotSent)?;
+    let exchange = pooled.exchange().map_err(|lost| CallError::NotSent(lost.into()))?;
+    let reply = exchange.ask(subject, payload, timeout).await.map_err(|error| match &error {
         AskError::Denied(denied) if denied.operation != Operation::Subscribe => CallError::Denied(error),
         AskError::Write(_) | AskError::Connect(_) => CallError::NotSent(error),
         _ => CallError::NoReply(error),
@@ -69,17 +65,17 @@ pub async fn call(client: &Client, subject: &str, payload: Bytes, within: Durati
     Ok(Reply { code, error: header("Nats-Service-Error"), payload: reply.shared_payload() })
 }
 
-/// The subjects among these that the user may not serve; none if the server does not answer. Subscribing to them would log a
-/// permissions violation after every reconnect.
+/// Those of the subjects that the user may not subscribe to; none if the server does not respond. Subscribing to them
+/// would log a permissions violation after every reconnect.
 pub async fn denied_subjects(client: &Client, subjects: &[&str]) -> Vec<String> {
     let probe = async {
-        let mut lent = client.pool.lend().await?;
-        let exchange = lent.exchange()?;
+        let mut pooled = client.pool.lend().await?;
+        let exchange = pooled.exchange()?;
         for (sid, subject) in (PROBE_SID..).zip(subjects) {
             exchange.writer.join(subject.as_bytes(), GROUP.as_bytes(), sid).await?;
             exchange.writer.unsubscribe(sid, None).await?;
         }
-        // The errors precede the first PONG, but have certainly been handed to the reader only by the second.
+        // The errors precede the first PONG, but have certainly reached the reader only by the second.
         exchange.writer.round_trip().await?;
         exchange.writer.round_trip().await?;
         let denied = std::iter::from_fn(|| exchange.reader.next_ready()).filter_map(|incoming| match incoming {
@@ -91,17 +87,17 @@ pub async fn denied_subjects(client: &Client, subjects: &[&str]) -> Vec<String> 
     tokio::time::timeout(PROBE_TIMEOUT, probe).await.ok().and_then(Result::ok).unwrap_or_default()
 }
 
-/// A service that is offered until it is dropped.
+/// A service that is registered until it is dropped.
 #[derive(Debug)]
 pub struct Service {
-    inbound: Arc<Inbound>,
-    about: Arc<About>,
+    listener: Arc<SharedListener>,
+    registration: Arc<Registration>,
     _discovery: AbortOnDropHandle<()>,
 }
 
-/// What discovery tells.
+/// What discovery reports.
 #[derive(Debug)]
-struct About {
+struct Registration {
     name: String,
     id: String,
     version: String,
@@ -127,10 +123,8 @@ struct Stats {
 }
 
 impl Service {
-    /// Offers a service. `public_key` is told to whoever asks what it is.
-    ///
-    /// # Errors
-    /// When the name can't be part of a subject.
+    /// Registers a service, with `public_key` in its metadata. Fails if the name is no valid subject.
+    // rename: register
     pub async fn offer(
         client: &Client,
         name: &str,
@@ -142,9 +136,9 @@ impl Service {
         let id: String = std::iter::repeat_with(fastrand::alphanumeric).take(22).collect();
         let subjects =
             |verb| [format!("$SRV.{verb}"), format!("$SRV.{verb}.{name}"), format!("$SRV.{verb}.{name}.{id}")];
-        let inbound = Arc::clone(&client.inbound);
-        let requests = inbound.subscribe(["PING", "INFO", "STATS"].into_iter().flat_map(subjects).collect(), None);
-        let about = Arc::new(About {
+        let listener = Arc::clone(&client.inbound);
+        let requests = listener.subscribe(["PING", "INFO", "STATS"].into_iter().flat_map(subjects).collect(), None);
+        let registration = Arc::new(Registration {
             name: name.into(),
             id,
             version: version.into(),
@@ -153,20 +147,22 @@ impl Service {
             started: OffsetDateTime::now_utc().format(&Rfc3339).map_err(ClientError::of)?,
             endpoints: Mutex::default(),
         });
-        let discovery = tokio::spawn(answer_discovery(Arc::clone(&inbound), requests, Arc::clone(&about)));
-        Ok(Self { inbound, about, _discovery: AbortOnDropHandle::new(discovery) })
+        let discovery = tokio::spawn(serve_discovery(Arc::clone(&listener), requests, Arc::clone(&registration)));
+        Ok(Self { listener, registration, _discovery: AbortOnDropHandle::new(discovery) })
     }
 
-    /// Begins to take requests under a subject.
-    ///
-    /// # Errors
-    /// When the subject is none.
+    /// Adds an endpoint. Fails if the subject is invalid.
     pub async fn endpoint(&self, name: &str, subject: &str) -> Result<Requests, ClientError> {
         Filter::parse(subject).map_err(ClientError::of)?;
         let endpoint = Arc::new(Endpoint { name: name.into(), subject: subject.into(), stats: Mutex::default() });
-        self.about.endpoints.lock().push(Arc::clone(&endpoint));
-        let messages = self.inbound.subscribe(vec![subject.into()], Some(GROUP));
-        Ok(Requests { inbound: Arc::clone(&self.inbound), about: Arc::clone(&self.about), endpoint, messages })
+        self.registration.endpoints.lock().push(Arc::clone(&endpoint));
+        let messages = self.listener.subscribe(vec![subject.into()], Some(GROUP));
+        Ok(Requests {
+            listener: Arc::clone(&self.listener),
+            registration: Arc::clone(&self.registration),
+            endpoint,
+            messages,
+        })
     }
 }
 
@@ -182,19 +178,19 @@ async fn next_local(messages: &mut Messages) -> Option<Message> {
     }
 }
 
-async fn answer_discovery(inbound: Arc<Inbound>, mut requests: Messages, about: Arc<About>) {
+async fn serve_discovery(listener: Arc<SharedListener>, mut requests: Messages, registration: Arc<Registration>) {
     while let Some(request) = next_local(&mut requests).await {
         let Some(subject) = request.reply() else { continue };
-        let payload = Bytes::from(about.tell(request.subject()).to_string());
-        if let Err(error) = inbound.reply(&Publish { subject, reply: None, headers: &[], payload: &payload }).await {
+        let payload = Bytes::from(registration.discovery_response(request.subject()).to_string());
+        if let Err(error) = listener.reply(&Publish { subject, reply: None, headers: &[], payload: &payload }).await {
             debug!(%error, "failed to reply to a NATS service discovery request");
         }
     }
 }
 
-impl About {
-    /// The answer to a request under `$SRV`.
-    fn tell(&self, subject: &[u8]) -> Value {
+impl Registration {
+    /// The response to a request under `$SRV`.
+    fn discovery_response(&self, subject: &[u8]) -> Value {
         let endpoints =
             |each: fn(&Endpoint) -> Value| self.endpoints.lock().iter().map(|one| each(one)).collect::<Value>();
         let (kind, more) = if subject.starts_with(b"$SRV.INFO") {
@@ -236,34 +232,33 @@ impl Endpoint {
     }
 }
 
-/// The requests under one subject. Dropping it removes the endpoint.
+/// The requests of one endpoint. Dropping it removes the endpoint.
 #[derive(Debug)]
 pub struct Requests {
-    inbound: Arc<Inbound>,
-    about: Arc<About>,
+    listener: Arc<SharedListener>,
+    registration: Arc<Registration>,
     endpoint: Arc<Endpoint>,
     messages: Messages,
 }
 
 impl Drop for Requests {
     fn drop(&mut self) {
-        self.about.endpoints.lock().retain(|endpoint| !Arc::ptr_eq(endpoint, &self.endpoint));
+        self.registration.endpoints.lock().retain(|endpoint| !Arc::ptr_eq(endpoint, &self.endpoint));
     }
 }
 
 impl Requests {
-    /// The next one that was not replicated; `None` when the service is over. Cancel-safe.
+    /// The next request that was not replicated; `None` when the listener has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Option<Request> {
         let message = next_local(&mut self.messages).await?;
-        let (inbound, endpoint) = (Arc::clone(&self.inbound), Arc::clone(&self.endpoint));
-        Some(Request { inbound, endpoint, payload: message.shared_payload(), message, received: Instant::now() })
+        let (listener, endpoint) = (Arc::clone(&self.listener), Arc::clone(&self.endpoint));
+        Some(Request { listener, endpoint, payload: message.shared_payload(), message, received: Instant::now() })
     }
 }
 
-/// A request.
 #[derive(Debug)]
 pub struct Request {
-    inbound: Arc<Inbound>,
+    listener: Arc<SharedListener>,
     endpoint: Arc<Endpoint>,
     message: Message,
     payload: Bytes,
@@ -276,7 +271,6 @@ impl Request {
         headers::get(self.message.headers(), name)
     }
 
-    /// What is asked.
     pub fn payload(&self) -> &Bytes {
         &self.payload
     }
@@ -286,28 +280,22 @@ impl Request {
         self.message.subject()
     }
 
-    /// Answers.
-    ///
-    /// # Errors
-    /// When there is no connection, or the answer is larger than the server takes.
+    /// Sends a response. Fails if there is no connection, or it exceeds `max_payload`.
+    // rename: respond
     pub async fn answer(&self, content_type: &str, content: Bytes) -> Result<(), ClientError> {
-        self.respond(&format!("Content-Type: {content_type}"), content).await
+        self.send(&format!("Content-Type: {content_type}"), content).await
     }
 
-    /// Answers that it can't be done: a code as in HTTP, and one sentence.
-    ///
-    /// # Errors
-    /// As [`Self::answer`].
+    /// Sends an error response: a code as in HTTP, and one sentence.
+    // rename: respond_error
     pub async fn refuse(&self, code: u16, reason: String) -> Result<(), ClientError> {
         // The reason may quote the request. A header is one line, and clients print the payload to a terminal.
         let reason = visible(reason.as_bytes());
         self.send_error(code, &reason, "text/plain", Bytes::from(reason.clone())).await
     }
 
-    /// Like [`Self::refuse`], with a JSON payload.
-    ///
-    /// # Errors
-    /// As [`Self::answer`].
+    /// Like [`Self::respond_error`], with a JSON payload.
+    // rename: respond_error_json
     pub async fn refuse_with_json(&self, code: u16, reason: &str, json: Bytes) -> Result<(), ClientError> {
         self.send_error(code, &visible(reason.as_bytes()), "application/json", json).await
     }
@@ -321,13 +309,13 @@ impl Request {
         }
         let headers =
             format!("Nats-Service-Error: {line}\r\nNats-Service-Error-Code: {code}\r\nContent-Type: {content_type}");
-        self.respond(&headers, payload).await
+        self.send(&headers, payload).await
     }
 
-    async fn respond(&self, headers: &str, payload: Bytes) -> Result<(), ClientError> {
+    async fn send(&self, headers: &str, payload: Bytes) -> Result<(), ClientError> {
         if let Some(subject) = self.message.reply() {
             let headers = &[b"NATS/1.0\r\n", headers.as_bytes(), b"\r\n\r\n"];
-            self.inbound
+            self.listener
                 .reply(&Publish { subject, reply: None, headers, payload: &payload })
                 .await
                 .map_err(ClientError::of)?;

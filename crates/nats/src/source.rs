@@ -1,4 +1,6 @@
-//! The streams that are published: following them as they grow, and reading again what an operation covers.
+//! A publication's source stream: opens it, follows it as it grows, and re-reads the messages that operations list.
+//!
+//! A *queue* is a stream with work-queue or interest retention, whose messages are removed when they are acknowledged.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,12 +16,12 @@ use thiserror::Error;
 use crate::client::{Ack, Client};
 use crate::fault::ServerFault;
 use crate::jetstream::facts::StreamFacts;
-use crate::jetstream::subjects::{changes, forgets_by_design, is_limited, may_hold, tells_losses};
+use crate::jetstream::subjects::{changes, gaps_mean_loss, has_normal_gaps, is_limited, may_hold};
 use crate::jetstream::types::{RetentionPolicy, StreamConfig, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::jetstream::{self, Stream};
 use crate::legacy::leader;
-use crate::read::puller::{Puller, SILENCE};
+use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::scan::{Scan, peek};
 use crate::read::single::{get, get_all, glance};
 use crate::read::{ReadError, Scanned, Start, StreamReader, first_stored_after};
@@ -38,64 +40,36 @@ use progress::Progress;
 use queue::{Fetch, QueueReader};
 pub use shared::SharedReaders;
 
-/// Reads of single messages that are under way at once.
+/// The most reads of single messages in flight.
 pub(crate) const CONCURRENT_READS: usize = 64;
 
-/// What went wrong with a source stream.
+/// A failed operation on a source stream.
 #[derive(Debug, Error)]
 pub enum SourceError {
-    /// There is no such stream.
     #[error("stream '{0}' does not exist; create it (rhio retries automatically)")]
     Missing(String),
     /// The stream has no subject under the publication's filter.
     #[error(
         "source stream '{stream}' does not capture '{filter}' (its subjects: {subjects}); add the subject to the stream"
     )]
-    NotCaptured {
-        /// The stream.
-        stream: String,
-        /// The publication's filter.
-        filter: Filter,
-        /// What it captures.
-        subjects: String,
-    },
-    /// The stream stores what it captures under the publication's filter under other subjects.
+    NotCaptured { stream: String, filter: Filter, subjects: String },
+    /// The stream's subject transform moves messages out of the publication's filter.
     #[error(
         "source stream '{stream}' rewrites '{filter}' to '{destination}' (subject_transform); use the rewritten \
          subject in the publication"
     )]
-    Changes {
-        /// The stream.
-        stream: String,
-        /// The publication's filter.
-        filter: Filter,
-        /// What the subjects become, as the stream is configured.
-        destination: String,
-    },
-    /// The stream refuses a consumer.
+    // rename: Transformed
+    Changes { stream: String, filter: Filter, destination: String },
+    /// Creating or updating the consumer failed.
     #[error("failed to create a consumer for '{filter}' on source stream '{stream}': {reason}")]
-    Consumer {
-        /// The stream.
-        stream: String,
-        /// The publication's filter.
-        filter: Filter,
-        /// What that is.
-        fault: ServerFault,
-        /// The server's words.
-        reason: String,
-    },
-    /// Reading failed.
+    Consumer { stream: String, filter: Filter, fault: ServerFault, reason: String },
+    /// A JetStream request failed.
     #[error("request to stream '{stream}' failed: {source}")]
-    Nats {
-        /// The stream.
-        stream: String,
-        /// The library's error.
-        source: jetstream::Error,
-    },
-    /// Following the stream was interrupted.
+    Nats { stream: String, source: jetstream::Error },
+    /// The consumer was interrupted, and the follower must be replaced.
     #[error("consumer on the source stream was interrupted: {0}")]
     Interrupted(String),
-    /// Reading a range of it failed.
+    /// Reading messages failed.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
@@ -108,53 +82,49 @@ impl SourceError {
     }
 }
 
-/// A stream that is published.
+/// An open source stream.
 #[derive(Clone, Debug)]
 pub struct SourceStream {
     client: Client,
     stream: Stream,
     name: String,
-    /// What is published of it.
+    /// The publication's subjects.
     filter: Filter,
     created: u64,
     /// The first `Created` time under which this node has seen it.
     id: u64,
-    /// Messages leave the stream when they are acknowledged.
+    /// Messages are removed when they are acknowledged.
     queue: bool,
 }
 
-/// A message that was delivered.
+/// A message from a [`Follower`].
 #[derive(Debug)]
 pub struct Delivered {
-    /// Where the stream holds it.
     pub position: Position,
-    /// What it says; `Ok(None)` for one that came through rhio, and for a schedule.
+    /// Its record; `Ok(None)` for a message that rhio has replicated, and for a schedule.
     pub record: Result<Option<CanonicalRecord>, RecordError>,
     /// The message, if it carries rhio's headers.
     pub stamped: Option<Box<Scanned>>,
-    /// Whether it has an app's signature, which may be wrong.
+    /// Whether it has an application's signature, which is not verified here.
     pub is_signed: bool,
-    /// Messages before it that the stream no longer holds, where its sequence numbers tell that.
+    /// The messages that the stream lost just before it, where gaps in its sequences show that.
     pub gone: u64,
-    /// How many wait behind it.
+    /// The messages that remain after it.
     pub pending: u64,
-    /// Where to acknowledge it, on a stream that drops what is acknowledged.
+    /// Its ack subject, if a queue's consumer delivered it.
     pub ack: Option<Ack>,
 }
 
 impl SourceStream {
-    /// Opens a stream and checks that it has anything under `filter`.
-    ///
-    /// # Errors
-    /// When it has not, or NATS does not answer.
+    /// Opens a stream, and checks that it captures or holds a subject under `filter`.
     pub async fn open(client: &Client, name: &str, filter: &Filter) -> Result<Self, SourceError> {
         let mut stream = client.jetstream.get_stream(name).await.map_err(|error| SourceError::opening(name, error))?;
         let confirmed = Box::pin(leader::confirm(&mut stream)).await;
         confirmed.map_err(|source| SourceError::Nats { stream: name.to_owned(), source })?;
         let info = stream.cached_info();
-        // What it captured once, and holds still, counts as well.
-        let held = GetRequest { seq: 1, filter: Some(filter.as_str()) };
-        if !may_hold(&info.config, filter) && glance(client, name, held).await?.is_none() {
+        // Stored messages count even if their subject is no longer captured.
+        let first_match = GetRequest { seq: 1, filter: Some(filter.as_str()) };
+        if !may_hold(&info.config, filter) && glance(client, name, first_match).await?.is_none() {
             let (stream, filter) = (name.to_owned(), filter.clone());
             return Err(match changes(&info.config, &filter) {
                 Some(destination) => SourceError::Changes { stream, filter, destination: destination.to_owned() },
@@ -177,12 +147,13 @@ impl SourceStream {
         self.created
     }
 
-    /// The number of its first message of all: a stream may have been made to begin with a higher one than 1.
+    /// The sequence at which it is configured to start.
+    // rename: configured_first_seq
     pub fn first_ever(&self) -> SourceSeq {
         SourceSeq(self.stream.cached_info().config.first_sequence.unwrap_or(1).max(1))
     }
 
-    /// Whether messages leave it when they are acknowledged.
+    /// Whether messages are removed when they are acknowledged.
     pub fn is_queue(&self) -> bool {
         self.queue
     }
@@ -196,10 +167,7 @@ impl SourceStream {
         SourceError::Nats { stream: self.name.clone(), source }
     }
 
-    /// What it holds, and whether it is what it was, now.
-    ///
-    /// # Errors
-    /// When it is gone, or NATS does not answer.
+    /// Polls its current range, identity and retention.
     pub async fn bounds(&self) -> Result<Bounds, SourceError> {
         self.client.look_home().await;
         let info = self.client.polls.poll(&self.stream).await.map_err(|e| self.failed(e))?;
@@ -212,29 +180,23 @@ impl SourceStream {
             messages: info.state.messages,
             is_queue: self.queue,
             is_retention_changed: is_queue(&info.config) != self.queue,
-            gaps_are_losses: tells_losses(&info.config, &self.filter),
-            may_lose: !forgets_by_design(&info.config) || is_limited(&info.config),
+            gaps_are_losses: gaps_mean_loss(&info.config, &self.filter),
+            may_lose: !has_normal_gaps(&info.config) || is_limited(&info.config),
             needs_interest: matches!(info.config.retention, RetentionPolicy::Interest),
         })
     }
 
     /// Its last sequence, as a majority of its replicas confirms after this call.
-    ///
-    /// # Errors
-    /// When it is gone or has no leader, or NATS does not respond.
     pub async fn confirmed_last(&self) -> Result<SourceSeq, SourceError> {
         Box::pin(leader::confirmed_last(&self.stream)).await.map(SourceSeq).map_err(|error| self.failed(error))
     }
 
-    /// The first sequence that the last poll of this stream found, whoever made it. Sends no request.
+    /// The first sequence in the client's last poll of this stream. Sends no request.
     pub fn polled_first(&self) -> Option<SourceSeq> {
         self.client.polls.first(&self.name).map(SourceSeq)
     }
 
-    /// The message with this sequence number, if it is there and did not come through rhio.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// The record with this sequence, unless it is missing or rhio has replicated it.
     pub async fn message(&self, seq: SourceSeq) -> Result<Option<SourceRecord>, SourceError> {
         let single = get(&self.client, &self.name, GetRequest { seq: seq.0, filter: None }).await?;
         Ok(single.and_then(|single| recorded(&single.into())))
@@ -252,24 +214,20 @@ impl SourceStream {
         if found.first().is_none_or(|first| first.subject.is_ok()) {
             return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(Scanned::from).collect());
         }
-        // Its subject is told only where it is delivered.
+        // Only a consumer delivers a subject that is not UTF-8.
         if matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue) {
-            // No other consumer may read it. A new one gets everything that is there, in order.
+            // A work queue allows no second consumer. A new one delivers all remaining messages in order.
             self.delete_consumer(consumer).await?;
             return Err(SourceError::Interrupted(
                 "recreating it so that the work queue redelivers a message".to_owned(),
             ));
         }
         let mut reader = StreamReader::open(&self.client, &self.stream, filter, Start::At(from), false).await?;
-        let next = tokio::time::timeout(SILENCE, reader.next()).await.map_err(|_| ReadError::Stalled)?;
+        let next = tokio::time::timeout(IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)?;
         Ok(vec![next?])
     }
 
-    /// The first message that was stored after this time, whatever its subject; `None` when there is none, or when the
-    /// stream can't be asked.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// The first message stored after this time, on any subject. `None` also for a queue, and at the consumer limit.
     pub async fn first_after(&self, time: u64) -> Result<Option<SourceSeq>, SourceError> {
         if self.queue {
             return Ok(None);
@@ -277,22 +235,16 @@ impl SourceStream {
         Ok(first_stored_after(&self.client, &self.stream, time).await?.map(SourceSeq))
     }
 
-    /// When the message with this sequence number was stored; `None` when there is none.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// The timestamp of the message with this sequence, if it exists.
     pub async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, SourceError> {
         Ok(peek(&self.client, &self.stream, seq.0).await?.map(|message| message.time))
     }
 
-    /// Follows the stream from sequence number `from`, for ever. `node` names the consumer; `former`
-    /// are filters under which it was published before and is not any more.
-    ///
-    /// # Errors
-    /// When NATS does not answer or refuses the consumer.
+    /// Follows the stream from sequence `from`. `node` names the consumer. `former` are the filters of earlier
+    /// publications of this stream that have ended.
     pub async fn follow(&self, node: PublicKey, from: SourceSeq, former: &[Filter]) -> Result<Follower, SourceError> {
         let filter = &self.filter;
-        let gaps_are_losses = tells_losses(&self.stream.cached_info().config, filter);
+        let gaps_are_losses = gaps_mean_loss(&self.stream.cached_info().config, filter);
         let gaps = GapCounter::new(gaps_are_losses, self.queue, from.0, self.first_ever().0, self.created);
         if self.queue {
             return self.follow_queue(node, from, gaps, former).await;
@@ -304,11 +256,11 @@ impl SourceStream {
         Ok(Follower { node, pending, kind, gaps, progress: Progress::new(from.0), consumer: None })
     }
 
-    /// A queue keeps its consumer for ever under one name: a second one for the same subjects would be refused, and
-    /// with the consumer of an interest stream its messages would vanish.
+    /// A queue has a durable consumer with a fixed name: a work queue rejects a second one for the same subjects, and
+    /// an interest stream drops its messages with the consumer.
     ///
-    /// What was delivered and not acknowledged comes again, perhaps behind newer messages. So that the order holds, it is read
-    /// from the stream before anything that the consumer delivers.
+    /// Unacknowledged messages are redelivered, possibly after newer ones. To keep the order, they are read from the
+    /// stream before any delivery.
     async fn follow_queue(
         &self,
         node: PublicKey,
@@ -320,9 +272,10 @@ impl SourceStream {
         let name = consumer::name(node, filter);
         self.ensure_consumer(node, filter, &name, former).await?;
         let info = self.stream.consumer_info(&name).await.map_err(|e| self.failed(e))?;
-        let (pending, delivered, limit) = (info.num_pending, info.delivered, info.config.max_ack_pending);
+        let pending = info.num_pending;
+        let limit = info.config.max_ack_pending;
         if info.num_ack_pending > 0 {
-            self.deliver_again(filter, &name, limit).await?;
+            self.redeliver(filter, &name, limit).await?;
         }
         let puller = Puller::open(&self.client, &self.name, &name).await?.evictable().await?;
         let consumer = QueueConsumer { source: self.clone(), name: name.clone(), filter: filter.clone(), limit };
@@ -331,7 +284,7 @@ impl SourceStream {
             let (source, name) = (source.clone(), name.clone());
             Box::pin(async move { source.read_queued(&name, from, window).await })
         });
-        let reader = QueueReader::new(puller, fetch, from.0, &delivered, pending);
+        let reader = QueueReader::new(puller, fetch, from.0, &info.delivered, pending);
         Ok(Follower {
             node,
             kind: Kind::Queue(Box::new(reader)),
@@ -342,7 +295,7 @@ impl SourceStream {
         })
     }
 
-    /// Begins to read again what operations cover.
+    /// A reader for the messages that operations list.
     pub fn history(&self, filter: &Filter) -> History {
         History { source: self.clone(), filter: filter.clone(), scan: None, ahead: None }
     }
@@ -350,27 +303,27 @@ impl SourceStream {
 
 enum Kind {
     Ordered(Box<StreamReader>),
-    Shared(Box<shared::Member>),
+    Shared(Box<shared::Membership>),
     Queue(Box<QueueReader<SourceError>>),
 }
 
-/// The consumer that a queue has for a publication.
+/// A publication's durable consumer on a queue.
 #[derive(Clone, Debug)]
 pub struct QueueConsumer {
     source: SourceStream,
     name: String,
     filter: Filter,
-    /// So many messages it may have delivered and not acknowledged.
+    /// Its `max_ack_pending`.
     limit: i64,
 }
 
-/// Follows a stream.
+/// Delivers a source stream's messages in order, and waits for new ones.
 pub struct Follower {
     node: PublicKey,
     kind: Kind,
     gaps: GapCounter,
     progress: Progress,
-    /// Messages that wait, as of the start or the last [`Follower::next_update`].
+    /// The backlog, as of the start or the last [`Follower::next_update`].
     pub pending: u64,
     consumer: Option<QueueConsumer>,
 }
@@ -386,13 +339,14 @@ impl Follower {
         self.consumer.as_ref()
     }
 
-    /// Whether [`Delivered::gone`] tells of everything that the stream has lost since following began, its first message included.
+    /// Whether [`Delivered::gone`] counts every message that the stream has lost since following started, including
+    /// before the first delivery.
     pub fn counts_losses(&self) -> bool {
         self.gaps.is_complete()
     }
 
-    /// How many messages the stream has lost before its first one, which no message may ever come to tell. To be asked now and
-    /// then, while there is nothing else to do. It says nothing of queues, whose messages others may have worked off.
+    /// How many messages were lost before the stream's `first`, which no delivery may ever reveal. Call it periodically
+    /// while idle. It is 0 for a queue, whose messages others may have consumed.
     pub fn gone_before(&mut self, first: SourceSeq) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         match self.kind {
@@ -414,10 +368,7 @@ impl Follower {
 
     /// Checks that the consumer has not missed messages up to `last`, the leader's last sequence. It runs on any replica, and
     /// one that is cut off from the others delivers nothing and reports no backlog. To be called periodically, while the caller
-    /// waits for [`Self::next_update`].
-    ///
-    /// # Errors
-    /// When it has missed one, or NATS does not respond.
+    /// waits for [`Self::next_update`]. Fails if it has missed one.
     pub async fn check_progress(&mut self, source: &SourceStream, last: SourceSeq) -> Result<(), SourceError> {
         if !leader::is_clustered(source.stream.cached_info()) || source.queue || self.pending > 0 {
             return Ok(());
@@ -433,10 +384,7 @@ impl Follower {
         }
     }
 
-    /// The next message. Cancel-safe.
-    ///
-    /// # Errors
-    /// When following can't go on; it must be begun anew.
+    /// The next message. After an error, the follower must be replaced. Cancel-safe.
     pub async fn next(&mut self) -> Result<Delivered, SourceError> {
         match &mut self.kind {
             Kind::Ordered(reader) => {
@@ -456,28 +404,29 @@ impl Follower {
     }
 }
 
-/// Numbers that a stream lacks between its first and its last one, where nothing but a loss explains that.
+/// The missing sequences between a stream's first and last, where only a loss explains them.
 fn holes(info: &StreamInfo) -> u64 {
     let state = &info.state;
     let between = state.last_sequence.saturating_add(1).saturating_sub(state.first_sequence);
-    if forgets_by_design(&info.config) { 0 } else { between.saturating_sub(state.messages) }
+    if has_normal_gaps(&info.config) { 0 } else { between.saturating_sub(state.messages) }
 }
 
-/// Whether messages leave a stream when they are acknowledged.
+/// Whether a stream removes messages when they are acknowledged.
 pub(crate) fn is_queue(config: &StreamConfig) -> bool {
     !matches!(config.retention, RetentionPolicy::Limits)
 }
 
 fn delivered(message: &Scanned, pending: u64, ack: Option<Ack>) -> Delivered {
-    let marks = HeaderFlags::of(&message.headers);
-    let record = canonical(message, marks);
-    let stamped = marks.came_through_rhio.then(|| Box::new(message.clone()));
-    Delivered { position: message.position(), record, stamped, is_signed: marks.is_signed, gone: 0, pending, ack }
+    let flags = HeaderFlags::of(&message.headers);
+    let record = canonical(message, flags);
+    let stamped = flags.came_through_rhio.then(|| Box::new(message.clone()));
+    Delivered { position: message.position(), record, stamped, is_signed: flags.is_signed, gone: 0, pending, ack }
 }
 
-/// `None` for a message that came through rhio: it is never published again. And for a schedule, which stays.
-fn canonical(message: &Scanned, marks: HeaderFlags) -> Result<Option<CanonicalRecord>, RecordError> {
-    if marks.came_through_rhio || marks.is_schedule {
+/// `None` for a message that rhio has replicated, which is never published again, and for a schedule, which stays
+/// local.
+fn canonical(message: &Scanned, flags: HeaderFlags) -> Result<Option<CanonicalRecord>, RecordError> {
+    if flags.came_through_rhio || flags.is_schedule {
         return Ok(None);
     }
     CanonicalRecord::encode(&message.subject, &message.headers, &message.payload).map(Some)
@@ -488,7 +437,7 @@ fn recorded(message: &Scanned) -> Option<SourceRecord> {
     Some(SourceRecord { position: message.position(), record })
 }
 
-/// Reads again what operations cover, one after the other.
+/// Re-reads the messages of consecutive operations.
 pub struct History {
     source: SourceStream,
     filter: Filter,
@@ -497,10 +446,8 @@ pub struct History {
 }
 
 impl History {
-    /// The records of these entries that the stream still holds, in its order. Those before `skip` are not read.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// The records of those entries that the stream still holds, in stream order. Entries for which `skip` is true are
+    /// not read.
     pub async fn records(
         &mut self,
         entries: &[ManifestEntry],
@@ -509,28 +456,28 @@ impl History {
         let wanted: Vec<ManifestEntry> = entries.iter().filter(|entry| !skip(entry.position)).copied().collect();
         // A work queue allows no second consumer, so its messages are read one by one.
         if self.source.queue {
-            return self.one_by_one(&wanted).await;
+            return self.read_singly(&wanted).await;
         }
         let mut records = Vec::new();
         for entry in &wanted {
             match self.seek(entry.position.seq).await {
                 Ok(record) => records.extend(record),
-                Err(SourceError::Read(error)) if error.lacks_consumers() => return self.one_by_one(&wanted).await,
+                Err(SourceError::Read(error)) if error.lacks_consumers() => return self.read_singly(&wanted).await,
                 Err(error) => return Err(error),
             }
         }
         Ok(records)
     }
 
-    async fn one_by_one(&self, wanted: &[ManifestEntry]) -> Result<Vec<SourceRecord>, SourceError> {
+    async fn read_singly(&self, wanted: &[ManifestEntry]) -> Result<Vec<SourceRecord>, SourceError> {
         let mut records = Vec::with_capacity(wanted.len());
-        for some in wanted.chunks(CONCURRENT_READS) {
-            let questions: Vec<_> = some.iter().map(|at| GetRequest { seq: at.position.seq.0, filter: None }).collect();
-            let found = get_all(&self.source.client, &self.source.name, &questions).await?;
-            for (entry, single) in some.iter().zip(found) {
+        for chunk in wanted.chunks(CONCURRENT_READS) {
+            let requests: Vec<_> = chunk.iter().map(|at| GetRequest { seq: at.position.seq.0, filter: None }).collect();
+            let found = get_all(&self.source.client, &self.source.name, &requests).await?;
+            for (entry, single) in chunk.iter().zip(found) {
                 let Some(mut single) = single else { continue };
-                if let Err(shown) = &single.subject {
-                    let subject = lossy_subject::by_digest(shown, &single.headers, &single.payload, entry.digest);
+                if let Err(lossy) = &single.subject {
+                    let subject = lossy_subject::by_digest(lossy, &single.headers, &single.payload, entry.digest);
                     single.subject = Ok(subject.ok_or(ReadError::Untold(single.seq))?);
                 }
                 records.extend(recorded(&single.into()));
@@ -540,7 +487,7 @@ impl History {
     }
 
     async fn seek(&mut self, seq: SourceSeq) -> Result<Option<SourceRecord>, SourceError> {
-        let mut fresh = false;
+        let mut is_reopened = false;
         loop {
             match self.ahead.take().filter(|message| message.seq >= seq.0) {
                 Some(message) if message.seq > seq.0 => {
@@ -556,13 +503,13 @@ impl History {
                 self.ahead = scan.next().await?;
             }
             if self.ahead.is_none() {
-                // What was the end when reading began; the stream may have grown since.
-                if fresh {
+                // The scan has ended, but the stream may have grown since it was opened.
+                if is_reopened {
                     return Ok(None);
                 }
                 let (client, stream) = (&self.source.client, &self.source.stream);
                 self.scan = Some(Box::pin(Scan::new(client, stream, self.filter.as_str(), seq.0, false)).await?);
-                fresh = true;
+                is_reopened = true;
             }
         }
     }

@@ -6,7 +6,7 @@ use rhio_core::settings::nats::{Credentials, Nats};
 
 use super::Client;
 use super::polls::Polls;
-use crate::connection::listener::shared::Inbound;
+use crate::connection::listener::shared::SharedListener;
 use crate::connection::pool::Pool;
 pub use crate::connection::raw::connect::ConnectError;
 pub use crate::connection::reconnecting::connect::ConnectSettings;
@@ -22,8 +22,8 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         auth::login(Some(file), None).await?;
     }
     let servers = Servers::new(config.clone());
-    let inbound = Inbound::new(Arc::clone(&servers), settings.subscription_capacity);
-    let reconnecting = Arc::new(reconnecting::connect::connect(&servers, purpose, settings, &inbound).await?);
+    let listener = SharedListener::new(Arc::clone(&servers), settings.subscription_capacity);
+    let reconnecting = Arc::new(reconnecting::connect::connect(&servers, purpose, settings, &listener).await?);
     let pool = Pool::new(servers);
     let jetstream = JetStream::new(Arc::clone(&reconnecting), Arc::clone(&pool));
     let polls = Arc::new(Polls::default());
@@ -33,8 +33,8 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         jetstream,
         reconnecting,
         pool,
-        inbound,
-        home: Arc::default(),
+        inbound: listener,
+        domain_server: Arc::default(),
         polls,
         gate: Arc::default(),
     })

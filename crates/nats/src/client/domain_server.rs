@@ -1,6 +1,7 @@
-//! Which server keeps the streams, where that is not the one that we talk to: behind a leaf node they may be in another
-//! JetStream domain. What is certain of a server next door is not certain there: messages may get lost on the way while
-//! the next ones arrive, and it may be started anew without our connection being lost.
+//! Identifies the server that stores the streams of another JetStream domain.
+//!
+//! Behind a leaf node connection, messages can be lost while later ones arrive, and that server can restart without the
+//! client losing its own connection. Only a change of its id shows the restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,25 +12,23 @@ use tokio::time::Instant;
 
 use crate::connection::pool::Pool;
 
-/// Where servers say who they are; those of other domains answer as well.
-const WHO: &str = "$SYS.REQ.USER.INFO";
-/// How long they may take.
-const ANSWER: Duration = Duration::from_millis(500);
-/// How long it takes until one is asked again that has never answered.
-const LATER: Duration = Duration::from_secs(60);
-
-/// The server that keeps the streams of another domain.
-#[derive(Debug, Default)]
-pub(crate) struct Home(Mutex<Known>);
+/// Responses name their server, and servers of other domains respond too.
+const USER_INFO: &str = "$SYS.REQ.USER.INFO";
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// The delay between requests while no server has ever responded.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-struct Known {
+pub(crate) struct DomainServer(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
     server: Option<String>,
-    asked: Option<Instant>,
+    requested_at: Option<Instant>,
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct Response {
     server: Server,
 }
 
@@ -40,45 +39,45 @@ struct Server {
     domain: String,
 }
 
-impl Home {
-    /// Its id, another one after every restart, as it was when it was asked last; `None` if it has never answered.
-    pub fn server(&self) -> Option<String> {
+impl DomainServer {
+    /// The id in the last response; `None` before the first.
+    pub fn id(&self) -> Option<String> {
         self.0.lock().server.clone()
     }
 
-    /// Asks which one it is. Without an answer it is who it was.
-    pub async fn look(&self, pool: &Arc<Pool>, domain: &str) {
-        let before = {
-            let mut known = self.0.lock();
-            if known.server.is_none() && known.asked.is_some_and(|at| at.elapsed() < LATER) {
+    /// Requests the id. Keeps the last one on a timeout.
+    pub async fn refresh(&self, pool: &Arc<Pool>, domain: &str) {
+        let previous = {
+            let mut state = self.0.lock();
+            if state.server.is_none() && state.requested_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL) {
                 return;
             }
-            known.asked = Some(Instant::now());
-            known.server.clone()
+            state.requested_at = Some(Instant::now());
+            state.server.clone()
         };
-        let Ok(mut lent) = pool.lend().await else { return };
-        let Ok(exchange) = lent.exchange() else { return };
-        // Of several servers each one may answer, in any order.
-        let mut first: Option<String> = None;
-        let take = |payload: &[u8]| {
+        let Ok(mut pooled) = pool.lend().await else { return };
+        let Ok(exchange) = pooled.exchange() else { return };
+        // Every server of a cluster may respond, in any order. The previous id wins, or else the lowest.
+        let mut chosen: Option<String> = None;
+        let on_response = |payload: &[u8]| {
             let Some(id) = id_in(payload, domain) else { return false };
-            let same = before.as_ref() == Some(&id);
-            if same || first.as_ref().is_none_or(|first| id < *first) {
-                first = Some(id);
+            let is_previous = previous.as_ref() == Some(&id);
+            if is_previous || chosen.as_ref().is_none_or(|chosen| id < *chosen) {
+                chosen = Some(id);
             }
-            same
+            is_previous
         };
-        exchange.ask_all_round(WHO, ANSWER, take).await;
-        if first.is_some() {
-            self.0.lock().server = first;
+        exchange.ask_all_round(USER_INFO, REQUEST_TIMEOUT, on_response).await;
+        if chosen.is_some() {
+            self.0.lock().server = chosen;
         }
     }
 }
 
-/// Who answers, if it is of this domain.
+/// The responding server's id, if it is in this domain.
 fn id_in(payload: &[u8], domain: &str) -> Option<String> {
-    let answer: Answer = serde_json::from_slice(payload).ok()?;
-    (answer.server.domain == domain).then_some(answer.server.id)
+    let response: Response = serde_json::from_slice(payload).ok()?;
+    (response.server.domain == domain).then_some(response.server.id)
 }
 
 #[cfg(test)]
@@ -87,9 +86,9 @@ mod tests {
 
     #[test]
     fn only_servers_of_the_domain_count() {
-        let answer = br#"{"server":{"name":"hub","id":"N1","domain":"hub","seq":16},"data":{"user":"x"}}"#;
-        assert_eq!(id_in(answer, "hub").as_deref(), Some("N1"));
-        assert_eq!(id_in(answer, "leaf"), None);
+        let response = br#"{"server":{"name":"hub","id":"N1","domain":"hub","seq":16},"data":{"user":"x"}}"#;
+        assert_eq!(id_in(response, "hub").as_deref(), Some("N1"));
+        assert_eq!(id_in(response, "leaf"), None);
         for bad in [&b""[..], b"{}", br#"{"server":{"domain":"hub"}}"#, br#"{"server":{"id":"N1"}}"#] {
             assert_eq!(id_in(bad, "hub"), None);
         }

@@ -1,4 +1,4 @@
-//! What a NATS account and its streams are like, for whoever looks at them before anything is started.
+//! Inspects an account and its streams without changing them, for preflight and health checks.
 
 use std::time::Duration;
 
@@ -16,36 +16,37 @@ use crate::jetstream::{JetStream, facts};
 pub use crate::jetstream::facts::Retention; // alias
 pub use crate::jetstream::facts::StreamFacts; // alias
 
-/// Why the account is not known.
+/// Why the account's limits are unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AccountError {
-    /// JetStream is off for this server or account.
+    /// JetStream is disabled for this server or account.
     #[error("JetStream is not enabled")]
     Disabled,
-    /// JetStream refuses to tell.
+    /// JetStream responded with this error.
     #[error("{0}")]
     Refused(String),
-    /// Nothing came that says anything.
+    /// There was no usable response.
     #[error("no response from JetStream")]
     Silent,
 }
 
-/// Why a stream is not known.
+/// Why a stream's info is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StreamError {
-    /// There is no such stream.
+    /// The stream does not exist.
     #[error("stream not found")]
     Missing,
-    /// JetStream answers, with an error.
+    /// JetStream responded with an error.
     #[error("{1}")]
     Refused(ServerFault, String),
-    /// JetStream does not answer.
+    /// There was no usable response.
     #[error("{0}")]
     Silent(String),
 }
 
-/// Asks JetStream, with a deadline for each answer.
+/// Sends read-only JetStream requests, each with the same timeout.
 #[derive(Clone, Debug)]
+// rename: AccountInspector
 pub struct Survey {
     client: Client,
     jetstream: JetStream,

@@ -57,7 +57,7 @@ impl Polls {
         self.with(name, |polls| polls.deletes += 1);
     }
 
-    /// That count.
+    /// How many of a stream's messages this client has requested to delete.
     pub fn deletes(&self, name: &str) -> u64 {
         self.streams.lock().get(name).map_or(0, |polls| polls.deletes)
     }

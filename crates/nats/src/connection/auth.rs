@@ -1,4 +1,4 @@
-//! What a connection logs in with: credentials. Files are read again for every connection.
+//! Turns the configured credentials into the login fields of `CONNECT`. Files are read again for every connection.
 
 use std::path::{Path, PathBuf};
 
@@ -9,37 +9,32 @@ use thiserror::Error;
 
 use super::protocol::encode::Login;
 
-/// Longest file that is read, in bytes.
-const MAX_FILE: u64 = 4 * 1024 * 1024;
+/// The largest credentials or certificate file, in bytes.
+const MAX_FILE_LEN: u64 = 4 * 1024 * 1024;
 
-/// Why there is nothing to log in with. Never shows a secret.
+/// Why the configured credentials or TLS settings are unusable. Never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AuthError {
-    /// A file that the settings name is of no use.
+    /// A configured file is unusable.
     #[error("{key}: {} {reason}", .path.display())]
     File {
-        /// The key that names the file.
+        /// The configuration key that names the file.
         key: &'static str,
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         reason: String,
     },
-    /// The nkey of the settings is none.
+    /// The configured nkey seed is invalid.
     #[error("nats.credentials.nkey: invalid nkey seed; expected a user seed (SU...)")]
     Nkey,
-    /// The system's CAs can't be had.
+    /// The system's CA certificates cannot be loaded.
     #[error("failed to load the system CA certificates: {0}; install them or set nats.tls.ca")]
     SystemCas(String),
-    /// The TLS library takes no such settings.
+    /// rustls rejects the settings.
     #[error("invalid NATS TLS configuration: {0}; check nats.tls")]
     Tls(String),
 }
 
-/// What to log in with at a server that gave this nonce to sign.
-///
-/// # Errors
-/// When a file is of no use, or a key is none.
+/// The login for a server that sent this nonce to sign.
 pub async fn login(credentials: Option<&Credentials>, nonce: Option<&str>) -> Result<Login, AuthError> {
     Ok(match credentials {
         None => Login::default(),
@@ -58,9 +53,9 @@ pub async fn login(credentials: Option<&Credentials>, nonce: Option<&str>) -> Re
     })
 }
 
-/// A server that wants no signature gives no nonce.
+/// A server that needs no signature sends no nonce.
 fn sign(key: &nkeys::KeyPair, nonce: Option<&str>) -> Option<Secret> {
-    // Both seeds of ours hold a private key, without which signing would fail.
+    // Signing fails only without a private key, and a seed always has one.
     let signature = key.sign(nonce?.as_bytes()).ok()?;
     Some(Secret::new(BASE64URL_NOPAD.encode(&signature)))
 }
@@ -92,13 +87,13 @@ fn section<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     (!content.starts_with('-')).then_some(content)
 }
 
-/// Reads a small file that the settings name. Blocks.
+/// Reads a configured file of at most [`MAX_FILE_LEN`] bytes. Blocks.
 pub(super) fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, AuthError> {
     let failed = |reason: String| AuthError::File { key, path: path.into(), reason };
     let unreadable = |error: std::io::Error| failed(format!("cannot be read: {error}"));
     let len = std::fs::metadata(path).map_err(unreadable)?.len();
-    if len > MAX_FILE {
-        return Err(failed(format!("is too large ({len} bytes; the limit is {MAX_FILE})")));
+    if len > MAX_FILE_LEN {
+        return Err(failed(format!("is too large ({len} bytes; the limit is {MAX_FILE_LEN})")));
     }
     std::fs::read(path).map_err(unreadable)
 }
@@ -108,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_creds_file_gives_its_two_lines() {
+    fn a_creds_file_yields_its_jwt_and_seed() {
         let text = "-----BEGIN NATS USER JWT-----\nabc.def\n------END NATS USER JWT------\n\n*** IMPORTANT ***\n\n\
                     -----BEGIN USER NKEY SEED-----\r\n  SUXYZ\r\n------END USER NKEY SEED------\n";
         assert_eq!(section(text, "NATS USER JWT"), Some("abc.def"));

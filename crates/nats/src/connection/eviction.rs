@@ -1,4 +1,7 @@
-//! The subjects and socket options that make a replica's connections evictable: see [`crate::fence`].
+//! The subjects and socket options that make a replica's connections evictable.
+//!
+//! A standby floods these subjects. A frozen replica does not read the flood, so the server's write blocks and it
+//! closes the connection.
 
 use std::io;
 use std::sync::Arc;

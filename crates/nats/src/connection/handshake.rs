@@ -8,11 +8,11 @@ use tokio::time::timeout;
 /// How long the usual order is tried alone. A server logs an error for a handshake that it does not expect.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// What a failed attempt tells about the server.
+/// What a failed attempt shows about the server.
 pub(crate) trait Failure {
     /// The server closed the connection without sending anything.
-    fn is_wordless(&self) -> bool;
-    /// The server answered a handshake in TLS.
+    fn is_closed_without_data(&self) -> bool;
+    /// The server responded to the handshake in TLS.
     fn is_from_tls_server(&self) -> bool;
 }
 
@@ -21,8 +21,8 @@ pub(crate) fn is_plain_text(reason: &str) -> bool {
     reason.contains("corrupt message")
 }
 
-/// Runs `info_first`, and `tls_first` beside it if the server keeps silent. The error is that of `info_first`, unless the
-/// other attempt has reached a TLS server.
+/// Runs `info_first`, and `tls_first` beside it if the server sends nothing. The error is that of `info_first`, unless
+/// the other attempt has reached a TLS server.
 pub(crate) async fn either<T, E: Failure>(
     info_first: impl Future<Output = Result<T, E>>,
     tls_first: impl Future<Output = Result<T, E>>,
@@ -37,7 +37,7 @@ pub(crate) async fn either<T, E: Failure>(
             other = &mut tls_first => return if counts(&other) { other } else { info_first.await },
         },
     };
-    if !usual.as_ref().is_err_and(E::is_wordless) {
+    if !usual.as_ref().is_err_and(E::is_closed_without_data) {
         return usual;
     }
     let other = tls_first.await;

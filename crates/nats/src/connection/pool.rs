@@ -7,72 +7,78 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::pull_size::Pace;
+use super::pull_size::PullSize;
 use super::raw::Lost;
 use super::raw::exchange::{AskError, Exchange};
 use super::servers::Servers;
 
-/// Connections that wait for the next who needs one.
+/// The most idle connections that are kept.
 const MAX_IDLE: usize = 8;
-/// How long no server is asked for what this user may do, after one has not said it.
-const UNTOLD: Duration = Duration::from_secs(60 * 60);
+/// The delay before the user's permissions are requested again, after a server has not reported them.
+const PERMISSIONS_RETRY: Duration = Duration::from_secs(60 * 60);
 
-/// Connections that are lent to whoever reads, and kept for the next one.
+/// A client's idle raw connections, and what its connections have learned about the servers.
 #[derive(Debug)]
 pub struct Pool {
     servers: Arc<Servers>,
     idle: Mutex<Vec<Exchange>>,
-    /// Bytes of the largest message that a server refused for its size.
-    refused: AtomicU64,
-    /// When a server last did not say what this user may do.
-    silent: Mutex<Option<Instant>>,
-    pace: Pace,
+    /// The size of the largest message that exceeded a server's `max_payload`, in bytes.
+    max_oversized: AtomicU64,
+    /// When a request for the user's permissions last failed.
+    permissions_failed_at: Mutex<Option<Instant>>,
+    pull_size: PullSize,
 }
 
 impl Pool {
-    /// Without any connection yet.
+    /// An empty pool.
     pub fn new(servers: Arc<Servers>) -> Arc<Self> {
-        let (idle, refused, silent, pace) = Default::default();
-        Arc::new(Self { servers, idle, refused, silent, pace })
+        let pull_size = PullSize::default();
+        Arc::new(Self {
+            servers,
+            idle: Mutex::default(),
+            max_oversized: AtomicU64::default(),
+            permissions_failed_at: Mutex::default(),
+            pull_size,
+        })
     }
 
-    /// How NATS is reached.
     pub fn settings(&self) -> &Arc<Servers> {
         &self.servers
     }
 
-    /// Notes that a server refused a message of so many bytes: the limits of a cluster's servers may differ.
+    /// Records that a message exceeded a server's `max_payload`. The servers of a cluster may have different limits.
+    // rename: record_oversized
     pub fn refused(&self, len: usize) {
-        self.refused.fetch_max(len as u64, Ordering::Relaxed);
+        self.max_oversized.fetch_max(len as u64, Ordering::Relaxed);
     }
 
-    /// So many bytes the messages of a connection that writes may have, by what was refused.
+    /// The `max_payload` that a new writing connection should look for, in bytes.
+    // rename: required_max_payload
     pub fn room(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
+        self.max_oversized.load(Ordering::Relaxed)
     }
 
-    /// Whether it makes sense to ask a server what this user may do.
+    /// Whether a request for the user's permissions is due. A denied one appears in the server's log.
+    // rename: may_request_permissions
     pub fn may_ask_for_rights(&self) -> bool {
-        let silent = self.silent.lock();
-        silent.is_none_or(|at| at.elapsed() > UNTOLD)
+        let permissions_failed_at = self.permissions_failed_at.lock();
+        permissions_failed_at.is_none_or(|at| at.elapsed() > PERMISSIONS_RETRY)
     }
 
-    /// Notes that none said it.
+    // rename: record_permissions_unavailable
     pub fn note_silence_about_rights(&self) {
-        *self.silent.lock() = Some(Instant::now());
+        *self.permissions_failed_at.lock() = Some(Instant::now());
     }
 
-    /// A connection for one reader, made now unless one waits.
-    ///
-    /// # Errors
-    /// When no server takes us.
+    /// Checks out an idle connection, or opens a new one.
+    // rename: checkout
     pub async fn lend(self: &Arc<Self>) -> Result<Lent, AskError> {
-        let waiting = {
+        let reusable = {
             let mut idle = self.idle.lock();
-            idle.retain_mut(Exchange::is_good);
+            idle.retain_mut(Exchange::is_reusable);
             idle.pop()
         };
-        let exchange = match waiting {
+        let exchange = match reusable {
             Some(exchange) => exchange,
             None => Exchange::open(&self.servers, "reads", 0).await?,
         };
@@ -80,26 +86,24 @@ impl Pool {
     }
 }
 
-/// A connection from a [`Pool`], which gets it back when this is dropped.
+/// A connection that returns to its [`Pool`] when it is dropped.
 #[derive(Debug)]
+// rename: PooledConnection
 pub struct Lent {
-    /// Always there until the drop.
+    /// `None` only during the drop.
     exchange: Option<Exchange>,
     pool: Arc<Pool>,
 }
 
 impl Lent {
-    /// The connection.
-    ///
-    /// # Errors
-    /// Never, while this lives.
+    /// Never fails.
     pub fn exchange(&mut self) -> Result<&mut Exchange, Lost> {
         self.exchange.as_mut().ok_or(Lost::GivenUp)
     }
 
-    /// How much to ask for at once over such connections.
-    pub fn pace(&self) -> &Pace {
-        &self.pool.pace
+    /// The size of pull requests that the pool's readers share.
+    pub fn pull_size(&self) -> &PullSize {
+        &self.pool.pull_size
     }
 }
 
@@ -108,7 +112,7 @@ impl Drop for Lent {
         let Some(mut exchange) = self.exchange.take() else { return };
         exchange.unsubscribe_all();
         let mut idle = self.pool.idle.lock();
-        if exchange.is_good() && idle.len() < MAX_IDLE {
+        if exchange.is_reusable() && idle.len() < MAX_IDLE {
             idle.push(exchange);
         } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             // Closing at once would lose what is not written yet, such as the deletion of a reader's consumer.

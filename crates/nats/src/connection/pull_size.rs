@@ -1,56 +1,57 @@
-//! How many bytes a server is asked for at once.
+//! Adapts the `max_bytes` of pull requests to the server's `max_pending`.
 //!
-//! A server closes a connection without a word when more waits for it than `max_pending` allows, and it may allow little.
-//! So whoever reads asks for less after a connection was closed before it brought what had been asked for.
+//! A server closes a connection without an error when more than `max_pending` bytes are queued for it, and that limit
+//! may be low. So readers request less after a connection has closed before it delivered one request's bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rhio_core::budget::{Allotment, Budget};
 
-/// Bytes that are asked for at once, at most and at least.
-pub const MOST: usize = 2 * 1024 * 1024;
-pub(crate) const LEAST: usize = 16 * 1024;
-/// Bytes that all readers together ask for at once.
-const TOGETHER: usize = 16 * 1024 * 1024;
-/// So many bytes have to come over one connection before more is asked for again.
-const ENOUGH: usize = 64 * 1024 * 1024;
+/// The bounds of one pull request, in bytes.
+pub const MAX_BYTES: usize = 2 * 1024 * 1024;
+pub(crate) const MIN_BYTES: usize = 16 * 1024;
+/// The bytes that all readers together request at once.
+const TOTAL_BYTES: usize = 16 * 1024 * 1024;
+/// The bytes that one connection must deliver before the size grows again.
+const GROWTH_THRESHOLD: usize = 64 * 1024 * 1024;
 
-/// What all readers of one client have learned.
+/// The request size that all readers of a client share.
 #[derive(Debug)]
-pub struct Pace {
+pub struct PullSize {
     bytes: AtomicUsize,
-    together: Arc<Budget>,
+    total: Arc<Budget>,
 }
 
-impl Default for Pace {
+impl Default for PullSize {
     fn default() -> Self {
-        Self { bytes: AtomicUsize::new(MOST), together: Budget::new(TOGETHER) }
+        Self { bytes: AtomicUsize::new(MAX_BYTES), total: Budget::new(TOTAL_BYTES) }
     }
 }
 
-impl Pace {
-    /// What to ask for at once.
+impl PullSize {
+    /// The current size, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// One more reads. It is to ask for no more than its part: nobody knows before whose messages come.
+    /// Adds a reader. It must request no more than its share, because any reader's messages may arrive at any time.
     pub fn join(&self) -> Allotment {
-        self.together.join()
+        self.total.join()
     }
 
-    /// A connection was closed after it had brought so many bytes, asked for `asked` at a time.
-    pub fn closed(&self, asked: usize, brought: usize) {
-        if brought < asked {
-            self.bytes.fetch_min((asked / 4).max(LEAST), Ordering::Relaxed);
+    /// Records that a connection closed after `received` bytes, with requests of `requested` bytes.
+    pub fn shrink(&self, requested: usize, received: usize) {
+        if received < requested {
+            self.bytes.fetch_min((requested / 4).max(MIN_BYTES), Ordering::Relaxed);
         }
     }
 
-    /// So many bytes came over one connection, asked for `asked` at a time. Returns what to ask for from now on, if that is more.
-    pub fn brought(&self, asked: usize, bytes: usize) -> Option<usize> {
-        let more = asked.saturating_mul(4).min(MOST);
-        (bytes > ENOUGH && more > asked).then(|| self.bytes.fetch_max(more, Ordering::Relaxed).max(more))
+    /// Records that a connection has delivered `bytes`, with requests of `requested` bytes. Returns the new size if it
+    /// has grown.
+    pub fn grow(&self, requested: usize, bytes: usize) -> Option<usize> {
+        let more = requested.saturating_mul(4).min(MAX_BYTES);
+        (bytes > GROWTH_THRESHOLD && more > requested).then(|| self.bytes.fetch_max(more, Ordering::Relaxed).max(more))
     }
 }
 
@@ -59,16 +60,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn less_is_asked_for_until_it_comes() {
-        let pace = Pace::default();
+    fn the_size_shrinks_on_early_closes_and_grows_with_deliveries() {
+        let pull_size = PullSize::default();
         for _ in 0..20 {
-            pace.closed(pace.bytes(), 0);
+            pull_size.shrink(pull_size.bytes(), 0);
         }
-        assert_eq!(pace.bytes(), LEAST);
-        pace.closed(LEAST, LEAST);
-        assert_eq!(pace.bytes(), LEAST, "that was little");
-        assert_eq!((pace.brought(LEAST, ENOUGH), pace.bytes()), (None, LEAST));
-        assert_eq!((pace.brought(LEAST, ENOUGH + 1), pace.bytes()), (Some(4 * LEAST), 4 * LEAST));
-        assert_eq!(pace.brought(MOST, ENOUGH + 1), None);
+        assert_eq!(pull_size.bytes(), MIN_BYTES);
+        pull_size.shrink(MIN_BYTES, MIN_BYTES);
+        assert_eq!(pull_size.bytes(), MIN_BYTES, "a complete request shrinks nothing");
+        assert_eq!((pull_size.grow(MIN_BYTES, GROWTH_THRESHOLD), pull_size.bytes()), (None, MIN_BYTES));
+        assert_eq!(
+            (pull_size.grow(MIN_BYTES, GROWTH_THRESHOLD + 1), pull_size.bytes()),
+            (Some(4 * MIN_BYTES), 4 * MIN_BYTES)
+        );
+        assert_eq!(pull_size.grow(MAX_BYTES, GROWTH_THRESHOLD + 1), None);
     }
 }

@@ -1,9 +1,9 @@
-//! A connection to one server, which is never made again.
+//! A raw connection: one socket to one server, which never reconnects. Its owner learns why it closed, and decides what
+//! may have been lost.
 //!
-//! One task reads, another writes. The reader's answers `PING`, asks whether the server is still there when it is
-//! silent, and hands on whatever its owner should know, in order. It reads ahead by a bounded number of bytes; then it
-//! stops reading until the owner has taken some, and TCP stops the server. What is written gathers while the last write
-//! is under way, and goes out in one piece.
+//! A read task responds to `PING`, pings an idle server, and forwards everything else in order. It reads ahead by a
+//! bounded number of bytes, and then TCP applies backpressure. A write task sends all that was queued during its
+//! previous write at once.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -39,118 +39,119 @@ pub use crate::connection::raw as connection; // alias
 pub use crate::connection::servers; // alias
 pub use crate::jetstream::wire as js; // alias // alias
 
-/// So long the server may be silent before it is asked whether it is still there, and so long it may take to answer.
+/// The idle time before a `PING`, and the timeout for any data after it.
+// rename: KEEPALIVE
 pub const SILENCE: Duration = Duration::from_secs(4);
-/// How long the server may take to take anything of what is written.
+/// The timeout for any progress of a write.
 pub const WRITE_DEADLINE: Duration = Duration::from_secs(8);
-/// How long [`WriteHalf::round_trip`] may take.
+/// The timeout of [`WriteHalf::round_trip`].
+// rename: ROUND_TRIP_TIMEOUT
 pub const ROUND_TRIP: Duration = Duration::from_secs(8);
-/// Bytes that wait to be written before [`WriteHalf::publish`] waits.
-const MAX_WAITING: usize = 1024 * 1024;
-/// Answers to `PING` that may wait to be written.
+/// The queued bytes at which [`WriteHalf::publish`] waits.
+const MAX_QUEUED: usize = 1024 * 1024;
+/// The most `PONG`s that may be queued.
 const MAX_PONGS: usize = 10_000;
-/// Bytes that are read ahead; a message that is larger may be, alone.
-const MAX_AHEAD: usize = 8 * 1024 * 1024;
-/// Portions of messages that are read ahead.
-const MAX_PORTIONS: usize = 1024;
+/// The most bytes that are read ahead, except for a single larger message.
+const MAX_READ_AHEAD: usize = 8 * 1024 * 1024;
+/// The most batches that are read ahead.
+const MAX_BATCHES: usize = 1024;
 /// The subscriptions of an evictable connection. The read task discards their messages, however busy the owner is.
 const PRESENCE_SID: u64 = 1 << 40;
 const FLOOD_SID: u64 = PRESENCE_SID + 1;
 
-/// Why a connection has ended.
+/// Why a connection has closed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Lost {
-    /// The server said why.
+    /// The server sent this error.
     #[error("the server closed the connection with an error: {0}")]
     Server(String),
-    /// The server said nothing.
+    /// The server closed it without an error.
     #[error("the server closed the connection")]
     Closed,
-    /// The operating system, or TLS.
+    /// A socket or TLS error.
     #[error("I/O error: {0}")]
     Io(String),
-    /// No answer to a `PING`.
+    /// The server did not respond to a `PING`.
     #[error("read timed out: no data from the server for {} s", (SILENCE * 2).as_secs())]
     Silent,
-    /// It takes nothing.
+    /// The server stopped reading.
     #[error("write timed out: the server accepted no data for {} s", WRITE_DEADLINE.as_secs())]
     Stuck,
-    /// It does not keep to the protocol.
+    /// The server violated the protocol.
     #[error("NATS protocol error: {0}")]
     Protocol(#[from] ParseError),
-    /// Its `INFO` is of no use, or it asks whether we are there without end.
+    /// The server sent a malformed `INFO`, or a flood of `PING`s.
     #[error("NATS protocol error: {0}")]
     Nonsense(&'static str),
-    /// Its owner gave it up.
+    /// Its owner dropped it.
     #[error("the connection was closed locally")]
     GivenUp,
 }
 
 impl Lost {
-    /// Whether the server did not take a line as long as that of a message with its subject.
+    /// Whether a control line exceeded the server's `max_control_line`.
     pub fn is_long_line(&self) -> bool {
-        matches!(self, Self::Server(words) if is_long_line(words))
+        matches!(self, Self::Server(text) if is_long_line(text))
     }
 
-    /// Whether there are as many connections or subscriptions as there may be.
+    /// Whether a limit of connections or subscriptions is reached.
     pub fn is_crowded(&self) -> bool {
-        matches!(self, Self::Server(words) if is_crowded(words))
+        matches!(self, Self::Server(text) if is_crowded(text))
     }
 
-    /// Whether the server does not take us any more: a login that has expired, say.
+    /// Whether the server has rejected the credentials, for example because they expired.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Server(words) if is_refusal(words))
+        matches!(self, Self::Server(text) if is_refusal(text))
     }
 }
 
 /// Why nothing was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WriteError {
-    /// The connection is gone.
+    /// The connection is closed.
     #[error(transparent)]
     Lost(#[from] Lost),
-    /// It can't be said.
+    /// The operation cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The server would end the connection.
+    /// The message exceeds `max_payload`, for which the server would close the connection.
     #[error("message of {len} bytes exceeds the NATS server's max_payload ({max} bytes)")]
     TooLarge {
-        /// With its headers.
+        /// Its size with headers, in bytes.
         len: usize,
         /// The server's limit.
         max: u64,
     },
 }
 
-/// What an owner gets to know.
+/// An event on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
-    /// A message of one of the subscriptions.
     Message(Message),
-    /// The server forbids something that was tried. The connection goes on.
+    /// A permissions violation. The connection stays open.
     Denied(Denied),
-    /// Something about the server has changed; it may be about to shut down.
+    /// An `INFO` update, for example for lame duck mode.
     Info(Arc<ServerInfo>),
 }
 
-/// Messages that were read at once, and the room that they take.
+/// Events that were read together, and their share of the read-ahead budget.
 #[derive(Debug)]
-struct Portion {
+struct Batch {
     items: Vec<Incoming>,
-    _room: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
-/// The half that yields what comes. The connection lives as long as this does.
+/// The receiving half. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct ReadHalf {
-    portions: mpsc::Receiver<Portion>,
+    batches: mpsc::Receiver<Batch>,
     items: std::vec::IntoIter<Incoming>,
-    room: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
     shared: Arc<Shared>,
     was_denied: bool,
 }
 
-/// The half that sends; one of any number.
+/// The sending half. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WriteHalf {
     shared: Arc<Shared>,
@@ -158,35 +159,35 @@ pub struct WriteHalf {
 
 #[derive(Debug)]
 struct Shared {
-    waiting: Mutex<Waiting>,
-    /// Something waits to be written.
+    queue: Mutex<Queue>,
+    /// Wakes the write task.
     work: Notify,
-    /// Something was written.
+    /// The write task has emptied the queue.
     written: Notify,
-    /// Writing has failed; what the server said about it may still be read.
+    /// A write has failed. The server's error may still be readable.
     broken: CancellationToken,
-    why_broken: OnceLock<Lost>,
+    write_error: OnceLock<Lost>,
     lost: CancellationToken,
-    why_lost: OnceLock<Lost>,
+    lost_reason: OnceLock<Lost>,
     info: watch::Sender<Arc<ServerInfo>>,
-    /// Answers to our `PING`s so far.
+    /// The `PONG`s received so far.
     pongs: watch::Sender<u64>,
-    /// Who learns what the server says of others, and against us.
+    /// Records discovered servers, and logs errors.
     servers: Arc<Servers>,
     /// An evictable connection's slot for the large flood.
     flood_slot: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct Queue {
     outbox: Outbox,
-    /// `PING`s so far.
+    /// The `PING`s sent so far.
     pings: u64,
-    /// `PONG`s among what waits.
+    /// The `PONG`s in the outbox.
     pongs: usize,
 }
 
-/// Begins to read and to write. `buffer` and `parser` are where the handshake left them.
+/// Spawns the read and write tasks. `buffer` and `parser` are as the handshake left them.
 fn start<S>(
     socket: S,
     buffer: BytesMut,
@@ -198,27 +199,27 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let shared = Arc::new(Shared {
-        waiting: Mutex::default(),
+        queue: Mutex::default(),
         work: Notify::new(),
         written: Notify::new(),
         broken: CancellationToken::new(),
-        why_broken: OnceLock::new(),
+        write_error: OnceLock::new(),
         lost: CancellationToken::new(),
-        why_lost: OnceLock::new(),
+        lost_reason: OnceLock::new(),
         info: watch::Sender::new(Arc::new(info)),
         pongs: watch::Sender::new(0),
         servers,
         flood_slot: Mutex::default(),
     });
-    let (from, to) = tokio::io::split(socket);
-    let (sender, portions) = mpsc::channel(MAX_PORTIONS);
-    let budget = Arc::new(Semaphore::new(MAX_AHEAD));
-    tokio::spawn(read::run(from, buffer, parser, read::Outlet::new(sender, budget), Arc::clone(&shared)));
-    tokio::spawn(write::run(to, Arc::clone(&shared)));
+    let (read_half, write_half) = tokio::io::split(socket);
+    let (sender, batches) = mpsc::channel(MAX_BATCHES);
+    let budget = Arc::new(Semaphore::new(MAX_READ_AHEAD));
+    tokio::spawn(read::run(read_half, buffer, parser, read::Batcher::new(sender, budget), Arc::clone(&shared)));
+    tokio::spawn(write::run(write_half, Arc::clone(&shared)));
     let reader = ReadHalf {
-        portions,
+        batches,
         items: Vec::new().into_iter(),
-        room: None,
+        permit: None,
         was_denied: false,
         shared: Arc::clone(&shared),
     };
@@ -226,83 +227,73 @@ where
 }
 
 impl ReadHalf {
-    /// The next thing to know. Cancel-safe.
-    ///
-    /// # Errors
-    /// When the connection is gone, after everything that came before.
+    /// The next event. Fails once the connection is closed and all earlier events are consumed. Cancel-safe.
     pub async fn next(&mut self) -> Result<Incoming, Lost> {
         loop {
             if let Some(item) = self.items.next() {
                 return Ok(item);
             }
-            self.room = None;
-            let Some(portion) = self.portions.recv().await else { return Err(self.shared.why()) };
-            self.take(portion);
+            self.permit = None;
+            let Some(batch) = self.batches.recv().await else { return Err(self.shared.reason()) };
+            self.take(batch);
         }
     }
 
-    /// The next thing to know, if it is there already.
+    /// The next event, if one is buffered.
     pub fn next_ready(&mut self) -> Option<Incoming> {
         loop {
             if let Some(item) = self.items.next() {
                 return Some(item);
             }
-            self.room = None;
-            let portion = self.portions.try_recv().ok()?;
-            self.take(portion);
+            self.permit = None;
+            let batch = self.batches.try_recv().ok()?;
+            self.take(batch);
         }
     }
 
-    /// Whether the server has forbidden anything of what has come so far. What it forbids to hear is not heard again when that is
-    /// allowed later.
+    /// Whether any event so far was a denial. The server does not restore a denied subscription when its permission
+    /// returns.
     pub fn was_denied(&self) -> bool {
         self.was_denied
     }
 
-    fn take(&mut self, portion: Portion) {
-        let Portion { items, _room } = portion;
+    fn take(&mut self, batch: Batch) {
+        let Batch { items, permit } = batch;
         self.was_denied |= items.iter().any(|item| matches!(item, Incoming::Denied(_)));
-        (self.items, self.room) = (items.into_iter(), Some(_room));
+        self.items = items.into_iter();
+        self.permit = Some(permit);
     }
 }
 
 impl Drop for ReadHalf {
     fn drop(&mut self) {
-        self.shared.lose(Lost::GivenUp);
+        self.shared.close(Lost::GivenUp);
     }
 }
 
 impl WriteHalf {
-    /// Sends a message: when this returns it is in order behind what was sent before, and goes out as soon as the
-    /// server takes it. Waits while too much waits already. Cancel-safe: it is sent, or not at all.
-    ///
-    /// # Errors
-    /// When it can't be sent, or the connection is gone. Nothing was sent then.
+    /// Queues a message after all earlier ones, and waits while the queue is full. Nothing is sent if it fails or is
+    /// cancelled.
     pub async fn publish(&self, message: &Publish<'_>) -> Result<(), WriteError> {
         let (len, max) = (message.len(), self.shared.info.borrow().max_payload);
         if max > 0 && len as u64 > max {
             return Err(WriteError::TooLarge { len, max });
         }
-        self.say(|outbox| outbox.publish(message)).await
+        self.enqueue(|outbox| outbox.publish(message)).await
     }
 
-    /// Asks for messages under a subject, which come with this number.
-    ///
-    /// # Errors
-    /// When it is no subject, or the connection is gone.
+    /// Subscribes with this subscription id.
     pub async fn subscribe(&self, subject: &[u8], sid: u64) -> Result<(), WriteError> {
-        self.say(|outbox| outbox.subscribe(subject, sid)).await
+        self.enqueue(|outbox| outbox.subscribe(subject, sid)).await
     }
 
-    /// The same as a member of a queue group.
-    ///
-    /// # Errors
-    /// As [`subscribe`](Self::subscribe).
+    /// Subscribes in a queue group.
+    // rename: queue_subscribe
     pub async fn join(&self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), WriteError> {
-        self.say(|outbox| outbox.join(subject, group, sid)).await
+        self.enqueue(|outbox| outbox.join(subject, group, sid)).await
     }
 
-    /// Lets other replicas [evict](crate::fence::evict) this connection. Does nothing without high availability.
+    /// Lets other replicas [evict](super::eviction) this connection. Does nothing without high availability.
     pub(crate) async fn allow_eviction(&self) -> Result<(), WriteError> {
         let Some(replica) = self.shared.servers.replica.get() else { return Ok(()) };
         let (flood, slot) = replica.flood_filter();
@@ -320,57 +311,51 @@ impl WriteHalf {
         }
     }
 
-    /// Asks for no more messages with this number, at once or after so many in all.
-    ///
-    /// # Errors
-    /// When the connection is gone.
+    /// Unsubscribes, at once or after a total of `after` messages.
     pub async fn unsubscribe(&self, sid: u64, after: Option<u64>) -> Result<(), WriteError> {
-        self.say(|outbox| {
+        self.enqueue(|outbox| {
             outbox.unsubscribe(sid, after);
             Ok(())
         })
         .await
     }
 
-    /// Sends a message if that can be done at once, and never says whether it did.
+    /// Queues a message on a best-effort basis, without waiting.
+    // rename: try_publish
     pub fn mention(&self, message: &Publish<'_>) {
-        let mut waiting = self.shared.waiting.lock();
-        if waiting.outbox.len() < MAX_WAITING {
-            let _ = self.shared.add(&mut waiting.outbox, |outbox| outbox.publish(message));
+        let mut queue = self.shared.queue.lock();
+        if queue.outbox.len() < MAX_QUEUED {
+            let _ = self.shared.add(&mut queue.outbox, |outbox| outbox.publish(message));
         }
     }
 
-    /// Asks for no more messages with this number, without waiting for room.
+    /// Unsubscribes without waiting, even if the queue is full.
+    // rename: unsubscribe_now
     pub fn forget(&self, sid: u64) {
-        let mut waiting = self.shared.waiting.lock();
-        let Ok(()) = self.shared.add(&mut waiting.outbox, |outbox| {
+        let mut queue = self.shared.queue.lock();
+        let Ok(()) = self.shared.add(&mut queue.outbox, |outbox| {
             outbox.unsubscribe(sid, None);
             Ok::<_, std::convert::Infallible>(())
         });
     }
 
-    /// Waits until the server has read all that was sent before. Its answer comes behind what it sent until then, so
-    /// somebody must take that from the reader meanwhile.
-    ///
-    /// # Errors
-    /// When the connection is gone, or the server does not answer in time.
+    /// Waits until the server has read everything queued so far. Its `PONG` follows the messages that it has sent, so
+    /// the [`ReadHalf`] must be drained meanwhile.
     pub async fn round_trip(&self) -> Result<(), Lost> {
         let mut pongs = self.shared.pongs.subscribe();
         let number = self.shared.ping();
-        let answer = tokio::time::timeout(ROUND_TRIP, pongs.wait_for(|pongs| *pongs >= number));
+        let pong = tokio::time::timeout(ROUND_TRIP, pongs.wait_for(|pongs| *pongs >= number));
         tokio::select! {
-            answer = answer => answer.map(|_| ()).map_err(|_| Lost::Silent),
-            () = self.shared.lost.cancelled() => Err(self.shared.why()),
+            pong = pong => pong.map(|_| ()).map_err(|_| Lost::Silent),
+            () = self.shared.lost.cancelled() => Err(self.shared.reason()),
         }
     }
 
-    /// Whether the server takes a line with so many bytes behind its verb. If not, it has ended the connection.
-    ///
-    /// # Errors
-    /// As [`round_trip`](Self::round_trip).
+    /// Whether the server accepts a control line with `len` bytes after its verb. If not, it has closed the connection.
+    // rename: accepts_control_line
     pub async fn takes_line(&self, len: usize) -> Result<bool, WriteError> {
-        self.say(|outbox| {
-            outbox.idle_line(len);
+        self.enqueue(|outbox| {
+            outbox.noop_line(len);
             Ok(())
         })
         .await?;
@@ -381,37 +366,38 @@ impl WriteHalf {
         }
     }
 
-    /// What the server says about itself now.
+    /// The server's latest `INFO`.
     pub fn info(&self) -> Arc<ServerInfo> {
         Arc::clone(&self.shared.info.borrow())
     }
 
-    /// Cancelled when the connection is gone.
+    /// Cancelled when the connection closes.
     pub fn lost(&self) -> &CancellationToken {
         &self.shared.lost
     }
 
-    /// Why the connection is gone, if it is.
+    /// Why the connection has closed, if it has.
+    // rename: close_reason
     pub fn why(&self) -> Option<Lost> {
-        self.shared.lost.is_cancelled().then(|| self.shared.why())
+        self.shared.lost.is_cancelled().then(|| self.shared.reason())
     }
 
-    async fn say(&self, say: impl FnOnce(&mut Outbox) -> Result<(), EncodeError>) -> Result<(), WriteError> {
+    async fn enqueue(&self, encode: impl FnOnce(&mut Outbox) -> Result<(), EncodeError>) -> Result<(), WriteError> {
         let shared = &*self.shared;
         loop {
             if shared.lost.is_cancelled() {
-                return Err(shared.why().into());
+                return Err(shared.reason().into());
             }
             {
-                let mut waiting = shared.waiting.lock();
-                if waiting.outbox.len() < MAX_WAITING {
-                    return Ok(shared.add(&mut waiting.outbox, say)?);
+                let mut queue = shared.queue.lock();
+                if queue.outbox.len() < MAX_QUEUED {
+                    return Ok(shared.add(&mut queue.outbox, encode)?);
                 }
             }
             let mut written = std::pin::pin!(shared.written.notified());
             written.as_mut().enable();
-            // It may have been written in between.
-            if shared.waiting.lock().outbox.len() < MAX_WAITING {
+            // The queue may have been emptied before the notification was enabled.
+            if shared.queue.lock().outbox.len() < MAX_QUEUED {
                 continue;
             }
             tokio::select! {
@@ -423,49 +409,49 @@ impl WriteHalf {
 }
 
 impl Shared {
-    fn add<E>(&self, outbox: &mut Outbox, say: impl FnOnce(&mut Outbox) -> Result<(), E>) -> Result<(), E> {
+    fn add<E>(&self, outbox: &mut Outbox, encode: impl FnOnce(&mut Outbox) -> Result<(), E>) -> Result<(), E> {
         let was_empty = outbox.is_empty();
-        say(outbox)?;
+        encode(outbox)?;
         if was_empty {
             self.work.notify_one();
         }
         Ok(())
     }
 
-    /// Asks whether the server is there; returns how many `PONG`s there will have been with its answer.
+    /// Queues a `PING`, and returns the number of its `PONG`.
     fn ping(&self) -> u64 {
-        let mut waiting = self.waiting.lock();
-        waiting.pings += 1;
-        let number = waiting.pings;
-        let Ok(()) = self.add(&mut waiting.outbox, |outbox| {
+        let mut queue = self.queue.lock();
+        queue.pings += 1;
+        let number = queue.pings;
+        let Ok(()) = self.add(&mut queue.outbox, |outbox| {
             outbox.ping();
             Ok::<_, std::convert::Infallible>(())
         });
         number
     }
 
-    /// Answers that we are here.
+    /// Queues a `PONG`.
     fn pong(&self) -> Result<(), Lost> {
-        let mut waiting = self.waiting.lock();
-        waiting.pongs += 1;
-        if waiting.pongs > MAX_PONGS {
+        let mut queue = self.queue.lock();
+        queue.pongs += 1;
+        if queue.pongs > MAX_PONGS {
             return Err(Lost::Nonsense("the server sent too many PINGs without reading the PONGs"));
         }
-        self.add(&mut waiting.outbox, |outbox| {
+        self.add(&mut queue.outbox, |outbox| {
             outbox.pong();
             Ok(())
         })
     }
 
-    /// Takes what waits, for an empty outbox.
-    fn take(&self, mine: &mut Outbox) {
-        let mut waiting = self.waiting.lock();
-        std::mem::swap(mine, &mut waiting.outbox);
-        waiting.pongs = 0;
+    /// Swaps the queue with an empty outbox.
+    fn take(&self, empty: &mut Outbox) {
+        let mut queue = self.queue.lock();
+        std::mem::swap(empty, &mut queue.outbox);
+        queue.pongs = 0;
     }
 
-    fn lose(&self, why: Lost) {
-        let _ = self.why_lost.set(why);
+    fn close(&self, reason: Lost) {
+        let _ = self.lost_reason.set(reason);
         self.lost.cancel();
         self.set_flood_slot(None);
     }
@@ -474,12 +460,12 @@ impl Shared {
         *self.flood_slot.lock() = slot;
     }
 
-    fn break_off(&self, why: Lost) {
-        let _ = self.why_broken.set(why);
+    fn fail_write(&self, reason: Lost) {
+        let _ = self.write_error.set(reason);
         self.broken.cancel();
     }
 
-    fn why(&self) -> Lost {
-        self.why_lost.get().cloned().unwrap_or(Lost::Closed)
+    fn reason(&self) -> Lost {
+        self.lost_reason.get().cloned().unwrap_or(Lost::Closed)
     }
 }

@@ -1,4 +1,5 @@
-//! TLS towards NATS: whom to trust, and the client certificate. Files are read again for every handshake.
+//! The TLS client configuration for NATS: trusted CAs and the client certificate. Files are read again for every
+//! handshake.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +18,8 @@ use super::auth::{AuthError, read};
 
 const CA: &str = "nats.tls.ca";
 
-/// The client configuration for these settings. It stays valid when the files are replaced.
-///
-/// # Errors
-/// When a file is of no use now, or the system has no CAs.
+/// The client configuration for these settings. It stays valid when the files are replaced. Fails if a file is unusable
+/// now, or the system has no CAs.
 pub(crate) async fn config(tls: Option<&Tls>) -> Result<ClientConfig, AuthError> {
     let tls = tls.cloned().unwrap_or_default();
     let built = tokio::task::spawn_blocking(move || build(tls)).await;

@@ -29,7 +29,7 @@ const BUGS: [Bug; 4] = [
     },
 ];
 
-/// What speaks against a server's version.
+/// A problem with a server's version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Concern {
@@ -37,11 +37,10 @@ pub struct Concern {
     pub is_unsupported: bool,
     /// What is wrong, to follow the version in a sentence.
     pub problem: String,
-    /// What to do.
     pub remedy: String,
 }
 
-/// Judges the version in a server's `INFO`. One that can't be read raises no concern.
+/// Checks the version in a server's `INFO`. One that cannot be parsed raises no concern.
 pub fn concern(version: &str) -> Option<Concern> {
     let version = parse(version)?;
     if version < OLDEST {
@@ -56,7 +55,7 @@ pub fn concern(version: &str) -> Option<Concern> {
     (!effects.is_empty()).then(|| Concern { is_unsupported: false, problem, remedy: remedy() })
 }
 
-/// Whether a server's version is `minimum` or later. One that can't be read counts as later.
+/// Whether a server's version is `minimum` or later. One that cannot be parsed counts as later.
 pub fn is_at_least(version: &str, minimum: (u32, u32, u32)) -> bool {
     parse(version).is_none_or(|version| version >= minimum)
 }
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_told_all_of_its_bugs_and_an_upgrade_without_any() {
+    fn a_concern_lists_all_bugs_and_a_release_without_any() {
         let early = concern("2.10.4").unwrap();
         assert!(!early.is_unsupported && early.problem.contains("last sequence; replicas"), "{early:?}");
         assert_eq!(early.remedy, "upgrade nats-server to 2.10.26 or later");

@@ -6,40 +6,39 @@ use super::types::Account;
 
 const MIB: u64 = 1024 * 1024;
 /// The state stream gets at least this, unless the account allows less for one stream.
-pub(crate) const LEAST_STATE_BYTES: u64 = MIB;
+pub(crate) const MIN_STATE_BYTES: u64 = MIB;
 
-/// What an account uses and may use, for streams of one kind of storage; `None`: no limit.
+/// An account's usage and limits, for streams with one kind of storage. A limit of `None` is unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountFacts {
-    /// Its streams.
     pub streams: u64,
-    /// Streams that it may have.
     pub max_streams: Option<u64>,
-    /// Bytes that it stores.
+    /// The bytes in use.
     pub storage: u64,
-    /// Bytes that it may store.
+    /// In bytes.
     pub max_storage: Option<u64>,
-    /// Bytes of that which are set aside for streams.
+    /// The bytes that streams have reserved with `max_bytes`.
     pub reserved_storage: u64,
-    /// Each stream has to say how many bytes it may take.
+    /// Every stream must have a `max_bytes`.
+    // rename: requires_max_bytes
     pub wants_max_bytes: bool,
-    /// Bytes that one stream may take.
+    /// The largest `max_bytes` of one stream.
     pub max_stream_bytes: Option<u64>,
-    /// It has no streams with so many replicas.
+    /// The account is tiered, and has no tier for this number of replicas.
     pub lacks_replicas: bool,
     /// Its limits are for this number of replicas, and count a stream once. Otherwise they count each replica.
     pub is_tiered: bool,
 }
 
 impl AccountFacts {
-    /// The account as it is for streams with these replicas and this storage.
+    /// The usage and limits that apply to streams with these replicas and this storage.
     pub(crate) fn of(account: &Account, replicas: usize, storage: Storage) -> Self {
-        // The server says -1 for none, and may leave it out.
+        // The server sends -1 for no limit, or omits the field.
         let max = |limit: Option<i64>| limit.and_then(|max| u64::try_from(max).ok()).filter(|max| *max > 0);
-        // Some accounts have limits of their own for each number of replicas, and take no other number.
+        // A tiered account has separate limits for each number of replicas, and allows no other number.
         let tier = account.tiers.get(&format!("R{replicas}"));
         let limits = tier.map_or(account.limits, |tier| tier.limits);
-        let ((used, reserved), total, each) = match storage {
+        let ((used, reserved), total, per_stream) = match storage {
             Storage::File => (
                 tier.map_or((account.storage, account.reserved_storage), |tier| (tier.storage, tier.reserved_storage)),
                 limits.max_storage,
@@ -59,7 +58,7 @@ impl AccountFacts {
             // Older servers add -1 for each stream without a limit, so the sum may have wrapped around.
             reserved_storage: if i64::try_from(reserved).is_ok() { reserved } else { 0 },
             wants_max_bytes: limits.max_bytes_required,
-            max_stream_bytes: max(each),
+            max_stream_bytes: max(per_stream),
             lacks_replicas: tier.is_none() && !account.tiers.is_empty(),
             is_tiered: tier.is_some(),
         }
@@ -68,14 +67,14 @@ impl AccountFacts {
     /// The state stream's `max_bytes` for an account that requires one: a quarter of what is unreserved, which leaves the rest
     /// to the streams of apps, and at most 1 GiB on disk or 256 MiB in memory.
     pub fn state_bytes(&self, replicas: usize, storage: Storage) -> u64 {
-        let most = match storage {
+        let max_bytes = match storage {
             Storage::File => 1024 * MIB,
             Storage::Memory => 256 * MIB,
         };
         let copies = if self.is_tiered { 1 } else { replicas.max(1) as u64 };
         let free = self.max_storage.map(|max| max.saturating_sub(self.reserved_storage.max(self.storage)));
-        let share = free.map_or(most, |free| free / 4 / copies / MIB * MIB);
-        share.clamp(LEAST_STATE_BYTES, most).min(self.max_stream_bytes.unwrap_or(u64::MAX))
+        let share = free.map_or(max_bytes, |free| free / 4 / copies / MIB * MIB);
+        share.clamp(MIN_STATE_BYTES, max_bytes).min(self.max_stream_bytes.unwrap_or(u64::MAX))
     }
 }
 
@@ -84,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_state_stream_gets_a_bounded_share_of_what_is_free() {
+    fn the_state_stream_gets_a_bounded_share_of_the_free_storage() {
         let open = AccountFacts::default();
         assert_eq!(open.state_bytes(3, Storage::File), 1024 * MIB);
         assert_eq!(open.state_bytes(1, Storage::Memory), 256 * MIB);

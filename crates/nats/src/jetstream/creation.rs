@@ -5,7 +5,7 @@ use std::time::Duration;
 use rhio_core::settings::nats;
 use tokio::time::timeout;
 
-use super::account::{AccountFacts, LEAST_STATE_BYTES};
+use super::account::{AccountFacts, MIN_STATE_BYTES};
 use super::types::{StorageType, StreamConfig};
 use super::{Error, JetStream, Stream};
 use crate::fault::{Limit, ServerFault, Setting};
@@ -104,8 +104,8 @@ impl JetStream {
                     on_limit(bytes);
                     return Ok(stream);
                 }
-                Err(error) if bytes > LEAST_STATE_BYTES && may_be_too_large(&error) => {
-                    bytes = (bytes / 4).max(LEAST_STATE_BYTES);
+                Err(error) if bytes > MIN_STATE_BYTES && may_be_too_large(&error) => {
+                    bytes = (bytes / 4).max(MIN_STATE_BYTES);
                 }
                 Err(error) => return Err(error),
             }

@@ -5,10 +5,12 @@ use std::time::Duration;
 use super::subjects::replaces;
 use super::types::{DiscardPolicy, RetentionPolicy, StorageType, StreamInfo};
 
-/// A stream that keeps fewer messages, or bytes, or keeps them for less time, may lose some before they are looked for.
-const FEW: (u64, u64, Duration) = (1_000_000, 256 << 20, Duration::from_secs(60));
+/// A stream that retains fewer messages, fewer bytes or a shorter time may remove a message before rhio reads it back.
+const SHORT_MESSAGES: u64 = 1_000_000;
+const SHORT_BYTES: u64 = 256 << 20;
+const SHORT_AGE: Duration = Duration::from_secs(60);
 
-/// When a stream drops messages.
+/// When a stream removes messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Retention {
     /// By its limits alone.
@@ -20,44 +22,39 @@ pub enum Retention {
     Interest,
 }
 
-/// A stream as it was when it was asked for.
+/// A snapshot of a stream. A limit of `None` is unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamFacts {
-    /// Its name.
     pub name: String,
-    /// What it captures.
+    /// The subjects that it captures.
     pub subjects: Vec<String>,
-    /// When it drops messages.
     pub retention: Retention,
-    /// It refuses new messages when it is full, instead of dropping old ones.
+    /// `discard: new`: when it is full, it rejects messages instead of removing the oldest.
+    // rename: discards_new
     pub refuses_when_full: bool,
-    /// It is kept in memory.
     pub in_memory: bool,
-    /// Messages that it keeps at most; `None`: no limit.
     pub max_messages: Option<u64>,
-    /// Bytes that it keeps at most; `None`: no limit.
     pub max_bytes: Option<u64>,
-    /// Messages of one subject that it keeps at most; `None`: no limit.
     pub max_messages_per_subject: Option<u64>,
-    /// It refuses a message when there are as many of its subject as it keeps, instead of dropping the oldest.
+    /// The same for the limit of one subject.
+    // rename: discards_new_per_subject
     pub refuses_when_subject_full: bool,
-    /// Bytes that a message may have with its headers; `None`: no limit of its own.
+    /// The limit for one message with its headers, in bytes.
+    // rename: max_message_size
     pub max_message: Option<u64>,
-    /// Consumers that it may have; `None`: no limit of its own.
     pub max_consumers: Option<u64>,
-    /// How long it keeps messages; `None`: no limit.
     pub max_age: Option<Duration>,
-    /// How long a consumer may be away before the stream removes it; `None`: for ever.
+    /// How long a consumer may be inactive before the server deletes it.
+    // rename: consumer_inactive_threshold
     pub forgets_consumers_after: Option<Duration>,
     /// Messages leave it because newer ones replace them, or because their schedule has fired.
     pub replaces: bool,
-    /// Copies of it, 1 or more.
+    /// At least 1.
     pub replicas: u64,
     /// Its server is part of a cluster.
     pub is_clustered: bool,
-    /// Nothing can be written to it.
     pub sealed: bool,
-    /// It copies another stream and takes nothing else.
+    /// It mirrors another stream, and accepts no other messages.
     pub mirror: bool,
     /// It also stores the messages of other streams.
     pub has_sources: bool,
@@ -77,18 +74,15 @@ pub struct StreamFacts {
     pub duplicate_window: Duration,
     /// The JetStream API level of its server, which need not be the connected one; 0 before NATS 2.11.
     pub api_level: u32,
-    /// Messages that it holds.
     pub messages: u64,
-    /// Bytes that it holds.
     pub bytes: u64,
-    /// Its consumers.
     pub consumers: u64,
 }
 
 impl From<&StreamInfo> for StreamFacts {
     fn from(info: &StreamInfo) -> Self {
         let config = &info.config;
-        // The server says -1 for none.
+        // The server sends -1 for no limit.
         let limit = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);
         Self {
             name: config.name.clone(),
@@ -140,13 +134,14 @@ impl From<&StreamInfo> for StreamFacts {
 impl StreamFacts {
     /// Whether its limits may remove a message soon after it was stored.
     pub fn has_short_retention(&self) -> bool {
-        self.max_messages.is_some_and(|max| max < FEW.0)
-            || self.max_bytes.is_some_and(|max| max < FEW.1)
-            || self.max_age.is_some_and(|max| max < FEW.2)
+        self.max_messages.is_some_and(|max| max < SHORT_MESSAGES)
+            || self.max_bytes.is_some_and(|max| max < SHORT_BYTES)
+            || self.max_age.is_some_and(|max| max < SHORT_AGE)
     }
 
-    /// How long whoever reads the stream with a consumer of its own may be away without missing anything; `None`: for ever.
-    /// An interest stream keeps messages only for consumers that it has.
+    /// How long a reader with a durable consumer may be down without missing messages; `None` is unlimited. An interest
+    /// stream keeps messages only for its existing consumers.
+    // rename: max_reader_downtime
     pub fn waits_for(&self) -> Option<Duration> {
         self.forgets_consumers_after.filter(|_| self.retention == Retention::Interest)
     }

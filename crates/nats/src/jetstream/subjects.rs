@@ -1,10 +1,12 @@
-//! What a stream holds is not what it captures: it may change subjects, or take them from elsewhere.
+//! What a stream's configuration implies about its subjects and its gaps. No IO.
+//!
+//! A stream need not hold the subjects that it captures: it may transform them, or source messages from other streams.
 
 use rhio_core::subject::Filter;
 
 use super::types::{DiscardPolicy, RetentionPolicy, StreamConfig, SubjectTransform};
 
-/// Whether a stream may hold anything under a filter. In doubt it may.
+/// Whether a stream may hold a message under a filter. `true` when in doubt.
 pub(crate) fn may_hold(config: &StreamConfig, filter: &Filter) -> bool {
     // A mirror or a stream with sources may hold any subject.
     if config.mirror.is_some() || config.sources.as_ref().is_some_and(|sources| !sources.is_empty()) {
@@ -17,7 +19,7 @@ pub(crate) fn may_hold(config: &StreamConfig, filter: &Filter) -> bool {
     captured(config, filter).any(stays) || image.is_some_and(|image| image.is_none_or(|image| image.overlaps(filter)))
 }
 
-/// What a stream captures of the subjects under a filter.
+/// The intersections of a filter with the stream's subjects.
 fn captured(config: &StreamConfig, filter: &Filter) -> impl Iterator<Item = Filter> {
     config.subjects.iter().filter_map(move |subject| Filter::parse(subject).ok()?.intersection(filter))
 }
@@ -28,35 +30,34 @@ fn source(transform: &SubjectTransform) -> Option<Filter> {
     Filter::parse(source).ok()
 }
 
-/// Whether every sequence number that a stream no longer holds was a message under a filter that the stream lost: nothing
-/// else is in the stream, and it does not forget messages because newer ones replace them, or because they have fired. A
-/// mirror has the numbers of its origin, also where it has never had a message.
-pub(crate) fn tells_losses(config: &StreamConfig, filter: &Filter) -> bool {
+/// Whether every missing sequence was a lost message under a filter. That needs a stream that holds nothing else, and
+/// that neither replaces messages nor removes fired schedules. A mirror has its origin's sequences, including some that
+/// it never had.
+pub(crate) fn gaps_mean_loss(config: &StreamConfig, filter: &Filter) -> bool {
     let covers = |subject: &String| Filter::parse(subject).is_ok_and(|subject| filter.covers(&subject));
     let own = config.sources.is_none() && config.subject_transform.is_none();
     let is_all = filter.as_str() == ">" || own && config.subjects.iter().all(covers);
     config.mirror.is_none() && !replaces(config) && is_all
 }
 
-/// Whether messages go because newer ones replace them, or because they have fired.
+/// Whether messages are removed because newer ones replace them, or because their schedule has fired.
 pub(crate) fn replaces(config: &StreamConfig) -> bool {
     config.max_messages_per_subject > 0 || config.allow_rollup || config.allow_message_schedules
 }
 
-/// Whether a stream lacks numbers because it works as it is meant to: older values are replaced, a queue is worked off, and a
-/// mirror may begin late.
-pub(crate) fn forgets_by_design(config: &StreamConfig) -> bool {
+/// Whether gaps are normal for a stream: values are replaced, a queue is consumed, or a mirror starts late.
+pub(crate) fn has_normal_gaps(config: &StreamConfig) -> bool {
     replaces(config) || config.mirror.is_some() || !matches!(config.retention, RetentionPolicy::Limits)
 }
 
-/// Whether a stream drops its oldest messages, read or not.
+/// Whether a stream's limits remove its oldest messages, read or not.
 pub(crate) fn is_limited(config: &StreamConfig) -> bool {
     let drops = matches!(config.discard, DiscardPolicy::Old) && (config.max_messages > 0 || config.max_bytes > 0);
     drops || !config.max_age.is_zero()
 }
 
-/// What a stream changes the subjects to that it captures under a filter, as it is configured; `None` when it leaves them as
-/// they are.
+/// The destination of the stream's subject transform, if it rewrites any captured subject under a filter.
+// rename: transform_destination
 pub(crate) fn changes<'a>(config: &'a StreamConfig, filter: &Filter) -> Option<&'a str> {
     let transform = config.subject_transform.as_ref()?;
     let changed = source(transform)?;
@@ -64,10 +65,10 @@ pub(crate) fn changes<'a>(config: &'a StreamConfig, filter: &Filter) -> Option<&
     (applies && transform.destination != transform.source).then_some(transform.destination.as_str())
 }
 
-/// The subjects that a transform makes; `None` when they can't be told.
+/// A filter that covers a transform's output; `None` if that is unknown.
 fn image(destination: &str) -> Option<Filter> {
     let lower = destination.to_ascii_lowercase();
-    // These make any number of tokens of one.
+    // These turn one token into any number of tokens.
     if ["split", "slice"].iter().any(|function| lower.contains(function)) {
         return None;
     }
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_may_hold_what_it_makes_of_subjects() {
+    fn a_stream_may_hold_the_output_of_its_transform() {
         for (destination, wanted, held) in [
             ("s.>", "s.>", true),
             ("s.>", "t.>", false),
@@ -102,42 +103,45 @@ mod tests {
         ] {
             assert_eq!(may_hold(&config("raw.>", destination), &filter(wanted)), held, "{destination} for {wanted}");
         }
-        assert!(may_hold(&config("raw.x", "s.x"), &filter("raw.y")), "what is not changed");
+        assert!(may_hold(&config("raw.x", "s.x"), &filter("raw.y")), "a subject outside the transform");
         for source in ["", "raw.>", "raw.*"] {
-            assert!(!may_hold(&config(source, "s.x"), &filter("raw.*")), "what is changed away");
+            assert!(!may_hold(&config(source, "s.x"), &filter("raw.*")), "all subjects are rewritten");
         }
-        assert!(may_hold(&config("raw.*", "s.x"), &filter("raw.>")), "some of it stays");
-        assert!(may_hold(&config("raw.>", "raw.>"), &filter("raw.>")), "it becomes itself");
+        assert!(may_hold(&config("raw.*", "s.x"), &filter("raw.>")), "some subjects are not rewritten");
+        assert!(may_hold(&config("raw.>", "raw.>"), &filter("raw.>")), "the identity transform");
     }
 
     #[test]
-    fn what_is_missing_tells_of_losses_only_where_nothing_else_explains_it() {
-        let tells = |change: fn(&mut StreamConfig), wanted: &str| {
+    fn gaps_are_losses_only_without_another_explanation() {
+        let are_losses = |change: fn(&mut StreamConfig), wanted: &str| {
             let mut config = StreamConfig { subjects: vec!["s.>".into(), "t".into()], ..StreamConfig::default() };
             change(&mut config);
-            tells_losses(&config, &filter(wanted))
+            gaps_mean_loss(&config, &filter(wanted))
         };
-        assert!(tells(|_| {}, ">"));
-        assert!(!tells(|_| {}, "s.>"), "a number that is missing may have been of t");
-        assert!(tells(|config| config.subjects.truncate(1), "s.>"));
-        assert!(!tells(|config| config.max_messages_per_subject = 1, ">"), "older values are replaced");
-        assert!(!tells(|config| config.allow_rollup = true, ">"), "so are older objects");
-        assert!(!tells(|config| config.allow_message_schedules = true, ">"), "a schedule goes when it has fired");
-        assert!(!tells(|config| config.mirror = Some(Default::default()), ">"), "it may begin late, or leave some out");
-        assert!(tells(|config| config.retention = RetentionPolicy::WorkQueue, ">"));
+        assert!(are_losses(|_| {}, ">"));
+        assert!(!are_losses(|_| {}, "s.>"), "a missing sequence may have had the subject t");
+        assert!(are_losses(|config| config.subjects.truncate(1), "s.>"));
+        assert!(!are_losses(|config| config.max_messages_per_subject = 1, ">"), "older values are replaced");
+        assert!(!are_losses(|config| config.allow_rollup = true, ">"), "so are older objects");
+        assert!(!are_losses(|config| config.allow_message_schedules = true, ">"), "a fired schedule is removed");
+        assert!(
+            !are_losses(|config| config.mirror = Some(Default::default()), ">"),
+            "a mirror may start late, or filter"
+        );
+        assert!(are_losses(|config| config.retention = RetentionPolicy::WorkQueue, ">"));
         let changed = |config: &mut StreamConfig| {
             config.subjects.truncate(1);
             config.subject_transform = Some(SubjectTransform { source: "a.>".into(), destination: "b.>".into() });
         };
-        assert!(!tells(changed, "s.>"));
+        assert!(!are_losses(changed, "s.>"));
     }
 
     #[test]
-    fn what_a_stream_forgets_by_design_is_told_from_what_its_limits_take() {
+    fn normal_gaps_differ_from_removal_by_limits() {
         let of = |change: fn(&mut StreamConfig)| {
             let mut config = StreamConfig::default();
             change(&mut config);
-            (forgets_by_design(&config), is_limited(&config))
+            (has_normal_gaps(&config), is_limited(&config))
         };
         assert_eq!(of(|_| {}), (false, false));
         assert_eq!(of(|config| config.max_messages = 5), (false, true));
@@ -148,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_counts_where_it_applies() {
+    fn a_transform_counts_only_for_the_subjects_that_it_rewrites() {
         assert_eq!(changes(&config("raw.>", "s.>"), &filter("raw.a")), Some("s.>"));
         assert_eq!(changes(&config("", "s.>"), &filter("raw.a")), Some("s.>"));
         assert_eq!(changes(&config("raw.b.>", "s.>"), &filter("raw.a")), None);

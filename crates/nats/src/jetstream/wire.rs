@@ -1,5 +1,4 @@
-//! What JetStream says over a connection, as far as the hot paths need it: asking for messages of a consumer, telling
-//! them from the server's own words, acknowledging, and reading what became of a message that was sent.
+//! JetStream's subjects and formats on raw connections: pull requests, deliveries, publish acks and errors. No IO.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -27,10 +26,11 @@ pub(super) use message::parse_time;
 pub use message::{GetRequest, LastRequest, Single, subject_of_direct};
 pub use trace::{Reached, Trace};
 
-/// What an acknowledgement of a message says.
+/// The payload that acknowledges a delivery.
 pub const ACK: &[u8] = b"+ACK";
-/// No stream has given this number, so a message that expects it is refused, and the refusal says which one it has.
-/// `Nmqtt-Pub` keeps the message from MQTT subscribers with QoS 1 or 2.
+/// The headers of a probe. It expects a last sequence that no stream has, so every stream rejects it and reports its
+/// real one. `Nmqtt-Pub` keeps the message from MQTT subscribers with QoS 1 or 2.
+// rename: PROBE_HEADERS
 pub(crate) const QUESTION: &[u8] =
     b"NATS/1.0\r\nNmqtt-Pub:1\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
@@ -46,32 +46,32 @@ impl Api {
         Self::of(settings.domain.as_deref())
     }
 
-    /// The API of a domain, or of the server that a connection leads to.
+    /// The API of a domain; `None` is that of the connected server.
     pub fn of(domain: Option<&str>) -> Self {
         Self { prefix: domain.map_or_else(|| "$JS.API".into(), |domain| format!("$JS.{domain}.API")) }
     }
 
-    /// Where to ask for messages of a pull consumer, with a [`PullRequest`].
+    /// The subject of a [`PullRequest`].
     pub fn next(&self, stream: &str, consumer: &str) -> String {
         format!("{}.CONSUMER.MSG.NEXT.{stream}.{consumer}", self.prefix)
     }
 
-    /// Where to remove a consumer.
+    /// The subject that deletes a consumer.
     pub fn delete(&self, stream: &str, consumer: &str) -> String {
         format!("{}.CONSUMER.DELETE.{stream}.{consumer}", self.prefix)
     }
 
-    /// Where to ask for one stored message, with a [`GetRequest`].
+    /// The subject of a [`GetRequest`] or [`LastRequest`].
     pub fn get(&self, stream: &str) -> String {
         format!("{}.STREAM.MSG.GET.{stream}", self.prefix)
     }
 
-    /// The same at a stream that allows direct reads, with the same [`GetRequest`].
+    /// The same by direct get, which needs `allow_direct`.
     pub fn direct_get(&self, stream: &str) -> String {
         format!("{}.DIRECT.GET.{stream}", self.prefix)
     }
 
-    /// Any other: `STREAM.INFO.S`, say.
+    /// The subject of any other request, such as `STREAM.INFO.S`.
     pub fn subject(&self, rest: &str) -> String {
         format!("{}.{rest}", self.prefix)
     }
@@ -99,26 +99,25 @@ impl StreamNames {
     }
 }
 
-/// Asks a pull consumer for messages.
+/// Requests messages from a pull consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct PullRequest {
-    /// So many at most.
+    /// The most messages.
     pub batch: u32,
-    /// So many bytes at most; 0 for any number. A message that is larger ends the request with status 409.
+    /// The most bytes; 0 is unlimited. A message that does not fit ends the request with status 409.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_bytes: usize,
-    /// So long at most; the server says when it is over.
+    /// When the server ends the request with status 408.
     #[serde(serialize_with = "nanoseconds")]
     pub expires: Duration,
-    /// So often the server says that it is there while it has nothing. At most half of `expires`.
+    /// The interval of heartbeats while there are no messages. At most half of `expires`.
     #[serde(serialize_with = "nanoseconds")]
     pub idle_heartbeat: Duration,
 }
 
 impl PullRequest {
-    /// As the server takes it.
     pub fn json(&self) -> Vec<u8> {
-        // A struct of numbers can always be written as JSON.
+        // Numbers always serialize.
         serde_json::to_vec(self).unwrap_or_default()
     }
 }
@@ -131,60 +130,52 @@ fn nanoseconds<S: serde::Serializer>(duration: &Duration, serializer: S) -> Resu
     serializer.serialize_u64(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// What comes to the inbox of a pull request.
+/// A message that arrives for a pull request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pulled<'a> {
-    /// A message of the stream, delivered for the time that it says. Whatever its headers say is the publisher's word.
+    /// A message of the stream. Its headers are the publisher's, even if they look like a status.
     Delivered(Delivery<'a>),
-    /// The server's own word about the request.
+    /// The server's status of the request.
     Status(Pull<'a>),
-    /// A message of a stream whose reply subject does not say which one it is.
+    /// A delivery whose reply subject cannot be parsed.
     Unreadable,
-    /// None of these. Anybody may send to an inbox.
+    /// Anything else. Any client may publish to an inbox.
     Stray,
 }
 
-/// What the server says about a pull request.
+/// The status of a pull request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pull<'a> {
-    /// 100: it is there, and has nothing.
+    /// 100: the consumer is alive, and has no messages.
     Heartbeat,
-    /// 404, 408, or 409 for a batch that is complete: the request is over in the normal way.
-    Over(Left),
-    /// 409: the request is over because the next message does not fit into what is left of its bytes. If it got none,
-    /// it never will.
-    Full(Left),
-    /// 503: nobody knows the consumer.
+    /// 404, 408, or 409 for a complete batch: the request has ended normally.
+    Ended(Remainder),
+    /// 409: the next message exceeds the request's remaining bytes. If it has delivered none, the message needs a
+    /// larger request.
+    MaxBytesExceeded(Remainder),
+    /// 503: the consumer has no responders.
     NoConsumer,
-    /// Anything else, mostly 409: the consumer is gone or refuses the request.
-    Failed {
-        /// The status.
-        code: u16,
-        /// The server's own words.
-        text: &'a [u8],
-    },
+    /// Any other status, mostly 409: the consumer is gone or rejects the request.
+    Failed { code: u16, text: &'a [u8] },
 }
 
-/// What a pull request that is over still stood for.
+/// The undelivered part of a pull request that has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Left {
-    /// Messages that were asked for and not delivered.
+pub struct Remainder {
     pub messages: u64,
-    /// Bytes that were.
     pub bytes: u64,
 }
 
-impl Left {
+impl Remainder {
     fn read(block: &[u8]) -> Self {
-        let left = |name| headers::get(block, name).and_then(decimal).unwrap_or_default();
-        Self { messages: left("Nats-Pending-Messages"), bytes: left("Nats-Pending-Bytes") }
+        let pending = |name| headers::get(block, name).and_then(decimal).unwrap_or_default();
+        Self { messages: pending("Nats-Pending-Messages"), bytes: pending("Nats-Pending-Bytes") }
     }
 }
 
 impl<'a> Pulled<'a> {
-    /// Tells what a message is that came for `inbox`, which this consumer was asked to send to, by where it came: a
-    /// delivery says where to acknowledge it, the server's own word has no such place and is addressed to the inbox
-    /// itself, or to `<inbox>.<mark>`.
+    /// Classifies a message that arrived on the subscription to `inbox`. A delivery has an ack subject as its reply
+    /// subject. A status has none, and is addressed to the inbox or to `<inbox>.<mark>`.
     pub fn read(message: &'a Message, inbox: &[u8], stream: &[u8], consumer: &[u8]) -> Self {
         let delivery = message.reply().and_then(Delivery::read);
         if let Some(delivery) = delivery {
@@ -205,61 +196,58 @@ impl<'a> Pulled<'a> {
 
 impl<'a> Pull<'a> {
     fn read(status: headers::Status<'a>, block: &[u8]) -> Self {
-        // "Leadership Change", "Consumer Deleted" and the like come with 409 too: why the request is over matters then.
-        let says = |text: &str| status.text.eq_ignore_ascii_case(text.as_bytes());
+        // "Leadership Change" and "Consumer Deleted" also have code 409, so the description decides.
+        let is_described = |text: &str| status.text.eq_ignore_ascii_case(text.as_bytes());
         match status.code {
             100 => Self::Heartbeat,
-            404 | 408 => Self::Over(Left::read(block)),
-            409 if says("Batch Completed") => Self::Over(Left::read(block)),
-            409 if says("Message Size Exceeds MaxBytes") => Self::Full(Left::read(block)),
+            404 | 408 => Self::Ended(Remainder::read(block)),
+            409 if is_described("Batch Completed") => Self::Ended(Remainder::read(block)),
+            409 if is_described("Message Size Exceeds MaxBytes") => Self::MaxBytesExceeded(Remainder::read(block)),
             503 => Self::NoConsumer,
             code => Self::Failed { code, text: status.text },
         }
     }
 }
 
-/// What the subject says on which a delivered message is acknowledged.
+/// The metadata in a delivery's ack subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivery<'a> {
-    /// The stream.
     pub stream: &'a [u8],
-    /// The consumer.
     pub consumer: &'a [u8],
-    /// How often this message has been delivered, this time included.
-    pub times: u64,
-    /// The message's number in the stream.
+    /// How often the message has been delivered, including this time.
+    pub count: u64,
     pub stream_seq: u64,
-    /// The delivery's number at the consumer, from 1.
+    /// Counts the consumer's deliveries, from 1.
     pub consumer_seq: u64,
     /// When the message was stored, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// Messages that wait behind it.
+    /// The messages that remain after it.
     pub pending: u64,
 }
 
 impl<'a> Delivery<'a> {
-    /// Reads `$JS.ACK.<stream>.<consumer>.<times>.<stream seq>.<consumer seq>.<time>.<pending>`, or the newer form with
-    /// the domain and a hash of the account in front of the stream, and perhaps more at the end.
+    /// Parses `$JS.ACK.<stream>.<consumer>.<count>.<stream seq>.<consumer seq>.<time>.<pending>`. The newer form has
+    /// the domain and an account hash before the stream, and may have further tokens at the end.
     pub fn read(reply: &'a [u8]) -> Option<Self> {
         let rest = reply.strip_prefix(b"$JS.ACK.")?;
-        let mut words: [&[u8]; 9] = [&[]; 9];
-        let mut count = 0;
-        for word in rest.split(|byte| *byte == b'.') {
-            if let Some(place) = words.get_mut(count) {
-                *place = word;
+        let mut tokens: [&[u8]; 9] = [&[]; 9];
+        let mut len = 0;
+        for token in rest.split(|byte| *byte == b'.') {
+            if let Some(slot) = tokens.get_mut(len) {
+                *slot = token;
             }
-            count += 1;
+            len += 1;
         }
-        let words = match count {
-            7 => words.get(..7)?,
-            9.. => words.get(2..)?,
+        let tokens = match len {
+            7 => tokens.get(..7)?,
+            9.. => tokens.get(2..)?,
             _ => return None,
         };
-        let [stream, consumer, times, stream_seq, consumer_seq, time, pending] = words.try_into().ok()?;
+        let [stream, consumer, count, stream_seq, consumer_seq, time, pending] = tokens.try_into().ok()?;
         Some(Self {
             stream,
             consumer,
-            times: decimal(times)?,
+            count: decimal(count)?,
             stream_seq: decimal(stream_seq)?,
             consumer_seq: decimal(consumer_seq)?,
             time: decimal(time)?,
@@ -268,40 +256,38 @@ impl<'a> Delivery<'a> {
     }
 }
 
-/// That a stream has stored a message.
+/// A stream's acknowledgement of a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PubAck<'a> {
-    /// Which stream.
     pub stream: Cow<'a, str>,
-    /// Under which number.
     pub seq: u64,
-    /// It had been stored before, under this number.
+    /// An earlier message with the same id has this sequence, and nothing was stored now.
     pub duplicate: bool,
 }
 
-/// Why the answer to a message or a question is not what was asked for.
+/// An error response to a publish or an API request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AnswerError {
-    /// Nobody listens: no stream captures the subject, or JetStream is not there.
+    /// No responders: no stream captures the subject, or JetStream is unavailable.
     #[error("no responders: no stream captures the subject, or JetStream is unavailable")]
     Nobody,
-    /// JetStream says no.
+    /// JetStream rejected the request.
     #[error("{description}")]
     Server {
-        /// As in HTTP.
+        /// The status, as in HTTP.
         code: u16,
-        /// JetStream's own number for it.
+        /// JetStream's error code.
         err_code: u32,
-        /// Its own words.
+        /// The server's error message.
         description: String,
     },
-    /// It is no answer of JetStream's.
+    /// The response is not in JetStream's format.
     #[error("malformed JetStream response")]
     Unreadable,
 }
 
 #[derive(Deserialize)]
-struct Answer<'a> {
+struct PubResponse<'a> {
     #[serde(default, borrow)]
     stream: Cow<'a, str>,
     #[serde(default, borrow)]
@@ -330,58 +316,49 @@ impl From<ErrorBody> for AnswerError {
 }
 
 impl<'a> PubAck<'a> {
-    /// Reads the answer to a message that was sent.
-    ///
-    /// # Errors
-    /// When it was not stored.
+    /// Parses the response to a publish. Fails unless the message is stored.
     pub fn read(message: &'a Message) -> Result<Self, AnswerError> {
-        check_listened(message)?;
-        let answer: Answer<'_> = serde_json::from_slice(message.payload()).map_err(|_| AnswerError::Unreadable)?;
-        match answer.error {
+        check_responders(message)?;
+        let response: PubResponse<'_> =
+            serde_json::from_slice(message.payload()).map_err(|_| AnswerError::Unreadable)?;
+        match response.error {
             Some(error) => Err(error.into()),
-            None if answer.stream.is_empty() || answer.seq == 0 => Err(AnswerError::Unreadable),
-            None => Ok(Self { stream: answer.stream, seq: answer.seq, duplicate: answer.duplicate }),
+            None if response.stream.is_empty() || response.seq == 0 => Err(AnswerError::Unreadable),
+            None => Ok(Self { stream: response.stream, seq: response.seq, duplicate: response.duplicate }),
         }
     }
 }
 
-/// A reply to a published message, where others than one stream may reply.
+/// A reply to a publish that several streams or applications may respond to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PubReply<'a> {
-    /// A stream has stored it.
+    /// A stream has stored the message.
     Stored {
-        /// Which stream.
         stream: Cow<'a, str>,
         /// Its JetStream domain; empty for none.
         domain: Cow<'a, str>,
-        /// Under which number.
         seq: u64,
     },
-    /// A stream has refused it. It does not name its domain then.
-    Refused {
-        /// Which stream.
-        stream: Cow<'a, str>,
-        /// Why.
-        error: AnswerError,
-    },
+    /// A stream has rejected it. This reply does not name the domain.
+    Refused { stream: Cow<'a, str>, error: AnswerError },
     /// The server has found no stream and no subscriber for it.
+    // rename: NoResponders
     Nobody,
-    /// An app's reply.
+    /// An application's reply.
     Other,
 }
 
 impl<'a> PubReply<'a> {
-    /// Reads one.
     pub fn read(message: &'a Message) -> Self {
         if reply::is_nobody(message) {
             return Self::Nobody;
         }
-        match serde_json::from_slice::<Answer<'_>>(message.payload()) {
-            Ok(Answer { stream, .. }) if stream.is_empty() => Self::Other,
-            Ok(Answer { stream, error: Some(error), .. }) => Self::Refused { stream, error: error.into() },
-            Ok(Answer { stream, domain, seq: seq @ 1.., .. }) => Self::Stored { stream, domain, seq },
+        match serde_json::from_slice::<PubResponse<'_>>(message.payload()) {
+            Ok(PubResponse { stream, .. }) if stream.is_empty() => Self::Other,
+            Ok(PubResponse { stream, error: Some(error), .. }) => Self::Refused { stream, error: error.into() },
+            Ok(PubResponse { stream, domain, seq: seq @ 1.., .. }) => Self::Stored { stream, domain, seq },
             // NATS 2.10 has no error for this.
-            Ok(Answer { stream, duplicate: true, .. }) => {
+            Ok(PubResponse { stream, duplicate: true, .. }) => {
                 let description = "duplicate message id is in process".to_owned();
                 let error = AnswerError::Server { code: 409, err_code: DUPLICATE_IN_FLIGHT as u32, description };
                 Self::Refused { stream, error }
@@ -393,7 +370,7 @@ impl<'a> PubReply<'a> {
 
 /// Reads the response to an API request.
 pub(super) fn read<T: DeserializeOwned>(response: &Message) -> Result<T, AnswerError> {
-    check_listened(response)?;
+    check_responders(response)?;
     parse(response.payload())
 }
 
@@ -409,6 +386,6 @@ pub(super) fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, AnswerErro
     }
 }
 
-fn check_listened(message: &Message) -> Result<(), AnswerError> {
+fn check_responders(message: &Message) -> Result<(), AnswerError> {
     if reply::is_nobody(message) { Err(AnswerError::Nobody) } else { Ok(()) }
 }

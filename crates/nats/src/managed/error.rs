@@ -15,12 +15,11 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error with this kind and sentence.
+    /// An error of this class.
     pub fn new(fault: ServerFault, message: impl Into<String>) -> Self {
         Self { fault, message: message.into() }
     }
 
-    /// Its kind.
     pub fn fault(&self) -> ServerFault {
         self.fault
     }
@@ -35,7 +34,7 @@ impl Error {
         matches!(self.fault, ServerFault::Full(Limit::Bytes | Limit::Messages | Limit::Storage))
     }
 
-    /// Names the stream.
+    /// Prefixes the message with the stream's name.
     pub(super) fn on(self, stream: &str) -> Self {
         Self::new(self.fault, format!("stream {stream}: {}", self.message))
     }

@@ -20,13 +20,11 @@ pub enum Layout {
 /// A stream to create or verify.
 #[derive(Clone, Debug)]
 pub struct Spec {
-    /// Its name.
     pub name: String,
     /// The leading tokens of its subjects, without a trailing dot.
     pub prefix: String,
     /// Its description. A bucket's subjects follow from its name, so this is what marks a bucket as rhio's.
     pub description: String,
-    /// What it keeps.
     pub layout: Layout,
 }
 

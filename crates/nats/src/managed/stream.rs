@@ -26,7 +26,7 @@ use crate::read::{Scanned, Start, StreamReader};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A direct get that nobody serves may get no response at all; the leader's API then tells why.
+/// A direct get without responders may get no response at all. The leader's API then reports the cause.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Reads in flight on one connection.
 const WINDOW: usize = 256;
@@ -59,13 +59,9 @@ impl Serialize for Lookup<'_> {
 /// A stream's state, as its leader reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamInfo {
-    /// Its first sequence.
     pub first_seq: u64,
-    /// Its last sequence.
     pub last_seq: u64,
-    /// Messages that it holds.
     pub messages: u64,
-    /// Bytes that it holds.
     pub bytes: u64,
     /// Distinct subjects that it holds.
     pub num_subjects: u64,
@@ -106,10 +102,8 @@ pub struct ManagedStream {
 }
 
 impl ManagedStream {
-    /// Creates the stream with the state stream's replicas and storage, or verifies the existing one.
-    ///
-    /// # Errors
-    /// When NATS fails or refuses, or the existing stream is foreign or would lose data.
+    /// Creates the stream with the state stream's replicas and storage, or verifies the existing one. Fails if that is
+    /// foreign or would lose data.
     pub async fn open(client: &Client, state: &nats::State, spec: &Spec) -> Result<Self, Error> {
         let name = &spec.name;
         client.hear_again().await;
@@ -126,10 +120,10 @@ impl ManagedStream {
         let prefix = spec.verify(config).map_err(|problem| {
             Error::new(ServerFault::Unsuited(Setting::Subjects), format!("stream {name} {problem}"))
         })?;
-        let is_far_bucket = spec.layout == Layout::Bucket && client.is_far();
+        let is_remote_bucket = spec.layout == Layout::Bucket && client.is_far();
         let mut opened = Self {
             client: client.clone(),
-            publish_prefix: if is_far_bucket { client.jetstream.api().subject(&prefix) } else { prefix.clone() },
+            publish_prefix: if is_remote_bucket { client.jetstream.api().subject(&prefix) } else { prefix.clone() },
             is_direct: AtomicBool::new(config.allow_direct),
             stored: AtomicU64::new(0),
             connections: Semaphore::new(MAX_CONNECTIONS),
@@ -142,7 +136,6 @@ impl ManagedStream {
         Ok(opened)
     }
 
-    /// The stream's name.
     pub fn name(&self) -> &str {
         self.stream.name()
     }
@@ -153,9 +146,6 @@ impl ManagedStream {
     }
 
     /// Its current state. A majority has confirmed it if the stream has become shorter.
-    ///
-    /// # Errors
-    /// When the stream is missing or NATS fails.
     pub async fn info(&self) -> Result<StreamInfo, Error> {
         let stored = self.stored.load(Ordering::Relaxed);
         let mut described = self.describe(None, Retries::start()).await?;
@@ -200,10 +190,7 @@ impl ManagedStream {
         Some(limit.saturating_sub(account.storage) / replicas)
     }
 
-    /// The sorted subjects that have a message and match a filter, which must match few.
-    ///
-    /// # Errors
-    /// When NATS fails, or more match than one response holds.
+    /// The sorted subjects that have a message and match a filter. Fails if more match than one response holds.
     pub async fn subjects(&self, filter: &str) -> Result<Vec<String>, Error> {
         let described = self.describe(Some(filter), Retries::start()).await?;
         if described.total > described.state.subjects.len() {
@@ -213,9 +200,6 @@ impl ManagedStream {
     }
 
     /// Reads messages, pipelined. The results are in the order of the lookups.
-    ///
-    /// # Errors
-    /// When the stream is missing or NATS fails.
     pub async fn get(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Scanned>>, Error> {
         let (mut found, mut window) = (Vec::with_capacity(lookups.len()), WINDOW);
         while let Some(rest @ [_, ..]) = lookups.get(found.len()..) {
@@ -244,18 +228,12 @@ impl ManagedStream {
     }
 
     /// Reads the messages under a filter from a sequence to the stream's end.
-    ///
-    /// # Errors
-    /// When NATS fails or refuses a consumer.
     pub async fn scan(&self, filter: &str, from: u64, headers_only: bool) -> Result<Scan, Error> {
         let scan = Scan::new(&self.client, &self.stream, filter, from, headers_only).await;
         scan.map_err(|error| Error::from(error).on(self.name()))
     }
 
     /// Reads every message from a sequence on, and waits for new ones. The consumer's name lets a later process remove it.
-    ///
-    /// # Errors
-    /// When NATS fails or refuses a consumer.
     pub async fn follow(&self, from: u64, consumer: &str) -> Result<StreamReader, Error> {
         let reader =
             StreamReader::follow(&self.client, &self.stream, ">", Start::At(from), &[consumer.to_owned()]).await;
@@ -263,9 +241,6 @@ impl ManagedStream {
     }
 
     /// Removes every message.
-    ///
-    /// # Errors
-    /// When NATS fails or refuses.
     pub async fn purge(&self) -> Result<(), Error> {
         let purging = async {
             let purged = self.checkout().await?.requests(REQUEST_TIMEOUT)?.purge(self.name(), None, None).await;
@@ -274,10 +249,7 @@ impl ManagedStream {
         purging.await.map_err(|error| error.on(self.name()))
     }
 
-    /// Deletes messages, pipelined.
-    ///
-    /// # Errors
-    /// When NATS fails or refuses, or a message does not exist. Any of the others may be deleted.
+    /// Deletes messages, pipelined. Fails if one does not exist; any of the others may then be deleted.
     pub async fn delete(&self, seqs: &[u64]) -> Result<(), Error> {
         let deleting = async {
             for chunk in seqs.chunks(WINDOW) {

@@ -40,7 +40,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// One message of a batch.
 #[derive(Clone, Debug)]
 pub struct Put<'a> {
-    /// Its stream.
     pub stream: &'a ManagedStream,
     /// Its subject after the stream's prefix.
     pub key: String,
@@ -85,10 +84,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Connects, and claims `stream` once NATS has read the previous writer's connection to its end.
-    ///
-    /// # Errors
-    /// When NATS fails, or another connection keeps the claim.
+    /// Connects, and claims `stream` once NATS has read the previous writer's connection to its end. Fails if another
+    /// connection keeps the claim.
     pub async fn open(client: &Client, lease: &Lease, stream: &ManagedStream) -> Result<Self, Error> {
         check(lease)?;
         let (name, needs) = (stream.name(), Needs { room: client.pool.room(), small_buffers: true });
@@ -104,31 +101,24 @@ impl Writer {
         Ok(Self { exchange, lease: lease.clone(), window: WINDOW })
     }
 
-    /// Fails if the connection is known to be closed, so a caller can tell that nothing more will be sent.
-    ///
-    /// # Errors
-    /// The reason why it closed.
+    /// Fails if the connection is known to be closed, in which case nothing more will be sent.
     pub fn check_open(&self) -> Result<(), Error> {
         self.exchange.writer.why().map_or(Ok(()), |lost| Err(AskError::from(lost).into()))
     }
 
-    /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that the
-    /// server dropped: they are sent again after the others.
+    /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that
+    /// the server dropped: they are sent again after the others.
     ///
-    /// # Errors
-    /// When the lease has expired, a stream is missing, or NATS fails. Any part of the batch may be stored.
+    /// Fails when the lease has expired, a stream is missing, or NATS fails. Any part of the batch may then be stored.
     pub async fn publish(&mut self, puts: &[Put<'_>]) -> Result<Vec<Result<u64, Rejection>>, Error> {
         pipeline(&mut self.exchange, &self.lease, &mut self.window, puts).await
     }
 }
 
 /// Like [`Writer::publish`] without a claim, for messages that do no harm when they arrive late or twice.
-///
-/// # Errors
-/// As [`Writer::publish`].
 pub async fn publish(client: &Client, lease: &Lease, puts: &[Put<'_>]) -> Result<Vec<Result<u64, Rejection>>, Error> {
-    let (mut lent, mut window) = (client.pool.lend().await?, WINDOW);
-    pipeline(lent.exchange().map_err(AskError::from)?, lease, &mut window, puts).await
+    let (mut pooled, mut window) = (client.pool.lend().await?, WINDOW);
+    pipeline(pooled.exchange().map_err(AskError::from)?, lease, &mut window, puts).await
 }
 
 fn check(lease: &Lease) -> Result<(), Error> {
@@ -196,8 +186,8 @@ impl<'r, 'a> Round<'r, 'a> {
     async fn run(mut self, window: usize) -> Result<Option<Error>, Error> {
         let (mut subject, mut headers, empty) = (Vec::new(), Vec::new(), Bytes::new());
         loop {
-            let has_room = self.in_flight < window && self.bytes < WINDOW_BYTES && self.dropped.is_none();
-            let Some(item) = self.items.get_mut(self.sent.len()).filter(|_| has_room) else {
+            let has_capacity = self.in_flight < window && self.bytes < WINDOW_BYTES && self.dropped.is_none();
+            let Some(item) = self.items.get_mut(self.sent.len()).filter(|_| has_capacity) else {
                 if self.in_flight == 0 {
                     return Ok(self.dropped);
                 }
@@ -229,7 +219,7 @@ impl<'r, 'a> Round<'r, 'a> {
         }
     }
 
-    /// Takes one incoming message. Apps, and streams of other domains, may reply to a publish too.
+    /// Handles one incoming message. Applications, and streams of other domains, may reply to a publish too.
     async fn receive(&mut self) -> Result<(), Error> {
         let incoming = match self.exchange.reader.next_ready() {
             Some(incoming) => incoming,

@@ -75,7 +75,6 @@ pub enum PlanError {
 /// What a stream is created from.
 #[derive(Debug)]
 pub struct Plan<'a> {
-    /// Its name.
     pub stream: &'a str,
     /// The local subjects that it must capture.
     pub filters: &'a [Filter],

@@ -1,5 +1,5 @@
-//! Reads a stream in order with bounded memory: a pull consumer whose deliveries are checked for gaps, over a connection
-//! that is lent for it.
+//! Reads a stream in order with bounded memory, through a temporary pull consumer whose deliveries are checked for
+//! gaps.
 
 use std::time::Duration;
 
@@ -13,66 +13,64 @@ use crate::connection::raw::exchange::AskError;
 use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode, RetentionPolicy};
 use crate::jetstream::{self, Stream};
 
-/// The server forgets the consumer when nobody has asked for this long, unless the stream allows less.
-const INACTIVE: Duration = Duration::from_secs(60);
-/// The same where consumers are few, for a reader that gets a new one by itself: that of a killed process takes a place.
-const INACTIVE_OF_FEW: Duration = Duration::from_secs(5);
-/// How long a look at a consumer may take. Nobody answers for one whose server is away.
-const LOOK: Duration = Duration::from_secs(1);
+/// The consumer's `inactive_threshold`, unless the stream allows less.
+const INACTIVE_THRESHOLD: Duration = Duration::from_secs(60);
+/// The same for a scan of a stream with `max_consumers`, where the consumer of a killed process takes up a slot. A scan
+/// replaces an expired consumer by itself.
+const SHORT_INACTIVE_THRESHOLD: Duration = Duration::from_secs(5);
+/// The timeout for checking whether a consumer name is free. A consumer whose server is down does not respond.
+const NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for confirming that a consumer exists.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the creation of a consumer may take before another is requested beside it, and how often that happens.
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
 const MAX_HEDGES: u32 = 4;
-/// Attempts in a row to begin anew without a message in between.
-const ATTEMPTS: usize = 5;
+/// The most consecutive restarts without a message.
+const MAX_RESTARTS: usize = 5;
 
-/// Where reading begins.
+/// Where reading starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At this sequence number, or the first behind it.
+    /// At this sequence, or the first message after it.
     At(u64),
-    /// At the first message that was stored behind this time, in nanoseconds since the Unix epoch.
-    Behind(u64),
+    /// At the first message stored after this time, in nanoseconds since the Unix epoch.
+    After(u64),
 }
 
 /// What a consumer is for.
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
-    /// A part of the stream is read.
-    Part { headers_only: bool },
-    /// The stream is followed. Without a name the server gives one.
-    Following { name: Option<&'a str> },
+    /// Reading a part of the stream.
+    Scan { headers_only: bool },
+    /// Following the stream. Without a name, the server assigns one.
+    Follow { name: Option<&'a str> },
 }
 
 impl Purpose<'_> {
     fn is_headers_only(self) -> bool {
-        matches!(self, Self::Part { headers_only: true })
+        matches!(self, Self::Scan { headers_only: true })
     }
 }
 
-/// Reads a stream from some place on, for ever.
+/// Reads a stream from a start position, and waits for new messages.
 pub struct StreamReader {
     client: Client,
     stream: Stream,
     filter: String,
     headers_only: bool,
     puller: Puller,
-    /// Deliveries of the present consumer so far.
+    /// The deliveries of the current consumer so far.
     delivered: u64,
-    /// Where a new consumer begins.
+    /// Where a new consumer starts.
     next: Start,
-    /// How many messages are left, by the server's last word.
-    left: u64,
-    /// What ended the last attempt to go on.
+    /// The consumer's pending messages, as last reported.
+    pending: u64,
+    /// Why the last read was interrupted.
     interruption: String,
 }
 
 impl StreamReader {
-    /// Begins. With `headers_only`, payloads stay where they are.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Creates the consumer. With `headers_only`, it delivers no payloads.
     pub(crate) async fn open(
         client: &Client,
         stream: &Stream,
@@ -80,11 +78,12 @@ impl StreamReader {
         start: Start,
         headers_only: bool,
     ) -> Result<Self, ReadError> {
-        Self::begin(client, stream, filter, start, Purpose::Part { headers_only }).await
+        Self::create(client, stream, filter, start, Purpose::Scan { headers_only }).await
     }
 
-    /// Begins to read for long. The consumer has the first of these names that is free, so that the next process knows what a killed
-    /// one has left, and removes it where there is no room for another one. If none is free, the server names it.
+    /// Creates a long-lived consumer with the first free one of `names`, or else with a name that the server assigns.
+    /// The names let the next process find the consumer of a killed one, and delete it if the consumer limit is
+    /// reached.
     pub(crate) async fn follow(
         client: &Client,
         stream: &Stream,
@@ -93,11 +92,11 @@ impl StreamReader {
         names: &[String],
     ) -> Result<Self, ReadError> {
         let mut free = None;
-        let mut left_over = None;
+        let mut abandoned = None;
         for name in names {
-            match tokio::time::timeout(LOOK, stream.find_consumer(name)).await {
-                // The server counts no request of a connection that is gone, but those of a frozen leader.
-                Ok(Ok(Some(info))) if info.num_waiting == 0 || client.is_replica() => left_over = Some(name.as_str()),
+            match tokio::time::timeout(NAME_CHECK_TIMEOUT, stream.find_consumer(name)).await {
+                // The pull requests of a closed connection do not count as waiting, but those of a frozen leader do.
+                Ok(Ok(Some(info))) if info.num_waiting == 0 || client.is_replica() => abandoned = Some(name.as_str()),
                 Ok(Ok(Some(_))) => {}
                 Ok(Ok(None)) => {
                     free = Some(name.as_str());
@@ -106,28 +105,28 @@ impl StreamReader {
                 Ok(Err(_)) | Err(_) => break,
             }
         }
-        let begun = Self::begin(client, stream, filter, start, Purpose::Following { name: free }).await;
-        let Some(name) = left_over else { return begun };
-        let refusal = match begun {
+        let created = Self::create(client, stream, filter, start, Purpose::Follow { name: free }).await;
+        let Some(name) = abandoned else { return created };
+        let at_limit = match created {
             Err(error) if error.lacks_consumers() => error,
-            begun => return begun,
+            created => return created,
         };
-        stream.delete_consumer(name).await.map_err(|_| refusal)?;
-        Self::begin(client, stream, filter, start, Purpose::Following { name: Some(name) }).await
+        stream.delete_consumer(name).await.map_err(|_| at_limit)?;
+        Self::create(client, stream, filter, start, Purpose::Follow { name: Some(name) }).await
     }
 
-    async fn begin(
+    async fn create(
         client: &Client,
         stream: &Stream,
         filter: &str,
         start: Start,
         purpose: Purpose<'_>,
     ) -> Result<Self, ReadError> {
-        let (puller, left) = consume(client, stream, filter, start, purpose).await?;
+        let (puller, pending) = consume(client, stream, filter, start, purpose).await?;
         let headers_only = purpose.is_headers_only();
         let (client, stream, filter) = (client.clone(), stream.clone(), filter.to_owned());
         let interruption = String::new();
-        Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, next: start, left, interruption })
+        Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, next: start, pending, interruption })
     }
 
     pub(crate) fn filter(&self) -> &str {
@@ -145,27 +144,28 @@ impl StreamReader {
         async move { matches!(tokio::time::timeout(CONFIRMATION_TIMEOUT, stream.consumer_info(&name)).await, Ok(Ok(_))) }
     }
 
-    /// How many messages are left, by the server's last word.
+    /// The consumer's pending messages, as last reported.
+    // rename: pending
     pub fn left(&self) -> u64 {
-        self.left
+        self.pending
     }
 
-    /// Why [`Self::next_unbroken`] gave nothing.
+    /// Why [`Self::next_contiguous`] returned `None`.
     pub fn interruption(&self) -> &str {
         &self.interruption
     }
 
-    /// Where a new consumer would begin: behind the last message.
+    /// Where a new consumer would start: after the last message.
+    // rename: resume_point
     pub fn place(&self) -> Start {
         self.next
     }
 
-    /// The next message, waiting for it if need be; `None` when reading can't go on without being begun anew, as after a
-    /// restart of the server. It may have forgotten what was read, so whoever follows a stream must look first where it
-    /// ends now. Cancel-safe.
+    /// Waits for the next message; `None` if the consumer is interrupted, as by a server restart. The stream may have
+    /// lost messages then, so a follower must check its end before it continues. Cancel-safe.
     ///
-    /// # Errors
-    /// When the server forbids it, has said why it ended the connection, or sends a delivery that can't be parsed.
+    /// Fails on a denial, an error that closes the connection, or a delivery that cannot be parsed.
+    // rename: next_contiguous
     pub async fn next_unbroken(&mut self) -> Result<Option<Scanned>, ReadError> {
         match self.read().await {
             Ok(Some(scanned)) => Ok(Some(scanned)),
@@ -183,46 +183,42 @@ impl StreamReader {
         }
     }
 
-    /// The next message, waiting for it if need be. Cancel-safe.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Waits for the next message, and replaces an interrupted consumer. Cancel-safe.
     pub async fn next(&mut self) -> Result<Scanned, ReadError> {
         let mut failures = 0;
         loop {
             let failure = match self.read().await {
                 Ok(Some(scanned)) => return Ok(scanned),
-                // Deliveries were lost on the way; they are asked for again.
+                // Deliveries were lost, and the new consumer repeats them.
                 Ok(None) => ReadError::Stalled,
                 Err(error) => error,
             };
             failures += 1;
-            if failures > ATTEMPTS {
+            if failures > MAX_RESTARTS {
                 return Err(failure);
             }
             self.again().await?;
         }
     }
 
-    /// The next message; `None` behind a gap.
+    /// The next message; `None` after a gap.
     async fn read(&mut self) -> Result<Option<Scanned>, ReadError> {
         let (scanned, delivery) = self.puller.next().await?;
         if delivery.number != self.delivered + 1 {
             return Ok(None);
         }
         self.delivered = delivery.number;
-        (self.next, self.left) = (Start::At(scanned.seq + 1), delivery.pending);
+        self.next = Start::At(scanned.seq + 1);
+        self.pending = delivery.pending;
         Ok(Some(scanned))
     }
 
-    /// Begins anew behind the last message.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Replaces the consumer with one that starts after the last message.
+    // rename: restart
     pub async fn again(&mut self) -> Result<(), ReadError> {
-        let purpose = Purpose::Part { headers_only: self.headers_only };
-        let again = consume(&self.client, &self.stream, &self.filter, self.next, purpose);
-        (self.puller, self.left) = Box::pin(again).await?;
+        let purpose = Purpose::Scan { headers_only: self.headers_only };
+        let consuming = consume(&self.client, &self.stream, &self.filter, self.next, purpose);
+        (self.puller, self.pending) = Box::pin(consuming).await?;
         self.delivered = 0;
         Ok(())
     }
@@ -237,32 +233,32 @@ async fn consume(
 ) -> Result<(Puller, u64), ReadError> {
     let deliver_policy = match start {
         Start::At(seq) => DeliverPolicy::ByStartSequence { start_sequence: seq.max(1) },
-        Start::Behind(time) => match time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time) + 1) {
+        Start::After(time) => match time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time) + 1) {
             Ok(start_time) => DeliverPolicy::ByStartTime { start_time },
             Err(_) => DeliverPolicy::New,
         },
     };
-    // Where messages leave the stream when they are consumed, its consumers must have as many replicas as it has.
-    let is_free = matches!(stream.cached_info().config.retention, RetentionPolicy::Limits);
+    // The consumers of a queue must have as many replicas as the stream.
+    let may_use_one_replica = matches!(stream.cached_info().config.retention, RetentionPolicy::Limits);
     let (name, inactive) = match purpose {
-        Purpose::Following { name } => (name.map(str::to_owned), INACTIVE),
-        Purpose::Part { .. } if stream.cached_info().config.max_consumers > 0 => (None, INACTIVE_OF_FEW),
-        Purpose::Part { .. } => (None, INACTIVE),
+        Purpose::Follow { name } => (name.map(str::to_owned), INACTIVE_THRESHOLD),
+        Purpose::Scan { .. } if stream.cached_info().config.max_consumers > 0 => (None, SHORT_INACTIVE_THRESHOLD),
+        Purpose::Scan { .. } => (None, INACTIVE_THRESHOLD),
     };
     let mut config = ConsumerConfig {
         name,
         filter_subject: if filter == ">" { String::new() } else { filter.to_owned() },
         deliver_policy,
         ack_policy: AckPolicy::None,
-        inactive_threshold: limits::inactive(stream, inactive),
-        num_replicas: usize::from(is_free),
+        inactive_threshold: limits::inactive_threshold(stream, inactive),
+        num_replicas: usize::from(may_use_one_replica),
         memory_storage: true,
         headers_only: purpose.is_headers_only(),
         ..ConsumerConfig::default()
     };
-    let mut created = create(stream, &config).await;
+    let mut created = create_hedged(stream, &config).await;
     if matches!(&created, Err(error) if error.has_code(ErrorCode::NO_LIMITS)) {
-        // The account may have room only for what has as many replicas as the stream.
+        // A tiered account may allow only the stream's number of replicas.
         config.num_replicas = stream.cached_info().config.num_replicas;
         created = stream.create_consumer(config).await;
     }
@@ -273,9 +269,9 @@ async fn consume(
 
 /// Creates a consumer. NATS 2.10 may place one with a single replica on a server that is down, and then never responds. So a
 /// slow request is hedged with unnamed consumers, which are placed independently. Unused ones expire.
-async fn create(stream: &Stream, config: &ConsumerConfig) -> Result<ConsumerInfo, jetstream::Error> {
-    let of_stream = &stream.cached_info().config;
-    let may_hedge = config.num_replicas == 1 && of_stream.num_replicas > 1 && of_stream.max_consumers <= 0;
+async fn create_hedged(stream: &Stream, config: &ConsumerConfig) -> Result<ConsumerInfo, jetstream::Error> {
+    let stream_config = &stream.cached_info().config;
+    let may_hedge = config.num_replicas == 1 && stream_config.num_replicas > 1 && stream_config.max_consumers <= 0;
     let requests = (0..=if may_hedge { MAX_HEDGES } else { 0 }).map(|hedge| {
         Box::pin(async move {
             let mut config = config.clone();
@@ -289,19 +285,16 @@ async fn create(stream: &Stream, config: &ConsumerConfig) -> Result<ConsumerInfo
     select_all(requests).await.0
 }
 
-/// The sequence number of the first message that was stored later than `time`, in nanoseconds since the Unix epoch.
-/// Work queues can't be asked this way, nor streams that have as many consumers as they may: they seem to have none.
-///
-/// # Errors
-/// When NATS does not answer.
+/// The sequence of the first message stored after `time`, in nanoseconds since the Unix epoch. `None` also if the
+/// consumer limit is reached. Fails for a work queue.
 pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
-    let mut reader = match StreamReader::open(client, stream, ">", Start::Behind(time), true).await {
+    let mut reader = match StreamReader::open(client, stream, ">", Start::After(time), true).await {
         Err(error) if error.lacks_consumers() => return Ok(None),
         opened => opened?,
     };
     if reader.left() == 0 {
         return Ok(None);
     }
-    let first = tokio::time::timeout(puller::SILENCE, reader.next()).await.map_err(|_| ReadError::Stalled)??;
+    let first = tokio::time::timeout(puller::IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)??;
     Ok(Some(first.seq))
 }

@@ -1,5 +1,5 @@
-//! Asks a pull consumer for messages, always for some more before the last ones have come, and never for more at once
-//! than fits into memory.
+//! Reads a pull consumer over a pooled connection. It sends the next pull request before the previous one is exhausted,
+//! and bounds the messages and bytes in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,75 +19,75 @@ use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::AskError;
 use crate::jetstream::wire::{Pull, PullRequest, Pulled};
 
-/// Messages that are asked for at once.
+/// The messages of one pull request.
 const BATCH: u32 = 2048;
-/// A connection that is closed sooner may have been asked for too much.
-const HASTY: Duration = Duration::from_secs(10);
-/// How long the server keeps a request.
+/// A connection that closes within this time may have exceeded the server's `max_pending`.
+const EARLY_CLOSE: Duration = Duration::from_secs(10);
+/// The lifetime of a pull request.
 const EXPIRES: Duration = Duration::from_secs(30);
-/// The shortest time that a request is worth.
+/// The least that a consumer's limit may reduce it to.
 const MIN_EXPIRES: Duration = Duration::from_millis(100);
-/// How often the server says that it is still there while it has nothing.
+/// The interval of idle heartbeats.
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// How long it may say nothing at all.
-pub(crate) const SILENCE: Duration = Duration::from_secs(12);
+/// The timeout for any message or heartbeat.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// What the server says about a delivery.
+/// The metadata of a delivery.
 #[derive(Clone, Debug)]
 pub(crate) struct Delivery {
-    /// Its number among the consumer's deliveries, from 1.
+    /// Its consumer sequence, from 1.
     pub number: u64,
     /// The message has not been delivered before.
     pub is_first: bool,
-    /// How many messages wait behind it.
+    /// The messages that remain after it.
     pub pending: u64,
-    /// Where it is acknowledged.
+    /// Its ack subject.
     pub ack: Option<Bytes>,
 }
 
-/// A request that is under way.
+/// A pull request in flight, with the messages and bytes that it may still deliver.
 #[derive(Debug)]
-struct Asked {
+struct OpenPull {
     mark: u64,
     messages: u64,
     bytes: usize,
     /// Nothing was delivered for it yet.
-    fresh: bool,
+    is_unserved: bool,
 }
 
 /// Reads one consumer.
 pub(crate) struct Puller {
-    lent: Lent,
+    pooled: Lent,
     sid: u64,
     inbox: String,
-    next: String,
+    next_subject: String,
     stream: Vec<u8>,
     consumer: Vec<u8>,
-    /// What is asked for at once; made smaller when the server wants that. A single message that is larger is asked for alone.
+    /// The limits of one request, reduced when the consumer rejects them.
     batch: u32,
     bytes: usize,
     memory: Allotment,
-    /// What was asked for last, which is less where many read.
-    step: usize,
-    begun: Instant,
-    /// Bytes that have come since.
-    brought: usize,
+    /// The `max_bytes` of the last request: less than `bytes` when many readers share the budget.
+    request_bytes: usize,
+    opened_at: Instant,
+    /// The bytes received since then, or since `bytes` last grew.
+    received: usize,
     expires: Duration,
-    /// The next message is larger than `bytes`, and asked for alone.
-    alone: bool,
-    /// Requests under way, the oldest first: the server serves them in that order.
-    asked: VecDeque<Asked>,
+    /// The next message exceeds a request's bytes, and is requested alone.
+    is_oversized: bool,
+    /// The requests in flight, oldest first, which is the order in which the server serves them.
+    in_flight: VecDeque<OpenPull>,
     mark: u64,
-    /// Since when nothing has come. The clock is not read for each message.
-    silent: Option<Instant>,
-    /// Where the consumer is removed, if it is for this reader alone.
-    remove: Option<String>,
+    /// When the current wait started. Unset while messages are buffered, which saves a clock read for each.
+    waiting_since: Option<Instant>,
+    /// The subject that deletes the consumer, if it is temporary.
+    delete_subject: Option<String>,
 }
 
 impl Drop for Puller {
-    /// Left alone, the consumer would count among those that the stream may have until the server forgets it.
+    /// Deletes a temporary consumer, which would count against `max_consumers` until it expires.
     fn drop(&mut self) {
-        if let (Some(subject), Ok(exchange)) = (&self.remove, self.lent.exchange()) {
+        if let (Some(subject), Ok(exchange)) = (&self.delete_subject, self.pooled.exchange()) {
             let reply = exchange.answer_subject(0);
             let reply = Some(reply.as_bytes());
             exchange.writer.mention(&Publish {
@@ -101,65 +101,58 @@ impl Drop for Puller {
 }
 
 impl Puller {
-    /// Begins to read a consumer that exists.
-    ///
-    /// # Errors
-    /// When there is no connection.
+    /// Starts reading an existing consumer.
     pub async fn open(client: &Client, stream: &str, consumer: &str) -> Result<Self, ReadError> {
         let settings = client.pool.settings();
-        let mut lent = client.pool.lend().await?;
+        let mut pooled = client.pool.lend().await?;
         let inbox = inbox(settings);
-        let sid = lent.exchange()?.subscribe(format!("{inbox}.*").as_bytes()).await?;
-        let (bytes, memory) = (lent.pace().bytes(), lent.pace().join());
+        let sid = pooled.exchange()?.subscribe(format!("{inbox}.*").as_bytes()).await?;
+        let (bytes, memory) = (pooled.pull_size().bytes(), pooled.pull_size().join());
         Ok(Self {
-            lent,
+            pooled,
             sid,
             inbox,
-            next: client.jetstream.api().next(stream, consumer),
+            next_subject: client.jetstream.api().next(stream, consumer),
             stream: stream.as_bytes().to_vec(),
             consumer: consumer.as_bytes().to_vec(),
             batch: BATCH,
             bytes,
             memory,
-            step: bytes,
-            begun: Instant::now(),
-            brought: 0,
+            request_bytes: bytes,
+            opened_at: Instant::now(),
+            received: 0,
             expires: EXPIRES,
-            alone: false,
-            asked: VecDeque::new(),
+            is_oversized: false,
+            in_flight: VecDeque::new(),
             mark: 0,
-            silent: None,
-            remove: None,
+            waiting_since: None,
+            delete_subject: None,
         })
     }
 
     /// For a durable consumer, which would go on delivering to the pull requests of a frozen leader.
     pub async fn evictable(mut self) -> Result<Self, ReadError> {
-        self.lent.exchange()?.allow_eviction().await?;
+        self.pooled.exchange()?.allow_eviction().await?;
         Ok(self)
     }
 
-    /// Removes the consumer when reading ends.
+    /// Deletes the consumer when this is dropped.
     pub fn temporary(mut self, client: &Client, stream: &str, consumer: &str) -> Self {
-        self.remove = Some(client.jetstream.api().delete(stream, consumer));
+        self.delete_subject = Some(client.jetstream.api().delete(stream, consumer));
         self
     }
 
-    /// The consumer's name.
     pub fn consumer(&self) -> String {
         String::from_utf8_lossy(&self.consumer).into_owned()
     }
 
-    /// The next message, waiting for it if need be. Cancel-safe.
-    ///
-    /// # Errors
-    /// When the connection is gone, the consumer is, or the server falls silent.
+    /// Waits for the next message. Fails when the connection or the consumer is gone, or heartbeats stop. Cancel-safe.
     pub async fn next(&mut self) -> Result<(Scanned, Delivery), ReadError> {
         let next = self.pull().await;
         if let Err(ReadError::Ask(AskError::Lost(_))) = &next {
-            // A server that goes for another reason rarely does that just now.
-            if self.begun.elapsed() < HASTY {
-                self.lent.pace().closed(self.bytes, self.brought);
+            // A close for any other reason is unlikely this early.
+            if self.opened_at.elapsed() < EARLY_CLOSE {
+                self.pooled.pull_size().shrink(self.bytes, self.received);
             }
         }
         next
@@ -167,106 +160,109 @@ impl Puller {
 
     async fn pull(&mut self) -> Result<(Scanned, Delivery), ReadError> {
         loop {
-            self.ask().await?;
-            let reader = &mut self.lent.exchange()?.reader;
+            self.refill().await?;
+            let reader = &mut self.pooled.exchange()?.reader;
             let incoming = match reader.next_ready() {
                 Some(incoming) => incoming,
                 None => {
-                    let deadline = *self.silent.get_or_insert_with(Instant::now) + SILENCE;
+                    let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + IDLE_TIMEOUT;
                     timeout_at(deadline, reader.next()).await.map_err(|_| ReadError::Stalled)??
                 }
             };
-            self.silent = None;
+            self.waiting_since = None;
             match incoming {
                 Incoming::Message(message) if message.sid() == self.sid => {
-                    if let Some(delivered) = self.take(&message)? {
+                    if let Some(delivered) = self.handle(&message)? {
                         return Ok(delivered);
                     }
                 }
                 Incoming::Denied(denied) => return Err(denied.into()),
-                // Left over from whoever had the connection before; or about the server, which says so when it ends.
+                // A leftover of the connection's previous user, or an `INFO` update.
                 Incoming::Message(_) | Incoming::Info(_) => {}
             }
         }
     }
 
-    /// Asks for more when less than half of it is under way.
-    async fn ask(&mut self) -> Result<(), ReadError> {
-        let messages: u64 = self.asked.iter().map(|asked| asked.messages).sum();
-        let bytes: usize = self.asked.iter().map(|asked| asked.bytes).sum();
-        let enough = if self.alone {
-            !self.asked.is_empty()
+    /// Sends a pull request when at most half of one is in flight.
+    async fn refill(&mut self) -> Result<(), ReadError> {
+        let messages: u64 = self.in_flight.iter().map(|pull| pull.messages).sum();
+        let bytes: usize = self.in_flight.iter().map(|pull| pull.bytes).sum();
+        let enough = if self.is_oversized {
+            !self.in_flight.is_empty()
         } else {
-            messages > u64::from(self.batch / 2) && bytes > self.step / 2
+            messages > u64::from(self.batch / 2) && bytes > self.request_bytes / 2
         };
         if enough {
             return Ok(());
         }
-        self.step = self.bytes.min(self.memory.part().max(pull_size::LEAST));
+        self.request_bytes = self.bytes.min(self.memory.part().max(pull_size::MIN_BYTES));
         let mark = self.mark + 1;
-        let batch = if self.alone { 1 } else { self.batch };
-        let max_bytes = if self.alone { 0 } else { self.step };
+        let batch = if self.is_oversized { 1 } else { self.batch };
+        let max_bytes = if self.is_oversized { 0 } else { self.request_bytes };
         let idle_heartbeat = HEARTBEAT.min(self.expires * 2 / 5);
         let payload = PullRequest { batch, max_bytes, expires: self.expires, idle_heartbeat }.json().into();
         let reply = format!("{}.{mark}", self.inbox);
-        let (subject, reply) = (self.next.as_bytes(), Some(reply.as_bytes()));
-        let writer = &self.lent.exchange()?.writer;
+        let (subject, reply) = (self.next_subject.as_bytes(), Some(reply.as_bytes()));
+        let writer = &self.pooled.exchange()?.writer;
         writer.publish(&Publish { subject, reply, headers: &[], payload: &payload }).await?;
-        // Nothing is awaited behind the publishing, so both happen or none.
+        // Nothing is awaited after the publish, so a cancelled call records either both or neither.
         self.mark = mark;
-        let bytes = if self.alone { usize::MAX / 2 } else { self.step };
-        self.asked.push_back(Asked { mark, messages: u64::from(batch), bytes, fresh: true });
+        let bytes = if self.is_oversized { usize::MAX / 2 } else { self.request_bytes };
+        self.in_flight.push_back(OpenPull { mark, messages: u64::from(batch), bytes, is_unserved: true });
         Ok(())
     }
 
-    /// Takes what came; `None` when it is no message of the stream.
-    fn take(&mut self, message: &Message) -> Result<Option<(Scanned, Delivery)>, ReadError> {
+    /// Handles a message on the inbox; `None` unless it is a delivery.
+    fn handle(&mut self, message: &Message) -> Result<Option<(Scanned, Delivery)>, ReadError> {
         match Pulled::read(message, self.inbox.as_bytes(), &self.stream, &self.consumer) {
             Pulled::Delivered(delivery) => {
                 let scanned = Scanned::delivered(message, &delivery);
                 let ack = message.shared_reply();
                 let delivery = Delivery {
                     number: delivery.consumer_seq,
-                    is_first: delivery.times == 1,
+                    is_first: delivery.count == 1,
                     pending: delivery.pending,
                     ack,
                 };
-                self.count(message.wire_len());
+                self.record_delivery(message.wire_len());
                 Ok(Some((scanned, delivery)))
             }
             Pulled::Unreadable => {
                 Err(ReadError::Unreadable(String::from_utf8_lossy(message.reply().unwrap_or_default()).into_owned()))
             }
             Pulled::Status(Pull::Heartbeat) | Pulled::Stray => Ok(None),
-            Pulled::Status(status) => self.over(mark(message.subject()).unwrap_or_default(), status).map(|()| None),
-        }
-    }
-
-    /// A message was delivered for the oldest request.
-    fn count(&mut self, len: usize) {
-        self.alone = false;
-        self.brought = self.brought.saturating_add(len);
-        if let Some(more) = self.lent.pace().brought(self.bytes, self.brought) {
-            (self.bytes, self.brought) = (more, 0);
-        }
-        if let Some(asked) = self.asked.front_mut() {
-            asked.fresh = false;
-            asked.messages -= 1;
-            asked.bytes = asked.bytes.saturating_sub(len);
-            if asked.messages == 0 {
-                self.asked.pop_front();
+            Pulled::Status(status) => {
+                self.end_request(mark(message.subject()).unwrap_or_default(), status).map(|()| None)
             }
         }
     }
 
-    /// A request is over, and those before it are, whose end may have got lost.
-    fn over(&mut self, mark: u64, status: Pull<'_>) -> Result<(), ReadError> {
-        let fresh = self.asked.iter().find(|asked| asked.mark == mark).is_some_and(|asked| asked.fresh);
-        self.asked.retain(|asked| asked.mark > mark);
+    /// Counts a delivery against the oldest request.
+    fn record_delivery(&mut self, len: usize) {
+        self.is_oversized = false;
+        self.received = self.received.saturating_add(len);
+        if let Some(more) = self.pooled.pull_size().grow(self.bytes, self.received) {
+            self.bytes = more;
+            self.received = 0;
+        }
+        if let Some(pull) = self.in_flight.front_mut() {
+            pull.is_unserved = false;
+            pull.messages -= 1;
+            pull.bytes = pull.bytes.saturating_sub(len);
+            if pull.messages == 0 {
+                self.in_flight.pop_front();
+            }
+        }
+    }
+
+    /// Ends a request, and all earlier ones, whose final status may have been lost.
+    fn end_request(&mut self, mark: u64, status: Pull<'_>) -> Result<(), ReadError> {
+        let is_unserved = self.in_flight.iter().find(|pull| pull.mark == mark).is_some_and(|pull| pull.is_unserved);
+        self.in_flight.retain(|pull| pull.mark > mark);
         match status {
-            Pull::Heartbeat | Pull::Over(_) => Ok(()),
-            Pull::Full(_) => {
-                self.alone |= fresh;
+            Pull::Heartbeat | Pull::Ended(_) => Ok(()),
+            Pull::MaxBytesExceeded(_) => {
+                self.is_oversized |= is_unserved;
                 Ok(())
             }
             Pull::NoConsumer => Err(ReadError::Ended { code: 503, text: "no responders for the consumer".to_owned() }),
@@ -284,21 +280,21 @@ impl Puller {
         }
     }
 
-    /// Asks for less from now on when the server says that it was asked for too much, and this is not the least.
-    fn shrink(&mut self, words: &[u8]) -> bool {
-        let says = |what: &[u8]| memchr::memmem::find(words, what).is_some();
-        let named = limits::named(words);
-        if says(b"MaxRequestBatch") {
-            let batch = named.and_then(|limit| limit.try_into().ok()).unwrap_or(self.batch / 2);
+    /// Reduces the limit that an error status names. `false` if it names none, or that cannot be reduced further.
+    fn shrink(&mut self, text: &[u8]) -> bool {
+        let mentions = |what: &[u8]| memchr::memmem::find(text, what).is_some();
+        let reported = limits::parse_limit(text);
+        if mentions(b"MaxRequestBatch") {
+            let batch = reported.and_then(|limit| limit.try_into().ok()).unwrap_or(self.batch / 2);
             let smaller = (1..self.batch).contains(&batch);
             self.batch = if smaller { batch } else { self.batch };
             smaller
-        } else if says(b"MaxRequestMaxBytes") {
-            let bytes = named.and_then(|limit| limit.try_into().ok()).unwrap_or(self.bytes / 2);
+        } else if mentions(b"MaxRequestMaxBytes") {
+            let bytes = reported.and_then(|limit| limit.try_into().ok()).unwrap_or(self.bytes / 2);
             let smaller = (1..self.bytes).contains(&bytes);
             self.bytes = if smaller { bytes } else { self.bytes };
             smaller
-        } else if says(b"MaxRequestExpires") {
+        } else if mentions(b"MaxRequestExpires") {
             self.expires /= 2;
             self.expires >= MIN_EXPIRES
         } else {

@@ -1,10 +1,10 @@
-//! Reads what a stream holds now, in order, up to the end that it had when reading began.
+//! Reads a stream in order, up to about the end that it had when reading started.
 //!
-//! A stream's messages may vanish while they are read (limits, purges, deletes), so their number cannot be counted on.
-//! The server says with every message how many are left, and with a new consumer when none arrives.
+//! Limits, purges and deletes may remove messages meanwhile, so the initial count is unreliable. Each delivery reports
+//! how many are pending, and so does a new consumer when nothing arrives.
 //!
-//! Of a stream with replicas any of them may serve the consumer, also one that lags behind. So the leader has the last
-//! word about where the end is: what is missing here would be written twice there.
+//! Any replica may serve the consumer, even one that lags. So the leader decides where the end is: a message that a
+//! scan misses could be written twice.
 
 use std::time::Duration;
 
@@ -19,17 +19,17 @@ use crate::legacy::leader;
 pub use super::range as walk; // alias
 pub(crate) use crate::legacy::look_at; // legacy
 
-/// How long nothing may arrive before the server is asked whether anything is left.
-const IDLE: Duration = Duration::from_millis(500);
-/// How often in a row it may say that something is left while nothing arrives.
-const MAX_IDLE: usize = 20;
-/// How long a replica that lags behind is given.
-const LAG: Duration = Duration::from_millis(20);
-/// How often in a row.
-const MAX_LAGS: usize = 250;
+/// How long a scan waits for a pending message before it replaces the consumer.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The most consecutive replacements for that reason.
+const MAX_IDLE_RESTARTS: usize = 20;
+/// The delay before a consumer on a lagging replica is replaced.
+const LAG_DELAY: Duration = Duration::from_millis(20);
+/// The most consecutive replacements of such a consumer.
+const MAX_LAG_RESTARTS: usize = 250;
 
-/// The message with this number; `None` when it is not there. Where that is possible its payload stays where it is: asked for
-/// alone it takes a third more than its size, which may be more than the server lets wait for a reader.
+/// The message with this sequence, without its payload where possible. A single get encodes the payload in base64,
+/// which adds a third and may exceed the server's `max_pending`.
 pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<Option<Scanned>, ReadError> {
     let config = &stream.cached_info().config;
     if matches!(config.retention, RetentionPolicy::Limits) {
@@ -41,14 +41,14 @@ pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<O
     Ok(glance(client, &config.name, GetRequest { seq, filter: None }).await?.map(Scanned::from))
 }
 
-/// A reader of what a stream holds under a filter.
+/// Reads the messages under a filter.
 pub struct Scan {
     reader: StreamReader,
-    /// What the leader has, of a stream with replicas.
+    /// Set for a replicated stream.
     leader: Option<Leader>,
 }
 
-/// Where to ask the leader, and the last number that the stream had given when reading began.
+/// What is needed to query the leader. `last` is its last sequence when the scan started.
 struct Leader {
     client: Client,
     name: String,
@@ -57,10 +57,7 @@ struct Leader {
 }
 
 impl Scan {
-    /// Starts at sequence number `from`. With `headers_only`, payloads stay where they are.
-    ///
-    /// # Errors
-    /// When NATS does not answer.
+    /// Starts at sequence `from`. With `headers_only`, it reads no payloads.
     pub(crate) async fn new(
         client: &Client,
         stream: &Stream,
@@ -81,10 +78,7 @@ impl Scan {
         Ok(Self { reader, leader })
     }
 
-    /// The same for a stream that is known by its name alone.
-    ///
-    /// # Errors
-    /// When it is not there, or NATS does not answer.
+    /// Opens a stream by name, and scans it.
     pub async fn named(
         client: &Client,
         stream: &str,
@@ -97,23 +91,20 @@ impl Scan {
     }
 
     /// The next message; `None` at the end.
-    ///
-    /// # Errors
-    /// When NATS does not answer, or stops delivering.
     pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
         let (mut idle, mut lags) = (0, 0);
-        while idle < MAX_IDLE && lags < MAX_LAGS {
+        while idle < MAX_IDLE_RESTARTS && lags < MAX_LAG_RESTARTS {
             if self.reader.left() == 0 {
                 if !Box::pin(self.leader_has_more()).await? {
                     return Ok(None);
                 }
                 lags += 1;
-                tokio::time::sleep(LAG).await;
+                tokio::time::sleep(LAG_DELAY).await;
                 self.reader.again().await?;
                 continue;
             }
             idle += 1;
-            match tokio::time::timeout(IDLE, self.reader.next()).await {
+            match tokio::time::timeout(IDLE_TIMEOUT, self.reader.next()).await {
                 Ok(scanned) => return scanned.map(Some),
                 Err(_) => self.reader.again().await?,
             }

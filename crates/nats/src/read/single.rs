@@ -1,6 +1,6 @@
 //! Reads single messages from a stream's leader, with one `STREAM.MSG.GET` each.
 //!
-//! The response is JSON, which cannot hold a subject that is not UTF-8. Except for [`glance`], these functions then request
+//! The response is JSON, which cannot hold a subject that is not UTF-8. Except for [`get_lossy`], these functions then request
 //! the exact subject by direct get, which only some streams allow.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What can account for the messages that have left a work queue.
+//! Reads the counters that account for the messages that have left a work queue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,10 +30,7 @@ pub enum Unlisted {
 }
 
 impl SourceStream {
-    /// The current counters.
-    ///
-    /// # Errors
-    /// When the request is denied or fails, a consumer is unavailable, or there are more than one page of them.
+    /// The current counters. Fails if a consumer is unavailable, or they need more than one page.
     pub async fn deliveries(&self) -> Result<Deliveries, Unlisted> {
         let mut pooled = self.client.pool.lend().await.map_err(|_| Unlisted::Incomplete)?;
         let exchange = pooled.exchange().map_err(|_| Unlisted::Incomplete)?;

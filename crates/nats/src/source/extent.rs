@@ -1,4 +1,4 @@
-//! Which sequences a stream holds.
+//! Reads which sequences a source stream holds.
 
 use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
@@ -31,18 +31,12 @@ impl SourceStream {
     }
 
     /// Its current extent, and the sequences within it that hold no message. The response grows with their number.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
     pub async fn holes(&self) -> Result<(Extent, Vec<u64>), SourceError> {
         let info = Box::pin(leader::details(&self.stream, Detail::Deleted)).await.map_err(|e| self.failed(e))?.info;
         Ok((extent(&info), info.state.deleted.unwrap_or_default()))
     }
 
     /// The oldest message under a filter.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
     pub async fn first_under(&self, filter: &Filter) -> Result<Option<Scanned>, SourceError> {
         let request = GetRequest { seq: 1, filter: Some(filter.as_str()) };
         Ok(glance(&self.client, &self.name, request).await?.map(Scanned::from))

@@ -1,4 +1,4 @@
-//! What a source stream shows about where its messages came from.
+//! Reads the identity and origin of a source stream and its messages.
 
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::headers;
@@ -42,16 +42,13 @@ impl SourceStream {
         self.stream.cached_info().mirror.as_ref().map_or(0, |mirror| mirror.lag)
     }
 
-    /// Reads the messages under a filter, from sequence `first` to `last`.
+    /// Reads the messages under a filter, from the first to the last sequence of `seqs`.
     pub fn walk(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> Walk {
         let range = Range::new(filter.as_str(), seqs.0..=seqs.1, BinarySubjects::Skip);
         Walk::growing(&self.client, &self.stream, range.headers_only(headers_only))
     }
 
     /// Whether the last message on a subject carries this author's key.
-    ///
-    /// # Errors
-    /// When NATS does not reply.
     pub async fn is_last_from(&self, subject: &str, author: PublicKey) -> Result<bool, SourceError> {
         let last = self.stream.last_message(subject).await.map_err(|error| self.failed(error))?;
         let key = last.as_ref().and_then(|last| last.headers.get(headers::PUBLIC_KEY));

@@ -11,7 +11,7 @@ use crate::jetstream::types::SequenceInfo;
 use crate::read::puller::Puller;
 use crate::read::{ReadError, Scanned};
 
-/// Reads the next messages from a sequence number on, with so many requests in flight.
+/// Reads the next messages from a sequence on, with the given number of requests in flight.
 pub(super) type Fetch<E> = Box<dyn Fn(u64, u64) -> BoxFuture<'static, Result<Vec<Scanned>, E>> + Send>;
 
 impl Sequenced for Scanned {
@@ -65,8 +65,8 @@ impl<E: From<ReadError>> QueueReader<E> {
     }
 }
 
-/// Whether a consumer may have left a message's payload out, because somebody has told it to. Also where messages are passed
-/// on without their payloads by a server, their headers say so.
+/// Whether the consumer may have omitted the payload, because an operator has set `headers_only`. A message that a
+/// server has republished without its payload looks the same.
 fn lacks_payload(message: &Scanned) -> bool {
     let len = headers::get(&message.headers, "Nats-Msg-Size");
     message.payload.is_empty() && len.is_some_and(|len| len != b"0")

@@ -31,9 +31,6 @@ async fn is_pulled(stream: &Stream, name: String) -> Result<bool, Error> {
 
 impl SourceStream {
     /// Whether `node` is reading this stream for its publication of `filter`.
-    ///
-    /// # Errors
-    /// When NATS does not respond.
     pub async fn is_read_by(&self, node: PublicKey, filter: &Filter) -> Result<bool, SourceError> {
         has_reader(&self.stream, node, filter).await.map_err(|error| self.failed(error))
     }

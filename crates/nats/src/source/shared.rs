@@ -59,7 +59,8 @@ impl SharedReaders {
     fn group(&self, node: PublicKey, stream: &str) -> GroupHandle {
         let mut groups = self.groups.lock();
         let spawn = || {
-            let ((requests, received), backpressure) = (mpsc::unbounded_channel(), Arc::default());
+            let (requests, received) = mpsc::unbounded_channel();
+            let backpressure = Arc::default();
             tokio::spawn(Group::new(node, Arc::clone(&self.memory), Arc::clone(&backpressure)).run(received));
             GroupHandle { requests, backpressure }
         };
@@ -75,7 +76,7 @@ impl Follower {
         let has_spare = source.stream.cached_info().config.max_consumers <= 0;
         let is_shared = publications >= MIN_PUBLICATIONS && has_spare && !self.counts_losses();
         let kind = match self.kind {
-            Kind::Ordered(own) if is_shared => Kind::Shared(Box::new(Member::new(
+            Kind::Ordered(own) if is_shared => Kind::Shared(Box::new(Membership::new(
                 readers.group(self.node, &source.name),
                 source.clone(),
                 publications,
@@ -86,10 +87,8 @@ impl Follower {
         Self { kind, ..self }
     }
 
-    /// Like [`Self::next`], but keeps [`Self::pending`] current, and returns `None` when only that has changed. Cancel-safe.
-    ///
-    /// # Errors
-    /// When the consumer is interrupted.
+    /// Like [`Self::next`], but keeps [`Self::pending`] current, and returns `None` when only that has changed.
+    /// Cancel-safe.
     pub async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
         let Kind::Shared(member) = &mut self.kind else {
             let delivered = self.next().await?;
@@ -106,8 +105,8 @@ impl Follower {
     }
 }
 
-/// A publication's end of a shared consumer.
-pub(super) struct Member {
+/// A publication's handle on a shared consumer.
+pub(super) struct Membership {
     source: SourceStream,
     publications: usize,
     group: GroupHandle,
@@ -116,11 +115,11 @@ pub(super) struct Member {
     own: Option<Box<StreamReader>>,
     retry: Pin<Box<Sleep>>,
     backoff: Delays,
-    /// Messages that wait, as last reported.
+    /// The backlog, as last reported.
     pending: u64,
 }
 
-impl Member {
+impl Membership {
     fn new(group: GroupHandle, source: SourceStream, publications: usize, own: Box<StreamReader>) -> Self {
         let mailbox = Arc::new(Mailbox::new(Arc::clone(&group.backpressure)));
         let (pending, retry) = (own.left(), Box::pin(sleep(BACKOFF.min)));
@@ -160,7 +159,8 @@ impl Member {
                 }
                 Mail::Reader(own) => {
                     self.retry.as_mut().reset(Instant::now() + self.backoff.next_delay());
-                    (self.pending, self.own) = (own.left(), Some(own));
+                    self.pending = own.left();
+                    self.own = Some(own);
                     return Ok(None);
                 }
                 Mail::Interrupted(reason) => return Err(SourceError::Interrupted(reason)),
@@ -175,7 +175,7 @@ impl Member {
 
     fn offer(&mut self) {
         let Some(reader) = self.own.take() else { return };
-        // Nobody reads for it until the group has decided, so it must not count as caught up.
+        // Nothing is read for it until the group has decided, so it must not count as caught up.
         self.mailbox.push(&mut Vec::new(), reader.left().max(1), Instant::now());
         let (source, mailbox) = (self.source.clone(), Arc::clone(&self.mailbox));
         let offer = Box::new(Offer { source, mailbox, reader, publications: self.publications });
@@ -185,7 +185,7 @@ impl Member {
     }
 }
 
-impl Drop for Member {
+impl Drop for Membership {
     fn drop(&mut self) {
         self.mailbox.close();
         // A group that has stopped needs no notice.

@@ -1,4 +1,4 @@
-//! rhio's own connections to NATS, at real servers and at one that does what a script says.
+//! Raw connections, against real servers and a scripted mock.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,11 +8,11 @@
     reason = "a test fails by a panic"
 )]
 
-mod bytes_as_they_are;
+mod binary_messages;
 mod confirmed;
+mod faults;
 mod login;
-mod script;
-mod scripted;
+mod mock;
 mod speed;
 
 use std::time::Duration;
@@ -23,10 +23,10 @@ use rhio_nats::connection::raw::connect::ConnectError;
 use rhio_nats::connection::raw::{Incoming, ReadHalf, WriteHalf};
 use rhio_nats::connection::servers::Servers;
 
-/// In which everything happens that should.
+/// The timeout for anything that is expected to happen.
 const SOON: Duration = Duration::from_secs(15);
 
-/// Where a server listens: `host:port`.
+/// Parses `host:port`.
 fn endpoint(address: &str) -> Endpoint {
     let (host, port) = address.rsplit_once(':').expect("an address with a port");
     Endpoint { host: host.into(), port: port.parse().expect("a port"), ..Endpoint::default() }
@@ -42,7 +42,7 @@ async fn connect(settings: &Nats, purpose: &str) -> Result<(WriteHalf, ReadHalf)
 
 async fn next(reader: &mut ReadHalf) -> Incoming {
     let next = tokio::time::timeout(SOON, reader.next()).await.expect("in time");
-    next.expect("the connection is there")
+    next.expect("the connection is open")
 }
 
 async fn message(reader: &mut ReadHalf) -> Message {

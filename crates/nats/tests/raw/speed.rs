@@ -1,4 +1,4 @@
-//! How fast messages are read and written, beside the library that the rest of rhio uses. Run by hand, in release mode:
+//! Compares the throughput of raw connections with async-nats. Run it manually, in release mode:
 //! `cargo test --release -p rhio-nats --test raw speed -- --ignored --nocapture --test-threads 1`.
 
 use std::time::{Duration, Instant};
@@ -17,35 +17,35 @@ use super::{connect, message, settings};
 
 const MESSAGES: u64 = 400_000;
 const SIZE: usize = 256;
-/// Messages that are asked for at once.
+/// The messages of one pull request.
 const BATCH: u32 = 2048;
-/// Every so manyth message asks for an answer.
-const MARK: u64 = 100;
+/// One message in this many requests an ack.
+const ACK_INTERVAL: u64 = 100;
 
-/// What this process has used of the processor, in seconds.
-fn used() -> f64 {
+/// The CPU time of this process, in seconds.
+fn cpu_time() -> f64 {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap();
     let rest = text.rsplit_once(')').unwrap().1;
-    let ticks: f64 = rest.split_whitespace().skip(11).take(2).map(|word| word.parse::<f64>().unwrap()).sum();
+    let ticks: f64 = rest.split_whitespace().skip(11).take(2).map(|field| field.parse::<f64>().unwrap()).sum();
     ticks / 100.0
 }
 
 struct Measure {
-    what: &'static str,
-    begun: Instant,
-    used: f64,
+    label: &'static str,
+    started: Instant,
+    cpu_time: f64,
 }
 
 impl Measure {
-    fn begin(what: &'static str) -> Self {
-        Self { what, begun: Instant::now(), used: used() }
+    fn begin(label: &'static str) -> Self {
+        Self { label, started: Instant::now(), cpu_time: cpu_time() }
     }
 
     fn end(self) {
-        let (took, used) = (self.begun.elapsed().as_secs_f64(), used() - self.used);
+        let (took, cpu_time) = (self.started.elapsed().as_secs_f64(), cpu_time() - self.cpu_time);
         let million = 1e6 / MESSAGES as f64;
         let rate = MESSAGES as f64 / took;
-        println!("{:26} {rate:9.0} messages/s, {:.2} CPU s per million", self.what, used * million);
+        println!("{:26} {rate:9.0} messages/s, {:.2} CPU s per million", self.label, cpu_time * million);
     }
 }
 
@@ -54,40 +54,36 @@ async fn write(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats) {
     writer.subscribe(format!("{inbox}.*").as_bytes(), 1).await.unwrap();
     let payload = Bytes::from(vec![b'x'; SIZE]);
     let headers: [&[u8]; 2] = [b"NATS/1.0\r\nrhio-operation: 0123456789abcdef\r\n", b"A: 1\r\n\r\n"];
-    let mut answers = 0;
+    let mut acked = 0;
     let mut wanted = 0;
     for number in 1..=MESSAGES {
-        let reply = (number % MARK == 0).then(|| format!("{inbox}.{number}").into_bytes());
+        let reply = (number % ACK_INTERVAL == 0).then(|| format!("{inbox}.{number}").into_bytes());
         wanted += u64::from(reply.is_some());
         let message = Publish { subject: b"s.a", reply: reply.as_deref(), headers: &headers, payload: &payload };
         writer.publish(&message).await.unwrap();
-        while wanted - answers > 100 {
-            PubAck::read(&message_of(reader).await).unwrap();
-            answers += 1;
+        while wanted - acked > 100 {
+            PubAck::read(&super::message(reader).await).unwrap();
+            acked += 1;
         }
     }
-    while answers < wanted {
-        PubAck::read(&message_of(reader).await).unwrap();
-        answers += 1;
+    while acked < wanted {
+        PubAck::read(&super::message(reader).await).unwrap();
+        acked += 1;
     }
-}
-
-async fn message_of(reader: &mut ReadHalf) -> rhio_nats::connection::protocol::parse::Message {
-    message(reader).await
 }
 
 async fn read(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats) {
     let (inbox, subject) = (inbox(settings), Api::new(settings).next("S", "raw"));
     let (expires, idle_heartbeat) = (Duration::from_secs(30), Duration::from_secs(5));
     let request = PullRequest { batch: BATCH, max_bytes: 0, expires, idle_heartbeat }.json().into();
-    let ask = Publish { subject: subject.as_bytes(), reply: Some(inbox.as_bytes()), headers: &[], payload: &request };
+    let pull = Publish { subject: subject.as_bytes(), reply: Some(inbox.as_bytes()), headers: &[], payload: &request };
     writer.subscribe(inbox.as_bytes(), 2).await.unwrap();
-    writer.publish(&ask).await.unwrap();
-    let (mut seen, mut asked) = (0, u64::from(BATCH));
+    writer.publish(&pull).await.unwrap();
+    let (mut seen, mut requested) = (0, u64::from(BATCH));
     while seen < MESSAGES {
-        if asked - seen < u64::from(BATCH) / 2 {
-            writer.publish(&ask).await.unwrap();
-            asked += u64::from(BATCH);
+        if requested - seen < u64::from(BATCH) / 2 {
+            writer.publish(&pull).await.unwrap();
+            requested += u64::from(BATCH);
         }
         let message = message(reader).await;
         match Pulled::read(&message, inbox.as_bytes(), b"S", b"raw") {
@@ -95,7 +91,7 @@ async fn read(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats) {
                 seen += 1;
                 assert_eq!((delivery.consumer_seq, message.payload().len()), (seen, SIZE));
             }
-            Pulled::Status(Pull::Heartbeat | Pull::Over(_)) => {}
+            Pulled::Status(Pull::Heartbeat | Pull::Ended(_)) => {}
             other => panic!("{other:?}"),
         }
     }
@@ -120,26 +116,26 @@ async fn write_with_library(client: &async_nats::Client) {
     let inbox = client.new_inbox();
     let mut acks = client.subscribe(format!("{inbox}.*")).await.unwrap();
     let payload = Bytes::from(vec![b'x'; SIZE]);
-    let (mut answers, mut wanted) = (0, 0);
+    let (mut acked, mut wanted) = (0, 0);
     for number in 1..=MESSAGES {
         let mut headers = async_nats::HeaderMap::new();
         headers.insert("rhio-operation", "0123456789abcdef");
         headers.insert("A", "1");
-        if number % MARK == 0 {
+        if number % ACK_INTERVAL == 0 {
             let reply = format!("{inbox}.{number}");
             client.publish_with_reply_and_headers("s.a", reply, headers, payload.clone()).await.unwrap();
             wanted += 1;
         } else {
             client.publish_with_headers("s.a", headers, payload.clone()).await.unwrap();
         }
-        while wanted - answers > 100 {
+        while wanted - acked > 100 {
             acks.next().await.unwrap();
-            answers += 1;
+            acked += 1;
         }
     }
-    while answers < wanted {
+    while acked < wanted {
         acks.next().await.unwrap();
-        answers += 1;
+        acked += 1;
     }
 }
 

@@ -22,11 +22,11 @@ use crate::connection::servers::Servers;
 /// The backoff between attempts to connect. A connection that outlasts the maximum resets it.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// How long a reply, or the confirmation of a subscription, waits for the connection.
-const WITHIN: Duration = Duration::from_secs(5);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The connection. It is made on first use, and closed when this is dropped.
+/// The handle of the task. It connects on first use, and closes when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Inbound {
+pub(crate) struct SharedListener {
     servers: Arc<Servers>,
     /// Messages that wait in one subscription before further ones are dropped.
     capacity: usize,
@@ -48,15 +48,15 @@ enum Command {
         queue: mpsc::Sender<Message>,
     },
     Unsubscribe(u64),
-    /// Answered when the server has read the commands before it.
+    /// Completes when the server has read the preceding commands.
     Confirm(oneshot::Sender<()>),
     Reconnect,
 }
 
-/// The messages under some subjects, until it is dropped.
+/// The messages of some subscriptions, which end when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Messages {
-    inbound: Arc<Inbound>,
+    listener: Arc<SharedListener>,
     sids: Vec<u64>,
     receiver: mpsc::Receiver<Message>,
 }
@@ -74,11 +74,11 @@ impl Messages {
 
 impl Drop for Messages {
     fn drop(&mut self) {
-        self.sids.iter().for_each(|sid| self.inbound.send(Command::Unsubscribe(*sid)));
+        self.sids.iter().for_each(|sid| self.listener.send(Command::Unsubscribe(*sid)));
     }
 }
 
-impl Inbound {
+impl SharedListener {
     pub(crate) fn new(servers: Arc<Servers>, capacity: usize) -> Arc<Self> {
         Arc::new(Self { servers, capacity: capacity.max(1), last_sid: AtomicU64::default(), task: OnceLock::new() })
     }
@@ -111,24 +111,25 @@ impl Inbound {
             self.send(Command::Subscribe { sid, interest: Interest { subject, group }, queue: messages.clone() });
             sid
         };
-        Messages { inbound: Arc::clone(self), sids: subjects.into_iter().map(subscribe).collect(), receiver }
+        Messages { listener: Arc::clone(self), sids: subjects.into_iter().map(subscribe).collect(), receiver }
     }
 
     /// Waits until the server has the subscriptions. Without a connection it gives up: they are sent with the next one.
     pub(crate) async fn confirm(&self) {
         let (sender, confirmed) = oneshot::channel();
         self.send(Command::Confirm(sender));
-        let _ = timeout(WITHIN, confirmed).await;
+        let _ = timeout(CONNECTION_TIMEOUT, confirmed).await;
     }
 
-    /// Makes the connection again, which brings back subscriptions that the server has revoked.
+    /// Reconnects, which restores subscriptions that the server has revoked.
     pub(crate) fn reconnect(&self) {
         if self.task.get().is_some() {
             self.send(Command::Reconnect);
         }
     }
 
-    /// Sends a reply. It takes this connection, because `allow_responses` grants replies to the one that got the request.
+    /// Sends a reply. It needs this connection, because `allow_responses` permits replies only on the one that received
+    /// the request.
     pub(crate) async fn reply(&self, reply: &Publish<'_>) -> Result<(), WriteError> {
         let mut current = self.task().writer.clone();
         let send = async {
@@ -136,7 +137,7 @@ impl Inbound {
             let writer = current.wait_for(is_open).await.ok().and_then(|writer| writer.clone());
             writer.ok_or(Lost::GivenUp)?.publish(reply).await
         };
-        timeout(WITHIN, send).await.map_err(|_| Lost::Closed)?
+        timeout(CONNECTION_TIMEOUT, send).await.map_err(|_| Lost::Closed)?
     }
 }
 
@@ -213,7 +214,7 @@ impl Worker {
                 },
                 received = self.listener.receive() => match received {
                     Ok(message) => self.deliver(message),
-                    Err(AskError::Denied(denied)) => self.listener.servers.complain(&denied.text),
+                    Err(AskError::Denied(denied)) => self.listener.servers.log_error(&denied.text),
                     Err(error) => return Err(error),
                 },
             }

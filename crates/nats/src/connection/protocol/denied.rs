@@ -1,43 +1,43 @@
-//! What a server says when it forbids something and goes on.
+//! Parses permissions violations, the only `-ERR` after which the server keeps the connection open.
 
-/// What was tried.
+/// The denied operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Sending to a subject.
+    /// Publishing to the subject.
     Publish,
-    /// Asking for an answer on a subject.
+    /// Using the subject as a reply subject.
     Reply,
-    /// Listening to a subject.
+    /// Subscribing to the subject.
     Subscribe,
 }
 
-/// Something that this user may not do. The server drops it and goes on.
+/// A permissions violation. The server drops the operation and continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
-    /// What was tried.
+    /// The denied operation.
     pub operation: Operation,
-    /// On which subject.
+    /// Its subject.
     pub subject: Vec<u8>,
-    /// The server's own words.
+    /// The server's error message.
     pub text: String,
 }
 
 impl Denied {
-    /// Whether it is about removing a consumer, which goes by itself a minute later.
+    /// Whether it is about deleting a consumer, which expires a minute later anyway.
     pub(crate) fn is_harmless(&self) -> bool {
         memchr::memmem::find(&self.subject, b".CONSUMER.DELETE.").is_some()
     }
 
-    /// Reads the text of an `-ERR`; `None` when it is about something else, which ends the connection.
+    /// Parses the text of an `-ERR`; `None` for any other error, which closes the connection.
     pub fn read(text: &[u8]) -> Option<Self> {
-        const WORDS: [(&[u8], Operation); 3] = [
+        const PREFIXES: [(&[u8], Operation); 3] = [
             (b"permissions violation for publish with reply of ", Operation::Reply),
             (b"permissions violation for publish to ", Operation::Publish),
             (b"permissions violation for subscription to ", Operation::Subscribe),
         ];
-        WORDS.into_iter().find_map(|(words, operation)| {
-            let (begin, rest) = text.split_at_checked(words.len())?;
-            begin.eq_ignore_ascii_case(words).then(|| Self {
+        PREFIXES.into_iter().find_map(|(prefix, operation)| {
+            let (start, rest) = text.split_at_checked(prefix.len())?;
+            start.eq_ignore_ascii_case(prefix).then(|| Self {
                 operation,
                 subject: unquote(rest),
                 text: String::from_utf8_lossy(text).into_owned(),
@@ -46,13 +46,12 @@ impl Denied {
     }
 }
 
-/// The server writes subjects the way Go writes texts: in quotes, with escapes for whatever is no plain text. Whatever is
-/// behind the closing quote is left out.
+/// Decodes a subject that is quoted and escaped as a Go string. Ignores what follows the closing quote.
 fn unquote(text: &[u8]) -> Vec<u8> {
     let Some(mut rest) = text.strip_prefix(b"\"") else { return text.to_vec() };
     let mut plain = Vec::with_capacity(rest.len());
-    while let Some((&byte, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((&byte, after)) = rest.split_first() {
+        rest = after;
         match byte {
             b'"' => break,
             b'\\' => rest = unescape(rest, &mut plain),
@@ -62,7 +61,7 @@ fn unquote(text: &[u8]) -> Vec<u8> {
     plain
 }
 
-/// Reads what is behind a backslash; returns what is behind that.
+/// Decodes the escape sequence after a backslash, and returns the remaining text.
 fn unescape<'a>(text: &'a [u8], plain: &mut Vec<u8>) -> &'a [u8] {
     let Some((&kind, rest)) = text.split_first() else { return text };
     let digits = match kind {
@@ -81,20 +80,20 @@ fn unescape<'a>(text: &'a [u8], plain: &mut Vec<u8>) -> &'a [u8] {
         b'r' => b'\r',
         other => other,
     };
-    let number = rest.split_at_checked(digits).filter(|_| digits > 0).and_then(|(digits, behind)| {
+    let number = rest.split_at_checked(digits).filter(|_| digits > 0).and_then(|(digits, after)| {
         let number = u32::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
-        Some((number, behind))
+        Some((number, after))
     });
     match number {
-        // One byte, whatever it is.
-        Some((number, behind)) if kind == b'x' => {
+        // A raw byte, which need not be valid UTF-8.
+        Some((number, after)) if kind == b'x' => {
             plain.push(number as u8);
-            behind
+            after
         }
-        Some((number, behind)) => {
-            let letter = char::from_u32(number).unwrap_or(char::REPLACEMENT_CHARACTER);
-            plain.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
-            behind
+        Some((number, after)) => {
+            let character = char::from_u32(number).unwrap_or(char::REPLACEMENT_CHARACTER);
+            plain.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+            after
         }
         None => {
             plain.push(simple);
@@ -112,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_names_what_was_tried() {
+    fn a_violation_yields_its_operation_and_subject() {
         let publish = |subject: &[u8]| Some((Operation::Publish, subject.to_vec()));
         assert_eq!(subject(br#"Permissions Violation for Publish to "s.secret.x""#), publish(b"s.secret.x"));
         assert_eq!(subject(br#"permissions violation for publish to "s.\xff\"\\\tz""#), publish(b"s.\xFF\"\\\tz"));
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_cut_off_hurts_nobody() {
+    fn truncated_text_does_not_panic() {
         let text = br#"Permissions Violation for Publish to "s.\xff\u00ad\"""#;
         for end in 0..text.len() {
             Denied::read(&text[..end]);

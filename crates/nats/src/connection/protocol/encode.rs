@@ -1,4 +1,4 @@
-//! Writes what a client says.
+//! Encodes the operations that a NATS client sends.
 
 use std::collections::VecDeque;
 
@@ -8,48 +8,43 @@ use rhio_core::secret::Secret;
 use serde::Serialize;
 use thiserror::Error;
 
-/// Payloads from here on are not copied between others but sent as they are.
-const OWN_SEGMENT: usize = 64 * 1024;
-/// A buffer that grew beyond this is given back when it is empty.
-const KEEP: usize = 1024 * 1024;
+/// Payloads of at least this many bytes are sent without a copy.
+const ZERO_COPY_THRESHOLD: usize = 64 * 1024;
+/// A buffer with a larger capacity is freed when it is cleared, in bytes.
+const MAX_IDLE_CAPACITY: usize = 1024 * 1024;
 
-/// Why something can't be said. Nothing was written.
+/// Why an operation cannot be encoded. Nothing was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EncodeError {
-    /// It is empty, or has white space in it: it would end early, or be taken for something else.
+    /// The subject is empty or contains whitespace, so the server would misparse the line.
     #[error("invalid subject: it is empty or contains whitespace")]
     Subject,
 }
 
-/// What a client says first.
+/// The JSON of `CONNECT`.
 #[derive(Debug, Serialize)]
 pub struct ClientInfo<'a> {
-    /// Ask for `+OK` after everything.
+    /// Requests `+OK` after every operation.
     pub verbose: bool,
-    /// Ask for strict checks of subjects.
+    /// Requests strict checks of subjects.
     pub pedantic: bool,
-    /// Whether this connection is to be secure.
     pub tls_required: bool,
-    /// What the server's lists of connections show.
+    /// The name in the server's monitoring.
     pub name: &'a str,
-    /// The language of the client.
     pub lang: &'a str,
-    /// Its version.
     pub version: &'a str,
-    /// 1: it understands an `INFO` that comes later.
+    /// 1: the client accepts `INFO` updates.
     pub protocol: u8,
-    /// Whether own messages are delivered to own subscriptions.
+    /// Whether the connection receives its own messages.
     pub echo: bool,
-    /// It understands headers.
     pub headers: bool,
-    /// It wants to know when nobody listens to a request.
+    /// Requests status 503 for a request without subscribers.
     pub no_responders: bool,
-    /// Who it is.
     #[serde(flatten)]
     pub login: Login,
 }
 
-/// What proves who a client is. What it holds is never shown.
+/// The credentials in `CONNECT`. `Debug` hides the secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Login {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,18 +68,16 @@ fn exposed<S: serde::Serializer>(secret: &Option<Secret>, serializer: S) -> Resu
 /// A message to send.
 #[derive(Clone, Copy, Debug)]
 pub struct Publish<'a> {
-    /// Where to.
     pub subject: &'a [u8],
-    /// Where an answer is wanted.
     pub reply: Option<&'a [u8]>,
-    /// The block of headers, from `NATS/1.0` to its empty line, in any number of pieces; none for a message without.
+    /// The header block, from `NATS/1.0` to its empty line, in any number of pieces. Empty for a message without
+    /// headers.
     pub headers: &'a [&'a [u8]],
-    /// The payload.
     pub payload: &'a Bytes,
 }
 
 impl Publish<'_> {
-    /// Its size as the server counts it.
+    /// The bytes that count against `max_payload`.
     pub fn len(&self) -> usize {
         self.header_len() + self.payload.len()
     }
@@ -99,7 +92,7 @@ impl Publish<'_> {
     }
 }
 
-/// What is to be sent, in order.
+/// A buffer of encoded operations.
 #[derive(Debug, Default)]
 pub struct Outbox {
     segments: VecDeque<Bytes>,
@@ -108,59 +101,49 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// How many bytes wait.
+    /// The buffered bytes.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// What waits, piece by piece, in order.
+    /// The buffered bytes, in order.
     pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         self.segments.iter().map(|segment| &**segment).chain(Some(&*self.tail).filter(|tail| !tail.is_empty()))
     }
 
-    /// Forgets what waits.
     pub fn clear(&mut self) {
         self.segments.clear();
         self.len = 0;
-        if self.tail.capacity() > KEEP { self.tail = BytesMut::new() } else { self.tail.clear() }
+        if self.tail.capacity() > MAX_IDLE_CAPACITY { self.tail = BytesMut::new() } else { self.tail.clear() }
     }
 
-    /// `CONNECT`.
     pub fn connect(&mut self, client: &ClientInfo<'_>) {
-        // A struct of texts and flags can always be written as JSON.
+        // Strings and flags always serialize.
         let json = serde_json::to_vec(client).unwrap_or_default();
         self.put(b"CONNECT ");
         self.put(&json);
         self.put(b"\r\n");
     }
 
-    /// `PING`.
     pub fn ping(&mut self) {
         self.put(b"PING\r\n");
     }
 
-    /// `PONG`.
     pub fn pong(&mut self) {
         self.put(b"PONG\r\n");
     }
 
-    /// `SUB`: messages under a subject come with this number from now on.
-    ///
-    /// # Errors
-    /// When it is no subject.
+    /// `SUB`.
     pub fn subscribe(&mut self, subject: &[u8], sid: u64) -> Result<(), EncodeError> {
         self.sub(&[subject], sid)
     }
 
     /// `SUB` in a queue group: each message goes to one of its members.
-    ///
-    /// # Errors
-    /// When subject or group can't stand in a line.
+    // rename: queue_subscribe
     pub fn join(&mut self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), EncodeError> {
         self.sub(&[subject, group], sid)
     }
@@ -177,7 +160,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// `UNSUB`: no more messages with this number, at once or after so many in all.
+    /// `UNSUB`, at once or after a total of `after` messages.
     pub fn unsubscribe(&mut self, sid: u64, after: Option<u64>) {
         self.put(b"UNSUB ");
         self.number(sid);
@@ -188,17 +171,14 @@ impl Outbox {
         self.put(b"\r\n");
     }
 
-    /// A line with so many bytes behind its verb that does nothing: `UNSUB` of a number that no subscription has.
-    pub fn idle_line(&mut self, len: usize) {
+    /// A control line without effect that has `len` bytes after its verb: `UNSUB` of the unused id 0.
+    pub fn noop_line(&mut self, len: usize) {
         self.put(b"UNSUB ");
         self.put(&b"0".repeat(len));
         self.put(b"\r\n");
     }
 
     /// `PUB`, or `HPUB` for a message with headers.
-    ///
-    /// # Errors
-    /// When the subject, or the one for answers, is none.
     pub fn publish(&mut self, message: &Publish<'_>) -> Result<(), EncodeError> {
         check(message.subject)?;
         message.reply.map_or(Ok(()), check)?;
@@ -217,7 +197,7 @@ impl Outbox {
         self.number(message.len() as u64);
         self.put(b"\r\n");
         message.headers.iter().for_each(|piece| self.put(piece));
-        if message.payload.len() >= OWN_SEGMENT {
+        if message.payload.len() >= ZERO_COPY_THRESHOLD {
             self.segments.extend([self.tail.split().freeze(), message.payload.clone()]);
             self.len += message.payload.len();
         } else {
@@ -248,21 +228,21 @@ fn check(subject: &[u8]) -> Result<(), EncodeError> {
 mod tests {
     use super::*;
 
-    fn written(say: impl FnOnce(&mut Outbox)) -> Vec<u8> {
+    fn written(encode: impl FnOnce(&mut Outbox)) -> Vec<u8> {
         let mut outbox = Outbox::default();
-        say(&mut outbox);
+        encode(&mut outbox);
         let bytes = outbox.pieces().collect::<Vec<_>>().concat();
         assert_eq!(outbox.len(), bytes.len());
         bytes
     }
 
     #[test]
-    fn every_word_is_written_as_the_protocol_has_it() {
+    fn every_operation_is_encoded() {
         let payload = Bytes::from_static(b"hello");
         let plain = Publish { subject: b"s.\xFF", reply: None, headers: &[], payload: &payload };
-        let answered = Publish { reply: Some(b"_INBOX.1"), ..plain };
+        let request = Publish { reply: Some(b"_INBOX.1"), ..plain };
         let headers: [&[u8]; 2] = [b"NATS/1.0\r\n", b"A: 1\r\n\r\n"];
-        let with_headers = Publish { headers: &headers, ..answered };
+        let with_headers = Publish { headers: &headers, ..request };
         let bytes = written(|out| {
             out.ping();
             out.pong();
@@ -270,7 +250,7 @@ mod tests {
             out.unsubscribe(17, None);
             out.unsubscribe(u64::MAX, Some(0));
             out.publish(&plain).unwrap();
-            out.publish(&answered).unwrap();
+            out.publish(&request).unwrap();
             out.publish(&with_headers).unwrap();
         });
         let expected = b"PING\r\nPONG\r\nSUB a.> 17\r\nUNSUB 17\r\nUNSUB 18446744073709551615 0\r\n\
@@ -280,8 +260,8 @@ mod tests {
     }
 
     #[test]
-    fn a_large_payload_is_sent_in_its_place_and_not_copied() {
-        let (large, small) = (Bytes::from(vec![7; OWN_SEGMENT]), Bytes::from_static(b"x"));
+    fn a_large_payload_is_sent_in_order_without_a_copy() {
+        let (large, small) = (Bytes::from(vec![7; ZERO_COPY_THRESHOLD]), Bytes::from_static(b"x"));
         let mut outbox = Outbox::default();
         for payload in [&small, &large, &small] {
             outbox.publish(&Publish { subject: b"s", reply: None, headers: &[], payload }).unwrap();
@@ -294,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_taken_for_something_else_is_refused() {
+    fn an_invalid_subject_is_rejected_and_writes_nothing() {
         let payload = Bytes::new();
         for bad in [&b""[..], b"a b", b"a\tb", b"a\r\nPUB x 0", b"a\n"] {
             let message = Publish { subject: bad, reply: None, headers: &[], payload: &payload };
@@ -309,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_wire_gets_to_know_a_secret() {
+    fn secrets_appear_only_on_the_wire() {
         let login = Login { user: Some("me".into()), pass: Some(Secret::new("geheim")), ..Login::default() };
         let client = ClientInfo {
             verbose: false,

@@ -1,21 +1,19 @@
-//! What the server itself says in a block of headers. What else is in one is read by [`rhio_core::messages::headers`].
+//! Parses the status line of a header block. [`rhio_core::messages::headers`] parses the rest.
 
-#![expect(clippy::indexing_slicing, reason = "cut where something was found")]
+#![expect(clippy::indexing_slicing, reason = "the indexes are search results")]
 
 use rhio_core::codec::decimal;
 pub use rhio_core::messages::headers::{CRLF, VERSION, get, lines};
 
-/// What the server says instead of a message.
+/// A status such as `408 Request Timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status<'a> {
-    /// Its number, as in HTTP.
     pub code: u16,
-    /// Its words.
     pub text: &'a [u8],
 }
 
-/// What the first line of a block says behind its version. It is the server's word only where no stored message can be:
-/// anybody can store a message with such a line.
+/// The status in a block's first line. Any publisher can store a message with one, so it is the server's only where no
+/// stored message can arrive.
 pub fn status(block: &[u8]) -> Option<Status<'_>> {
     let line = memchr::memmem::find(block, CRLF).map_or(block, |end| &block[..end]);
     let rest = line.strip_prefix(VERSION)?.trim_ascii();
@@ -29,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_is_a_number_and_words() {
+    fn a_status_has_a_code_and_a_description() {
         let status_of = |block| status(block).map(|status| (status.code, status.text));
         assert_eq!(status_of(b"NATS/1.0 408 Request Timeout\r\nX: 1\r\n\r\n"), Some((408, &b"Request Timeout"[..])));
         assert_eq!(status_of(b"NATS/1.0 503\r\n\r\n"), Some((503, &b""[..])));

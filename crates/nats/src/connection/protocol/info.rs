@@ -1,46 +1,38 @@
-//! What a server says about itself.
+//! Parses the server's `INFO`.
 
 use serde::Deserialize;
 
-/// An `INFO`. It comes first on a connection, and again when something changes.
+/// The server sends it first on a connection, and again when something changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct ServerInfo {
-    /// Another one after every restart.
+    /// Changes at every restart.
     pub server_id: String,
-    /// The server's name.
     pub server_name: String,
-    /// The server's version.
     pub version: String,
-    /// Its cluster's name.
     pub cluster: Option<String>,
-    /// Its JetStream domain.
+    /// The server's JetStream domain.
     pub domain: Option<String>,
-    /// The largest message that it takes, headers included, in bytes.
+    /// The limit for headers and payload together, in bytes; 0 if there is none.
     pub max_payload: u64,
-    /// Whether it carries headers.
     pub headers: bool,
-    /// Whether JetStream is on.
     pub jetstream: bool,
-    /// Our number there.
     pub client_id: u64,
-    /// Whether it wants to know who we are.
     pub auth_required: bool,
-    /// Whether it speaks with TLS only.
     pub tls_required: bool,
-    /// Whether it speaks with TLS too.
+    /// TLS is optional.
     pub tls_available: bool,
-    /// What is to be signed to prove who we are.
+    /// The challenge that an nkey signs.
     pub nonce: Option<String>,
-    /// Addresses of all servers of its cluster.
+    /// The client addresses of the cluster's servers.
     pub connect_urls: Option<Vec<String>>,
-    /// Whether it is about to shut down (lame duck mode). Its clients should leave.
+    /// The server is about to shut down, and its clients should move.
     #[serde(rename = "ldm")]
     pub lame_duck: bool,
 }
 
 impl ServerInfo {
-    /// Reads one; `None` when it is none.
+    /// `None` if the JSON is malformed.
     pub fn read(json: &[u8]) -> Option<Self> {
         serde_json::from_slice(json).ok()
     }
@@ -51,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_info_is_read_and_what_is_unknown_left_out() {
+    fn unknown_fields_are_ignored_and_malformed_json_is_rejected() {
         let text = br#"{"server_id":"N1","max_payload":1048576,"headers":true,"nonce":"x","new":{"a":[1]},"ldm":true}"#;
         let info = ServerInfo::read(text).unwrap();
         assert_eq!((info.server_id.as_str(), info.max_payload, info.lame_duck), ("N1", 1_048_576, true));

@@ -1,10 +1,9 @@
-//! Reads what a NATS server sends, as far as it has come.
+//! An incremental parser for the operations that a NATS server sends.
 //!
-//! A server is believed no length before it is within bounds, and nothing that it sends makes this panic or take more
-//! memory than what has arrived. Subjects and headers are bytes: NATS allows all but white space in a subject, and
-//! does not look at headers.
+//! Every length is checked against a bound, and no input causes a panic or an allocation beyond the bytes received.
+//! Subjects and headers are bytes: NATS allows anything but whitespace in a subject, and does not validate headers.
 
-#![expect(clippy::indexing_slicing, reason = "cut where something was found, within lengths that were checked; fuzzed")]
+#![expect(clippy::indexing_slicing, reason = "the indexes are search results or checked lengths; fuzzed")]
 
 use std::ops::Range;
 
@@ -15,7 +14,7 @@ use thiserror::Error;
 #[cfg(test)]
 mod tests;
 
-/// Longest line but for `INFO`, in bytes. A server takes lines of 4 KiB from its clients unless it is told otherwise.
+/// The longest control line other than `INFO`, in bytes. By default, a server accepts 4 KiB from its clients.
 pub const MAX_LINE: usize = 128 * 1024;
 /// Longest `INFO` line, in bytes: it lists all servers of a cluster.
 pub const MAX_INFO: usize = 1024 * 1024;
@@ -23,153 +22,140 @@ pub const MAX_INFO: usize = 1024 * 1024;
 /// its own to some messages.
 pub const MAX_MESSAGE: usize = 64 * 1024 * 1024 + 128 * 1024;
 
-/// Why what a server sent can't be read. There is no going on behind it.
+/// A protocol violation. The connection cannot continue after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ParseError {
-    /// It begins with no word of the protocol.
+    /// The line starts with no known operation.
     #[error("the server sent an unknown protocol operation")]
     UnknownWord,
     /// A line of more than [`MAX_LINE`] bytes, or [`MAX_INFO`].
     #[error("the server sent a control line that is too long")]
     LongLine,
-    /// A line that ends otherwise than with CR LF.
+    /// A line that does not end in CRLF.
     #[error("the server sent a control line that does not end in CRLF")]
     LineEnd,
-    /// A `MSG` or `HMSG` line with too few words, too many, or numbers that are none.
+    /// A `MSG` or `HMSG` line with the wrong number of fields, or an invalid number.
     #[error("the server sent a malformed MSG or HMSG control line")]
     MessageLine,
     /// A message of more than [`MAX_MESSAGE`] bytes.
     #[error("the server announced a message of {0} bytes, above the NATS maximum")]
     TooLarge(u64),
-    /// More headers than message.
+    /// The header size exceeds the total size.
     #[error("the server announced a header size larger than the total message size")]
     HeaderLength,
-    /// A message that does not end where its first line said.
+    /// No CRLF follows the announced number of bytes.
     #[error("the server sent a message longer than its announced size")]
     MessageEnd,
 }
 
-/// What a server said.
+/// An operation from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerOp {
-    /// `INFO`: about the server, in JSON.
+    /// The JSON of an `INFO`.
     Info(Bytes),
     /// `MSG` or `HMSG`.
     Message(Message),
-    /// `PING`.
     Ping,
-    /// `PONG`.
     Pong,
-    /// `+OK`.
     Ok,
-    /// `-ERR`: its text, without the quotes.
+    /// The text of an `-ERR`, without the quotes.
     Error(Bytes),
 }
 
-/// A message as it came. Its parts are views of one piece of memory, which may be shared with the messages that came
-/// along with it: whoever keeps a part for long
-/// should copy it.
+/// A received message. Its parts are slices of the read buffer, which other messages may share, so copy a part that is
+/// kept for long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     frame: Bytes,
     head: Head,
 }
 
-/// What the first line says, and where everything is.
+/// The parsed control line. Offsets are relative to the frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Head {
     sid: u64,
     subject: Range<usize>,
     reply: Option<Range<usize>>,
-    /// Where the headers begin, where the payload does, and where that ends.
+    /// The start of the headers, the start of the payload, and its end.
     headers: usize,
     payload: usize,
     end: usize,
 }
 
 impl Message {
-    /// Which subscription it is for.
+    /// The subscription's id.
     pub fn sid(&self) -> u64 {
         self.head.sid
     }
 
-    /// Its subject.
     pub fn subject(&self) -> &[u8] {
         &self.frame[self.head.subject.clone()]
     }
 
-    /// Where an answer is wanted.
     pub fn reply(&self) -> Option<&[u8]> {
         self.head.reply.clone().map(|range| &self.frame[range])
     }
 
-    /// The block of headers, from `NATS/1.0` to its empty line; empty when it has none.
+    /// The header block, from `NATS/1.0` to its empty line; empty if there is none.
     pub fn headers(&self) -> &[u8] {
         &self.frame[self.head.headers..self.head.payload]
     }
 
-    /// Its payload.
     pub fn payload(&self) -> &[u8] {
         &self.frame[self.head.payload..self.head.end]
     }
 
-    /// Its subject, to keep.
     pub fn shared_subject(&self) -> Bytes {
         self.frame.slice(self.head.subject.clone())
     }
 
-    /// Where an answer is wanted, to keep.
     pub fn shared_reply(&self) -> Option<Bytes> {
         self.head.reply.clone().map(|range| self.frame.slice(range))
     }
 
-    /// Its block of headers, to keep.
     pub fn shared_headers(&self) -> Bytes {
         self.frame.slice(self.head.headers..self.head.payload)
     }
 
-    /// Its payload, to keep.
+    /// Like the other `shared_` accessors, it keeps the read buffer alive instead of copying.
     pub fn shared_payload(&self) -> Bytes {
         self.frame.slice(self.head.payload..self.head.end)
     }
 
-    /// Bytes that it took on the wire.
+    /// Its size on the wire, in bytes.
     pub fn wire_len(&self) -> usize {
         self.frame.len()
     }
 }
 
-/// Reads one connection, step by step.
+/// The parser state of one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
-    /// So much of the buffer holds no end of a line.
+    /// The buffer has no line ending before this offset.
     scanned: usize,
-    /// The message whose first line was read already.
+    /// The message whose control line is parsed and whose body is incomplete.
     head: Option<Head>,
 }
 
 impl Parser {
-    /// Takes the next thing that the server said out of the buffer; `None` when it is not all there yet.
-    ///
-    /// # Errors
-    /// When it makes no sense. The connection is of no use any more.
+    /// Removes the next operation from the buffer; `None` while it is incomplete.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Result<Option<ServerOp>, ParseError> {
         if self.head.is_none() {
             let Some(end) = self.line(buffer)? else { return Ok(None) };
             let line = &buffer[..end - 2];
-            let word = line.split(|b| is_blank(*b)).next().unwrap_or_default();
-            let op = match Word::of(word).ok_or(ParseError::UnknownWord)? {
-                word @ (Word::Msg | Word::Hmsg) => {
-                    self.head = Some(Head::read(line, word == Word::Hmsg)?);
+            let verb = line.split(|b| is_blank(*b)).next().unwrap_or_default();
+            let op = match Verb::of(verb).ok_or(ParseError::UnknownWord)? {
+                verb @ (Verb::Msg | Verb::Hmsg) => {
+                    self.head = Some(Head::read(line, verb == Verb::Hmsg)?);
                     None
                 }
-                Word::Info => Some(ServerOp::Info(rest(buffer, end, 4))),
-                Word::Error => Some(ServerOp::Error(unquoted(rest(buffer, end, 4)))),
+                Verb::Info => Some(ServerOp::Info(rest(buffer, end, 4))),
+                Verb::Error => Some(ServerOp::Error(unquoted(rest(buffer, end, 4)))),
                 simple => {
                     let _ = buffer.split_to(end);
                     Some(match simple {
-                        Word::Ping => ServerOp::Ping,
-                        Word::Pong => ServerOp::Pong,
+                        Verb::Ping => ServerOp::Ping,
+                        Verb::Pong => ServerOp::Pong,
                         _ => ServerOp::Ok,
                     })
                 }
@@ -181,12 +167,12 @@ impl Parser {
         self.body(buffer)
     }
 
-    /// How many bytes more the message needs whose beginning is there, as far as is known; 0 between messages.
+    /// The bytes that the current message still lacks; 0 between messages.
     pub fn missing(&self, buffer: &BytesMut) -> usize {
         self.head.as_ref().map_or(0, |head| (head.end + 2).saturating_sub(buffer.len()))
     }
 
-    /// Where the first line ends, behind its LF.
+    /// The offset after the first line's LF.
     fn line(&mut self, buffer: &BytesMut) -> Result<Option<usize>, ParseError> {
         let found = memchr::memchr(b'\n', &buffer[self.scanned..]).map(|at| self.scanned + at);
         let len = found.unwrap_or(buffer.len());
@@ -195,8 +181,8 @@ impl Parser {
             return Err(ParseError::LongLine);
         }
         let Some(lf) = found else {
-            // What can't become a word is told now, not when a line of any length has come.
-            Word::check_beginning(buffer)?;
+            // Rejects an unknown operation at once, without waiting for the end of the line.
+            Verb::check_prefix(buffer)?;
             self.scanned = len;
             return Ok(None);
         };
@@ -218,9 +204,9 @@ impl Parser {
 }
 
 impl Head {
-    /// Reads `MSG subject sid [reply] length` or `HMSG subject sid [reply] length-of-headers length`.
+    /// Parses `MSG subject sid [reply] size` or `HMSG subject sid [reply] header-size size`.
     fn read(line: &[u8], with_headers: bool) -> Result<Self, ParseError> {
-        let mut words: [Range<usize>; 5] = Default::default();
+        let mut fields: [Range<usize>; 5] = Default::default();
         let mut count = 0;
         let mut at = if with_headers { 4 } else { 3 };
         while at < line.len() {
@@ -229,19 +215,19 @@ impl Head {
                 continue;
             }
             let len = memchr::memchr2(b' ', b'\t', &line[at..]).unwrap_or(line.len() - at);
-            *words.get_mut(count).ok_or(ParseError::MessageLine)? = at..at + len;
+            *fields.get_mut(count).ok_or(ParseError::MessageLine)? = at..at + len;
             count += 1;
             at += len;
         }
         let numbers = 1 + usize::from(with_headers);
         let reply = match count.checked_sub(2 + numbers) {
             Some(0) => None,
-            Some(1) => Some(words[2].clone()),
+            Some(1) => Some(fields[2].clone()),
             _ => return Err(ParseError::MessageLine),
         };
-        let number = |word: &Range<usize>| decimal(&line[word.clone()]).ok_or(ParseError::MessageLine);
-        let total = number(&words[count - 1])?;
-        let header_len = if with_headers { number(&words[count - 2])? } else { 0 };
+        let number = |field: &Range<usize>| decimal(&line[field.clone()]).ok_or(ParseError::MessageLine);
+        let total = number(&fields[count - 1])?;
+        let header_len = if with_headers { number(&fields[count - 2])? } else { 0 };
         if total > MAX_MESSAGE as u64 {
             return Err(ParseError::TooLarge(total));
         }
@@ -251,8 +237,8 @@ impl Head {
         // Both fit: they are at most MAX_MESSAGE.
         let (headers, header_len, total) = (line.len() + 2, header_len as usize, total as usize);
         Ok(Self {
-            sid: number(&words[1])?,
-            subject: words[0].clone(),
+            sid: number(&fields[1])?,
+            subject: fields[0].clone(),
             reply,
             headers,
             payload: headers + header_len,
@@ -262,7 +248,7 @@ impl Head {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Word {
+enum Verb {
     Msg,
     Hmsg,
     Info,
@@ -272,7 +258,7 @@ enum Word {
     Error,
 }
 
-impl Word {
+impl Verb {
     const ALL: [(&'static [u8], Self); 7] = [
         (b"MSG", Self::Msg),
         (b"HMSG", Self::Hmsg),
@@ -283,33 +269,33 @@ impl Word {
         (b"-ERR", Self::Error),
     ];
 
-    fn of(word: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, word)| word)
+    fn of(verb: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(verb)).map(|(_, verb)| verb)
     }
 
-    /// The line has not ended, and may still become one of them.
-    fn check_beginning(line: &[u8]) -> Result<(), ParseError> {
+    /// Checks that an incomplete line can still become a known operation.
+    fn check_prefix(line: &[u8]) -> Result<(), ParseError> {
         let fits = |(name, _): (&[u8], Self)| {
-            let begun = line.len().min(name.len());
-            name[..begun].eq_ignore_ascii_case(&line[..begun])
-                && line.get(begun).is_none_or(|b| is_blank(*b) || *b == b'\r')
+            let common = line.len().min(name.len());
+            name[..common].eq_ignore_ascii_case(&line[..common])
+                && line.get(common).is_none_or(|b| is_blank(*b) || *b == b'\r')
         };
         if Self::ALL.into_iter().any(fits) { Ok(()) } else { Err(ParseError::UnknownWord) }
     }
 }
 
 fn is_info(buffer: &[u8]) -> bool {
-    buffer.get(..4).is_some_and(|word| word.eq_ignore_ascii_case(b"INFO"))
+    buffer.get(..4).is_some_and(|verb| verb.eq_ignore_ascii_case(b"INFO"))
 }
 
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t')
 }
 
-/// Takes a line out of the buffer and gives what is behind its word.
-fn rest(buffer: &mut BytesMut, end: usize, word: usize) -> Bytes {
+/// Removes a line from the buffer, and returns what follows its verb.
+fn rest(buffer: &mut BytesMut, end: usize, verb: usize) -> Bytes {
     let line = buffer.split_to(end).freeze();
-    let content = line[word..end - 2].trim_ascii();
+    let content = line[verb..end - 2].trim_ascii();
     line.slice_ref(content)
 }
 

@@ -1,5 +1,6 @@
-//! Makes one connection to one of several servers. Each is tried in turn, and none can hold up the others: every step has
-//! a deadline of its own.
+//! Opens a raw connection: DNS, TCP, TLS or WebSocket, and the NATS handshake.
+//!
+//! The servers are tried in turn. Every step has its own timeout, so an unresponsive server cannot block the others.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,68 +29,68 @@ use crate::connection::servers::Servers;
 use crate::connection::tls;
 use crate::fault::{is_crowded, is_refusal};
 
-/// How long finding the addresses of a name may take, and connecting to each of them.
-const REACH: Duration = Duration::from_secs(2);
-/// Addresses of one name that are tried.
+/// The timeout for resolving a name, and for the TCP connection to each of its addresses.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most addresses of one name that are tried.
 const MAX_ADDRESSES: usize = 8;
-/// How long each of the server's first word, the TLS handshake and the answer to our first word may take.
-const ANSWER: Duration = Duration::from_secs(5);
-const FIRST_WORD: &str = "INFO";
+/// The timeout for each of `INFO`, the TLS handshake, the WebSocket upgrade and the response to `CONNECT`.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const FIRST_OPERATION: &str = "INFO";
 const SLOW_HANDSHAKE: &str = "TLS handshake timed out";
 
-/// Why there is no connection. Never shows a secret.
+/// Why a connection could not be made. Never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConnectError {
-    /// The server knows us not.
+    /// The server rejected the credentials.
     #[error("failed to authenticate to NATS at {servers}: {reason}")]
     Refused {
         /// The servers' addresses.
         servers: String,
-        /// The server's own words.
+        /// The server's error message.
         reason: String,
     },
-    /// No agreement on a secure connection.
+    /// The TLS handshake failed.
     #[error("failed to establish TLS with NATS at {servers}: {reason}")]
     Tls {
         /// The servers' addresses.
         servers: String,
-        /// What the TLS library says.
+        /// The TLS error.
         reason: String,
     },
-    /// There are as many connections as the server or the account may have.
+    /// The server or the account is at its limit of connections or subscriptions.
     #[error("NATS at {servers} is at its connection or subscription limit: {reason}")]
     Crowded {
         /// The servers' addresses.
         servers: String,
-        /// The server's own words.
+        /// The server's error message.
         reason: String,
     },
-    /// Nobody answers.
+    /// No server could be reached.
     #[error("cannot connect to NATS at {servers}: {reason}")]
     Unreachable {
         /// The servers' addresses.
         servers: String,
-        /// What the operating system says.
+        /// The errors of the attempts.
         reason: String,
     },
-    /// A file that the configuration names is of no use.
+    /// A configured file is unusable.
     #[error("{key}: {} {reason}", .path.display())]
     File {
-        /// The key that names the file.
+        /// The configuration key that names the file.
         key: &'static str,
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
     },
-    /// Something else about our own settings.
+    /// Another problem with the credentials or TLS settings.
     #[error(transparent)]
     Auth(AuthError),
 }
 
 impl handshake::Failure for ConnectError {
-    fn is_wordless(&self) -> bool {
-        // The words of async-nats.
+    fn is_closed_without_data(&self) -> bool {
+        // async-nats reports this only as text.
         matches!(self, Self::Unreachable { reason, .. } if reason.contains("got nothing"))
     }
 
@@ -111,90 +112,90 @@ impl From<AuthError> for ConnectError {
     }
 }
 
-/// Connects to the first of the servers that takes us. Those of the settings are tried first, in random order, then others
-/// that they have told of. It shows up there as `rhio <purpose>`.
+/// Connects as `rhio <purpose>` to the first server that accepts. It tries the configured servers in random order, then
+/// the discovered ones.
 ///
-/// # Errors
-/// When a file is of no use, or no server takes us. Of several reasons the one is told that is least likely to go away
-/// by itself: refused credentials before TLS, that before a limit, and that before a server that can't be reached.
+/// Of several failures it reports the least transient: credentials, then TLS, then a limit, then an unreachable server.
 pub async fn connect(servers: &Arc<Servers>, purpose: &str) -> Result<(WriteHalf, ReadHalf), ConnectError> {
     connect_with(servers, purpose, Needs::default()).await
 }
 
-/// What a connection needs.
+/// Requirements for a connection.
 #[derive(Clone, Copy, Debug, Default)]
+// rename: Requirements
 pub(crate) struct Needs {
-    /// A server that takes messages of this many bytes. When none does, the one that takes the largest is used.
+    /// The `max_payload` to look for, in bytes. If no server has it, the one with the largest is used.
+    // rename: max_payload
     pub room: u64,
     /// Small socket buffers with high availability, so that it is cheap to evict. Not for reading in bulk.
     pub small_buffers: bool,
 }
 
-/// Like [`connect`].
+/// Like [`connect`], with requirements.
 pub(crate) async fn connect_with(
     servers: &Arc<Servers>,
     purpose: &str,
     mut needs: Needs,
 ) -> Result<(WriteHalf, ReadHalf), ConnectError> {
     needs.small_buffers &= servers.replica.get().is_some();
-    // What is wrong with our own files is said at once, whatever is wrong with the servers.
+    // Unusable files are reported first, whatever the state of the servers.
     auth::login(servers.credentials().as_ref(), None).await?;
     if servers.tls.is_some() {
         tls::config(servers.tls.as_ref()).await?;
     }
     let mut order: Vec<&Endpoint> = servers.endpoint.iter().collect();
     fastrand::shuffle(&mut order);
-    let others = servers.others();
-    let mut search = Search { servers, purpose, needs, failures: Vec::new(), narrow: None };
-    for endpoint in order.into_iter().chain(&others) {
-        // One that takes us is enough: others may be out of reach, for seconds each.
-        if search.narrow.is_some() && !servers.endpoint.contains(endpoint) {
+    let discovered = servers.discovered();
+    let mut search = Search { servers, purpose, needs, failures: Vec::new(), fallback: None };
+    for endpoint in order.into_iter().chain(&discovered) {
+        // A fallback is good enough: each unreachable discovered server would cost seconds.
+        if search.fallback.is_some() && !servers.endpoint.contains(endpoint) {
             break;
         }
         match addresses(endpoint).await {
             Ok(found) => {
-                if let Some(connected) = search.among(endpoint, found).await? {
+                if let Some(connected) = search.try_addresses(endpoint, found).await? {
                     return Ok(connected);
                 }
             }
             Err(failure) => search.failures.push((endpoint, failure)),
         }
     }
-    let Search { mut failures, narrow, .. } = search;
-    // Of the others nothing is told. They are known by addresses, and their certificates may be for names: that would hide
-    // a reason that can be mended.
+    let Search { mut failures, fallback, .. } = search;
+    // Discovered servers are known by IP address, and their certificates may be for names. Their errors would hide a
+    // cause that the operator can fix.
     failures.retain(|(endpoint, _)| servers.endpoint.contains(endpoint));
-    narrow.map(|(_, connected)| connected).ok_or_else(|| explain(&failures))
+    fallback.map(|(_, connected)| connected).ok_or_else(|| summarize(&failures))
 }
 
-/// What became of the servers that were tried.
+/// The outcome of the attempts so far.
 struct Search<'a> {
     servers: &'a Arc<Servers>,
     purpose: &'a str,
     needs: Needs,
     failures: Vec<(&'a Endpoint, EndpointFailure)>,
-    /// The one that takes the largest messages of those that take too small ones.
-    narrow: Option<(u64, (WriteHalf, ReadHalf))>,
+    /// The best connection whose `max_payload` is too small, with that limit.
+    fallback: Option<(u64, (WriteHalf, ReadHalf))>,
 }
 
 impl<'a> Search<'a> {
-    /// Tries the addresses of one name, which may be those of several servers, each until it takes us.
-    async fn among(
+    /// Tries the addresses of one name, which may belong to several servers, until one is suitable.
+    async fn try_addresses(
         &mut self,
         endpoint: &'a Endpoint,
         found: Vec<SocketAddr>,
     ) -> Result<Option<(WriteHalf, ReadHalf)>, ConnectError> {
         for address in found {
             // Boxed: the handshakes' state is large, and would be part of every future that may connect.
-            match Box::pin(reach(self.servers, endpoint, address, self.purpose, self.needs)).await {
+            match Box::pin(connect_to(self.servers, endpoint, address, self.purpose, self.needs)).await {
                 Ok(connected) => {
-                    // Without a limit there is no such field.
+                    // The field is absent if there is no limit.
                     let max = Some(connected.0.info().max_payload).filter(|max| *max > 0).unwrap_or(u64::MAX);
                     if max >= self.needs.room {
                         return Ok(Some(connected));
                     }
-                    if self.narrow.as_ref().is_none_or(|(widest, _)| max > *widest) {
-                        self.narrow = Some((max, connected));
+                    if self.fallback.as_ref().is_none_or(|(largest, _)| max > *largest) {
+                        self.fallback = Some((max, connected));
                     }
                 }
                 Err(EndpointFailure::Auth(error)) => return Err(error.into()),
@@ -205,7 +206,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Why one server does not take us.
+/// Why the attempt at one server failed.
 #[derive(Debug, Error)]
 enum EndpointFailure {
     #[error("{0}")]
@@ -223,11 +224,11 @@ enum EndpointFailure {
 }
 
 impl EndpointFailure {
-    fn late(what: &str, deadline: Duration) -> Self {
+    fn timed_out(what: &str, deadline: Duration) -> Self {
         Self::Unreachable(format!("timed out after {} s waiting for {what}", deadline.as_secs()))
     }
 
-    /// TLS reports what the other side thinks of our certificate when it is read from.
+    /// A rejected client certificate shows up as a read error.
     fn io(error: &io::Error) -> Self {
         let is_tls = error.get_ref().is_some_and(|inside| inside.is::<rustls::Error>());
         if is_tls { Self::Tls(error.to_string()) } else { Self::Unreachable(error.to_string()) }
@@ -244,8 +245,8 @@ impl EndpointFailure {
 }
 
 impl handshake::Failure for EndpointFailure {
-    fn is_wordless(&self) -> bool {
-        matches!(self, Self::Closed(FIRST_WORD))
+    fn is_closed_without_data(&self) -> bool {
+        matches!(self, Self::Closed(FIRST_OPERATION))
     }
 
     fn is_from_tls_server(&self) -> bool {
@@ -263,7 +264,7 @@ impl From<ParseError> for EndpointFailure {
     }
 }
 
-fn explain(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
+fn summarize(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
     let worst = failures.iter().map(|(_, failure)| failure.rank()).max().unwrap_or_default();
     let (mut servers, mut reasons) = (Vec::new(), Vec::new());
     for (endpoint, failure) in failures.iter().filter(|(_, failure)| failure.rank() == worst) {
@@ -284,7 +285,7 @@ fn explain(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
     }
 }
 
-async fn reach(
+async fn connect_to(
     servers: &Arc<Servers>,
     endpoint: &Endpoint,
     address: SocketAddr,
@@ -292,20 +293,20 @@ async fn reach(
     needs: Needs,
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let is_required = servers.tls.is_some() || endpoint.tls;
-    let (mut hello, info) = open(servers, endpoint, address, is_required, needs).await?;
-    // Now, for it may not take us.
-    servers.hear(&info);
-    if !hello.is_secure && !endpoint.is_websocket() && (is_required || info.tls_required) {
+    let (mut session, info) = open(servers, endpoint, address, is_required, needs).await?;
+    // Discovers servers before the login, which may fail.
+    servers.discover(&info);
+    if !session.is_secure && !endpoint.is_websocket() && (is_required || info.tls_required) {
         if !info.tls_required && !info.tls_available {
             return Err(EndpointFailure::Tls("the server does not offer TLS".into()));
         }
-        // What came behind the server's first word came from anybody.
-        if !hello.buffer.is_empty() {
+        // Bytes that follow the `INFO` are unauthenticated.
+        if !session.buffer.is_empty() {
             return Err(EndpointFailure::Tls("the server sent plaintext where the TLS handshake was expected".into()));
         }
-        hello = Hello::new(secure(servers, endpoint, hello.socket).await?, true);
+        session = Handshake::new(start_tls(servers, endpoint, session.socket).await?, true);
     }
-    greet(hello, info, servers, purpose).await
+    log_in(session, info, servers, purpose).await
 }
 
 /// Connects, up to the server's `INFO`.
@@ -315,10 +316,11 @@ async fn open(
     address: SocketAddr,
     is_required: bool,
     needs: Needs,
-) -> Result<(Hello, ServerInfo), EndpointFailure> {
-    let info_first = || async { Hello::new(dial(address, needs).await?, false).info().await };
-    let tls_first =
-        || async { Hello::new(secure(servers, endpoint, dial(address, needs).await?).await?, true).info().await };
+) -> Result<(Handshake, ServerInfo), EndpointFailure> {
+    let info_first = || async { Handshake::new(dial(address, needs).await?, false).info().await };
+    let tls_first = || async {
+        Handshake::new(start_tls(servers, endpoint, dial(address, needs).await?).await?, true).info().await
+    };
     match endpoint.transport {
         Transport::TlsFirst => tls_first().await,
         Transport::Tcp => {
@@ -329,35 +331,36 @@ async fn open(
                     outcome => return outcome,
                 }
             }
-            let (hello, info) = handshake::either(info_first(), tls_first()).await?;
-            servers.note_tls_first(hello.is_secure);
-            Ok((hello, info))
+            let (session, info) = handshake::either(info_first(), tls_first()).await?;
+            servers.set_tls_first(session.is_secure);
+            Ok((session, info))
         }
         Transport::WebSocket { .. } => {
             let mut socket = dial(address, needs).await?;
             if is_required {
-                socket = secure(servers, endpoint, socket).await?;
+                socket = start_tls(servers, endpoint, socket).await?;
             }
-            let upgraded = timeout(ANSWER, WebSocket::upgrade(socket, &endpoint.url())).await;
-            let upgraded = upgraded.map_err(|_| EndpointFailure::late("the WebSocket upgrade", ANSWER))?;
-            Hello::new(Box::new(upgraded.map_err(|error| EndpointFailure::io(&error))?), is_required).info().await
+            let upgraded = timeout(HANDSHAKE_TIMEOUT, WebSocket::upgrade(socket, &endpoint.url())).await;
+            let upgraded =
+                upgraded.map_err(|_| EndpointFailure::timed_out("the WebSocket upgrade", HANDSHAKE_TIMEOUT))?;
+            Handshake::new(Box::new(upgraded.map_err(|error| EndpointFailure::io(&error))?), is_required).info().await
         }
     }
 }
 
 /// Makes the TLS handshake.
-async fn secure(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Result<Socket, EndpointFailure> {
+async fn start_tls(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Result<Socket, EndpointFailure> {
     let config = Arc::new(tls::config(servers.tls.as_ref()).await?);
     let name = ServerName::try_from(endpoint.host.clone()).map_err(|error| EndpointFailure::Tls(error.to_string()))?;
-    let handshake = timeout(ANSWER, TlsConnector::from(config).connect(name, socket)).await;
+    let handshake = timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(config).connect(name, socket)).await;
     let handshake = handshake.map_err(|_| EndpointFailure::Tls(SLOW_HANDSHAKE.into()))?;
     Ok(Box::new(handshake.map_err(|error| EndpointFailure::io(&error))?))
 }
 
-/// Where a name leads, in random order: one that takes connections and says nothing must not be the first each time.
+/// Resolves a name. The order is random, so that an unresponsive address is not always tried first.
 async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailure> {
-    let found = timeout(REACH, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await;
-    let found = found.map_err(|_| EndpointFailure::late("DNS resolution", REACH))?;
+    let found = timeout(DIAL_TIMEOUT, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await;
+    let found = found.map_err(|_| EndpointFailure::timed_out("DNS resolution", DIAL_TIMEOUT))?;
     let found = found.map_err(|error| EndpointFailure::Unreachable(error.to_string()))?;
     let mut found: Vec<SocketAddr> = found.collect();
     if found.is_empty() {
@@ -376,47 +379,49 @@ async fn dial(address: SocketAddr, needs: Needs) -> Result<Socket, EndpointFailu
     {
         tracing::debug!(%error, "failed to limit the buffers of a NATS socket");
     }
-    let socket = timeout(REACH, socket.connect(address))
+    let socket = timeout(DIAL_TIMEOUT, socket.connect(address))
         .await
-        .map_err(|_| EndpointFailure::late("the TCP connection", REACH))?;
+        .map_err(|_| EndpointFailure::timed_out("the TCP connection", DIAL_TIMEOUT))?;
     let socket = socket.map_err(|error| EndpointFailure::io(&error))?;
-    // What is written goes out at once: it was gathered before.
+    // The write task batches already.
     socket.set_nodelay(true).map_err(|error| EndpointFailure::io(&error))?;
     Ok(Box::new(socket))
 }
 
-/// Says who we are, and waits for the answer to a first `PING`.
-async fn greet(
-    mut hello: Hello,
+/// Sends `CONNECT`, and waits for the response to a first `PING`.
+async fn log_in(
+    mut session: Handshake,
     mut info: ServerInfo,
     servers: &Arc<Servers>,
     purpose: &str,
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let login = auth::login(servers.credentials().as_ref(), info.nonce.as_deref()).await?;
     let mut out = Outbox::default();
-    out.connect(&client_info(&format!("rhio {purpose}"), hello.is_secure, login));
+    out.connect(&client_info(&format!("rhio {purpose}"), session.is_secure, login));
     out.ping();
-    hello.send(&mut out).await?;
-    let answered = async {
+    session.send(&mut out).await?;
+    let responded = async {
         loop {
-            match hello.next("a response to CONNECT").await? {
+            match session.next("a response to CONNECT").await? {
                 ServerOp::Pong => return Ok(()),
                 ServerOp::Ping => {
                     out.pong();
-                    hello.send(&mut out).await?;
+                    session.send(&mut out).await?;
                 }
                 ServerOp::Info(json) => {
                     info = ServerInfo::read(&json)
                         .ok_or_else(|| EndpointFailure::Unreachable("the server sent a malformed INFO".into()))?;
                 }
-                ServerOp::Error(text) => return Err(told(&String::from_utf8_lossy(&text))),
+                ServerOp::Error(text) => return Err(server_error(&String::from_utf8_lossy(&text))),
                 ServerOp::Ok | ServerOp::Message(_) => {}
             }
         }
     };
-    // However much it says: this is for all of it.
-    timeout(ANSWER, answered).await.map_err(|_| EndpointFailure::late("a response to CONNECT", ANSWER))??;
-    Ok(super::start(hello.socket, hello.buffer, hello.parser, info, Arc::clone(servers)))
+    // One timeout for the whole exchange, however much the server sends.
+    timeout(HANDSHAKE_TIMEOUT, responded)
+        .await
+        .map_err(|_| EndpointFailure::timed_out("a response to CONNECT", HANDSHAKE_TIMEOUT))??;
+    Ok(super::start(session.socket, session.buffer, session.parser, info, Arc::clone(servers)))
 }
 
 fn client_info(name: &str, tls_required: bool, login: Login) -> ClientInfo<'_> {
@@ -435,7 +440,7 @@ fn client_info(name: &str, tls_required: bool, login: Login) -> ClientInfo<'_> {
     }
 }
 
-fn told(text: &str) -> EndpointFailure {
+fn server_error(text: &str) -> EndpointFailure {
     if is_refusal(text) {
         EndpointFailure::Refused(text.into())
     } else if is_crowded(text) {
@@ -453,23 +458,23 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 type Socket = Box<dyn Duplex>;
 
 /// A connection that is not logged in yet.
-struct Hello {
+struct Handshake {
     socket: Socket,
     is_secure: bool,
     buffer: BytesMut,
     parser: Parser,
 }
 
-impl Hello {
+impl Handshake {
     fn new(socket: Socket, is_secure: bool) -> Self {
         Self { socket, is_secure, buffer: BytesMut::with_capacity(8 * 1024), parser: Parser::default() }
     }
 
-    /// Reads the server's first word.
+    /// Reads the server's `INFO`.
     async fn info(mut self) -> Result<(Self, ServerInfo), EndpointFailure> {
-        let json = match self.next(FIRST_WORD).await? {
+        let json = match self.next(FIRST_OPERATION).await? {
             ServerOp::Info(json) => json,
-            ServerOp::Error(text) => return Err(told(&String::from_utf8_lossy(&text))),
+            ServerOp::Error(text) => return Err(server_error(&String::from_utf8_lossy(&text))),
             _ => return Err(EndpointFailure::Unreachable("not a NATS server: expected INFO".into())),
         };
         let info = ServerInfo::read(&json)
@@ -488,7 +493,7 @@ impl Hello {
                 }
             }
         };
-        timeout(ANSWER, read).await.map_err(|_| EndpointFailure::late(what, ANSWER))?
+        timeout(HANDSHAKE_TIMEOUT, read).await.map_err(|_| EndpointFailure::timed_out(what, HANDSHAKE_TIMEOUT))?
     }
 
     async fn send(&mut self, out: &mut Outbox) -> Result<(), EndpointFailure> {
@@ -498,9 +503,9 @@ impl Hello {
             }
             self.socket.flush().await
         };
-        timeout(ANSWER, write)
+        timeout(HANDSHAKE_TIMEOUT, write)
             .await
-            .map_err(|_| EndpointFailure::late("the server to read CONNECT", ANSWER))?
+            .map_err(|_| EndpointFailure::timed_out("the server to read CONNECT", HANDSHAKE_TIMEOUT))?
             .map_err(|error| EndpointFailure::io(&error))?;
         out.clear();
         Ok(())
@@ -514,39 +519,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_is_told_that_does_not_go_away_by_itself() {
+    fn the_least_transient_failure_is_reported() {
         let [a, b, c] = [1, 2, 3].map(|port| Endpoint { port, ..Endpoint::default() });
         let down = || EndpointFailure::Unreachable("Connection refused".into());
-        let error =
-            explain(&[(&a, down()), (&b, told("Authorization Violation")), (&c, EndpointFailure::Tls("x".into()))]);
+        let error = summarize(&[
+            (&a, down()),
+            (&b, server_error("Authorization Violation")),
+            (&c, EndpointFailure::Tls("x".into())),
+        ]);
         assert_eq!(error.to_string(), "failed to authenticate to NATS at localhost:2: Authorization Violation");
-        let error = explain(&[(&a, down()), (&b, down())]);
+        let error = summarize(&[(&a, down()), (&b, down())]);
         assert_eq!(error.to_string(), "cannot connect to NATS at localhost:1, localhost:2: Connection refused");
-        let error = explain(&[(&a, told("maximum connections exceeded")), (&a, down()), (&b, down())]);
+        let error = summarize(&[(&a, server_error("maximum connections exceeded")), (&a, down()), (&b, down())]);
         assert_eq!(
             error.to_string(),
             "NATS at localhost:1 is at its connection or subscription limit: maximum connections exceeded"
         );
     }
 
-    /// Takes one connection and says this; then it answers a greeting, if it is to.
-    async fn server(says: &'static [u8], answers: bool) -> SocketAddr {
+    /// Accepts one connection and sends `greeting`, followed by a `PONG` if `responds`.
+    async fn server(greeting: &'static [u8], responds: bool) -> SocketAddr {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
-            socket.write_all(says).await.unwrap();
-            if answers {
+            socket.write_all(greeting).await.unwrap();
+            if responds {
                 socket.write_all(b"PONG\r\n").await.unwrap();
             }
-            // Until the other side goes.
+            // Reads until the client closes.
             while socket.read(&mut [0; 1024]).await.is_ok_and(|len| len > 0) {}
         });
         address
     }
 
     #[tokio::test]
-    async fn every_address_of_a_name_is_tried_until_its_server_takes_us() {
+    async fn addresses_are_tried_until_a_server_accepts() {
         const INFO: &[u8] = b"INFO {\"server_id\":\"N1\",\"max_payload\":1048576}\r\n";
         const FULL: &[u8] = b"INFO {\"server_id\":\"N2\"}\r\n-ERR 'maximum connections exceeded'\r\n";
         let found = vec![
@@ -556,23 +564,28 @@ mod tests {
             server(INFO, true).await,
         ];
         let (servers, endpoint) = (Servers::new(Nats::default()), Endpoint::default());
-        let mut search =
-            Search { servers: &servers, purpose: "test", needs: Needs::default(), failures: Vec::new(), narrow: None };
-        let (writer, _reader) = search.among(&endpoint, found).await.unwrap().expect("the last one takes us");
+        let mut search = Search {
+            servers: &servers,
+            purpose: "test",
+            needs: Needs::default(),
+            failures: Vec::new(),
+            fallback: None,
+        };
+        let (writer, _reader) = search.try_addresses(&endpoint, found).await.unwrap().expect("the last server accepts");
         assert_eq!((writer.info().server_id.as_str(), search.failures.len()), ("N1", 3));
-        assert!(matches!(explain(&search.failures), ConnectError::Crowded { .. }));
+        assert!(matches!(summarize(&search.failures), ConnectError::Crowded { .. }));
     }
 
     #[tokio::test]
-    async fn a_server_that_was_told_of_takes_us_when_those_of_the_settings_are_gone() {
+    async fn a_discovered_server_is_used_when_the_configured_ones_are_down() {
         let other = server(b"INFO {\"server_id\":\"N2\"}\r\n", true).await;
-        let told = format!("INFO {{\"server_id\":\"N1\",\"connect_urls\":[\"{other}\"]}}\r\n");
-        // It takes one connection, and is gone.
-        let first = server(told.leak().as_bytes(), true).await;
+        let info = format!("INFO {{\"server_id\":\"N1\",\"connect_urls\":[\"{other}\"]}}\r\n");
+        // It accepts only one connection.
+        let first = server(info.leak().as_bytes(), true).await;
         let endpoint = vec![Endpoint { host: first.ip().to_string(), port: first.port(), ..Endpoint::default() }];
         let servers = Servers::new(Nats { endpoint, ..Nats::default() });
         for id in ["N1", "N2"] {
-            let (writer, _reader) = connect(&servers, "test").await.expect("a server takes us");
+            let (writer, _reader) = connect(&servers, "test").await.expect("a server accepts");
             assert_eq!(writer.info().server_id, id);
         }
         let error = connect(&servers, "test").await.expect_err("both are gone").to_string();

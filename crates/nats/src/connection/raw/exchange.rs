@@ -1,4 +1,6 @@
-//! A connection whose owner asks questions over it and waits for the answers, and a few of them that are lent.
+//! Request and response over a raw connection.
+//!
+//! Each request has a *mark*: a number that ends its reply subject, `<inbox>.<mark>`, and so identifies its responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,30 +20,30 @@ use crate::connection::servers::Servers;
 
 pub(crate) use crate::connection::pool::Lent; // alias
 
-/// The subscription that answers come to.
-const ANSWERS: u64 = 1;
-/// Subscriptions from this number on are for one mark each, which is the rest of the number.
-const ONE_ANSWER: u64 = 1 << 48;
-/// Messages that tell whether a queue group has another member, in two rounds. The server picks a random member for each, so it
-/// misses a second one once in 2^48 times. The first round usually finds it.
-const DRAWS: [usize; 2] = [4, 44];
+/// The subscription id of the inbox.
+const INBOX_SID: u64 = 1;
+/// A subscription id from here on is for the responses of one mark, which is added to it.
+const MARK_SID_BASE: u64 = 1 << 48;
+/// Probe messages that detect another member of a queue group, in two rounds. The server picks a random member for
+/// each, so a second one is missed once in 2^48 times. The first round usually finds it.
+const PROBE_ROUNDS: [usize; 2] = [4, 44];
 
-/// Why a question has no answer.
+/// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AskError {
-    /// No connection.
+    /// No connection could be made.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The connection is gone.
+    /// The connection was lost.
     #[error("lost the connection to NATS: {0}")]
     Lost(#[from] Lost),
-    /// The server forbids it.
+    /// The user lacks the permission.
     #[error("NATS permission denied: {}", .0.text)]
     Denied(Denied),
-    /// It can't be sent.
+    /// The request is invalid or too large.
     #[error(transparent)]
     Write(WriteError),
-    /// Nothing came in time.
+    /// No response arrived within this time.
     #[error("NATS request timed out after {} ms", .0.as_millis())]
     TimedOut(Duration),
 }
@@ -55,41 +57,45 @@ impl From<WriteError> for AskError {
     }
 }
 
-/// A connection, and where answers to questions come to.
+/// A raw connection with an inbox for responses.
 #[derive(Debug)]
 pub struct Exchange {
-    /// The half that sends.
     pub writer: WriteHalf,
-    /// The half that yields what comes.
     pub reader: ReadHalf,
     inbox: String,
-    /// The number of the last question.
-    asked: u64,
-    /// The number of the last subscription.
+    /// The last mark that was used.
+    last_mark: u64,
+    /// The last subscription id that was used.
     sid: u64,
-    /// Subscriptions besides the one to answers.
-    listens: Vec<u64>,
-    /// A question had no answer in time.
-    is_doubtful: bool,
+    /// The subscriptions other than the inbox.
+    subscriptions: Vec<u64>,
+    /// A request has timed out.
+    has_timed_out: bool,
     is_evictable: bool,
 }
 
 impl Exchange {
-    /// Connects, to a server that takes messages of `room` bytes if there is one, and listens to answers.
-    ///
-    /// # Errors
-    /// When no server takes us.
-    pub async fn open(servers: &Arc<Servers>, purpose: &str, room: u64) -> Result<Self, AskError> {
-        Self::open_with(servers, purpose, Needs { room, small_buffers: false }).await
+    /// Connects and subscribes to a new inbox. It prefers a server whose `max_payload` is at least the given bytes.
+    pub async fn open(servers: &Arc<Servers>, purpose: &str, max_payload: u64) -> Result<Self, AskError> {
+        Self::open_with(servers, purpose, Needs { room: max_payload, small_buffers: false }).await
     }
 
-    /// Like [`open`](Self::open).
+    /// Like [`open`](Self::open), with further requirements.
     pub(crate) async fn open_with(servers: &Arc<Servers>, purpose: &str, needs: Needs) -> Result<Self, AskError> {
         let (writer, reader) = connect_with(servers, purpose, needs).await?;
         let inbox = inbox(servers);
-        writer.subscribe(format!("{inbox}.*").as_bytes(), ANSWERS).await?;
-        let listens = Vec::new();
-        Ok(Self { writer, reader, inbox, asked: 0, sid: ANSWERS, listens, is_doubtful: false, is_evictable: false })
+        writer.subscribe(format!("{inbox}.*").as_bytes(), INBOX_SID).await?;
+        let subscriptions = Vec::new();
+        Ok(Self {
+            writer,
+            reader,
+            inbox,
+            last_mark: 0,
+            sid: INBOX_SID,
+            subscriptions,
+            has_timed_out: false,
+            is_evictable: false,
+        })
     }
 
     /// Lets other replicas evict this connection, until [`unsubscribe_all`](Self::unsubscribe_all).
@@ -103,94 +109,91 @@ impl Exchange {
         &self.inbox
     }
 
-    /// The subject that an answer with this mark comes to.
+    /// The reply subject for a mark.
+    // rename: reply_subject
     pub fn answer_subject(&self, mark: u64) -> String {
         format!("{}.{mark}", self.inbox)
     }
 
-    /// A mark that no question of this connection has had.
+    /// An unused mark.
     pub fn next_mark(&mut self) -> u64 {
-        self.asked += 1;
-        self.asked
+        self.last_mark += 1;
+        self.last_mark
     }
 
-    /// Notes that an answer did not come in time, so that the connection is not lent again.
+    /// Records a timeout, so that the pool does not reuse the connection.
+    // rename: record_timeout
     pub fn doubt(&mut self) {
-        self.is_doubtful = true;
+        self.has_timed_out = true;
     }
 
-    /// Takes messages under a subject of the caller's choice for answers with this mark, until
-    /// [`forget_answer`](Self::forget_answer). The first one may be an app's.
-    ///
-    /// # Errors
-    /// When it is no subject, or the connection is gone.
+    /// Treats messages on any subject as responses with this mark, until
+    /// [`unsubscribe_reply`](Self::unsubscribe_reply). The first one may be an application's.
+    // rename: subscribe_reply
     pub async fn expect_answer(&self, subject: &str, mark: u64) -> Result<(), WriteError> {
-        self.writer.subscribe(subject.as_bytes(), ONE_ANSWER + mark).await
+        self.writer.subscribe(subject.as_bytes(), MARK_SID_BASE + mark).await
     }
 
-    /// Ends what [`expect_answer`](Self::expect_answer) began.
+    /// Undoes [`subscribe_reply`](Self::subscribe_reply).
+    // rename: unsubscribe_reply
     pub fn forget_answer(&self, mark: u64) {
-        self.writer.forget(ONE_ANSWER + mark);
+        self.writer.forget(MARK_SID_BASE + mark);
     }
 
-    /// The mark of an answer; `None` for any other message.
+    /// The mark of a response; `None` for any other message.
+    // rename: reply_mark
     pub fn answered(message: &Message) -> Option<u64> {
         match message.sid() {
-            ANSWERS => mark(message.subject()),
-            sid => sid.checked_sub(ONE_ANSWER),
+            INBOX_SID => mark(message.subject()),
+            sid => sid.checked_sub(MARK_SID_BASE),
         }
     }
 
-    /// Listens to a subject; what comes there has the number that is returned.
-    ///
-    /// # Errors
-    /// When it is no subject, or the connection is gone.
+    /// Subscribes, and returns the subscription id.
     pub async fn subscribe(&mut self, subject: &[u8]) -> Result<u64, WriteError> {
-        self.listen(subject, None).await
+        self.add_subscription(subject, None).await
     }
 
-    /// Joins rhio's queue group on a subject; returns the subscription's number.
-    ///
-    /// # Errors
-    /// When it is no subject, or the connection is gone.
+    /// Joins rhio's queue group on a subject, and returns the subscription id.
+    // rename: join_group
     pub async fn occupy(&mut self, subject: &str) -> Result<u64, WriteError> {
-        self.listen(subject.as_bytes(), Some(GROUP)).await
+        self.add_subscription(subject.as_bytes(), Some(GROUP)).await
     }
 
-    async fn listen(&mut self, subject: &[u8], group: Option<&[u8]>) -> Result<u64, WriteError> {
+    async fn add_subscription(&mut self, subject: &[u8], group: Option<&[u8]>) -> Result<u64, WriteError> {
         self.sid += 1;
         match group {
             Some(group) => self.writer.join(subject, group, self.sid).await?,
             None => self.writer.subscribe(subject, self.sid).await?,
         }
-        self.listens.push(self.sid);
+        self.subscriptions.push(self.sid);
         Ok(self.sid)
     }
 
-    /// Whether the subscription `sid` is the only member of its queue group in this cluster, whoever else subscribes to the
-    /// subject: then all that is sent to the group comes back. Other messages are dropped meanwhile.
+    /// Whether the subscription `sid` is the only member of its queue group in this cluster, regardless of other
+    /// subscribers: then every message to the group comes back. Other messages are dropped meanwhile.
     pub(crate) async fn is_alone(&mut self, subject: &str, sid: u64) -> Result<bool, AskError> {
-        // Another connection may be drawing too.
+        // The payload identifies this connection, because another may be probing too.
         let ours = Bytes::from(self.inbox.clone());
-        let draw = Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload: &ours };
-        for draws in DRAWS {
-            for _ in 0..draws {
-                self.writer.publish(&draw).await?;
+        let probe = Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload: &ours };
+        for probes in PROBE_ROUNDS {
+            for _ in 0..probes {
+                self.writer.publish(&probe).await?;
             }
-            // The server echoes this behind the draws.
+            // The server echoes this after the probes.
             let mark = self.next_mark();
-            self.writer.publish(&Publish { subject: self.answer_subject(mark).as_bytes(), ..draw }).await?;
-            let (deadline, mut back) = (Instant::now() + ROUND_TRIP, 0);
+            self.writer.publish(&Publish { subject: self.answer_subject(mark).as_bytes(), ..probe }).await?;
+            let (deadline, mut returned) = (Instant::now() + ROUND_TRIP, 0);
             loop {
                 let incoming = timeout_at(deadline, self.reader.next()).await;
                 match incoming.map_err(|_| AskError::TimedOut(ROUND_TRIP))?? {
                     Incoming::Message(message) if Self::answered(&message) == Some(mark) => break,
-                    Incoming::Message(message) if message.sid() == sid && message.payload() == ours => back += 1,
+                    Incoming::Message(message) if message.sid() == sid && message.payload() == ours => returned += 1,
                     Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
                     Incoming::Message(_) | Incoming::Info(_) => {}
                 }
             }
-            if back < draws {
+            if returned < probes {
                 return Ok(false);
             }
         }
@@ -199,75 +202,68 @@ impl Exchange {
 
     /// Ends the latest subscription.
     pub(crate) fn unsubscribe_last(&mut self) {
-        if let Some(sid) = self.listens.pop() {
+        if let Some(sid) = self.subscriptions.pop() {
             self.writer.forget(sid);
         }
     }
 
-    /// Listens to answers alone from now on.
+    /// Ends all subscriptions except the inbox and those for single marks.
     pub fn unsubscribe_all(&mut self) {
-        self.listens.drain(..).for_each(|sid| self.writer.forget(sid));
+        self.subscriptions.drain(..).for_each(|sid| self.writer.forget(sid));
         if std::mem::take(&mut self.is_evictable) {
             self.writer.end_eviction();
         }
     }
 
-    /// Asks one question. What else comes meanwhile is dropped.
-    ///
-    /// # Errors
-    /// When there is no answer.
-    pub async fn ask(&mut self, subject: &str, question: Bytes, within: Duration) -> Result<Message, AskError> {
-        let mut answers = self.ask_all(subject, std::iter::once(question), within).await?;
-        answers.pop().ok_or(AskError::TimedOut(within))
+    /// Sends one request. Other messages are dropped meanwhile.
+    // rename: request
+    pub async fn ask(&mut self, subject: &str, request: Bytes, timeout: Duration) -> Result<Message, AskError> {
+        let mut responses = self.ask_all(subject, std::iter::once(request), timeout).await?;
+        responses.pop().ok_or(AskError::TimedOut(timeout))
     }
 
-    /// Asks several questions at once; the answers are in the order of the questions. What else comes meanwhile is
-    /// dropped.
-    ///
-    /// # Errors
-    /// When one of them is not answered.
+    /// Pipelines requests to one subject, as [`request_each`](Self::request_each) does.
+    // rename: request_all
     pub async fn ask_all(
         &mut self,
         subject: &str,
-        questions: impl Iterator<Item = Bytes>,
-        within: Duration,
+        requests: impl Iterator<Item = Bytes>,
+        timeout: Duration,
     ) -> Result<Vec<Message>, AskError> {
-        let payloads: Vec<Bytes> = questions.collect();
-        let question = |payload| Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload };
-        self.ask_each(payloads.iter().map(question), within).await
+        let payloads: Vec<Bytes> = requests.collect();
+        let request = |payload| Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload };
+        self.ask_each(payloads.iter().map(request), timeout).await
     }
 
-    /// Sends messages to whoever answers each of them; the answers are in the order of the messages. What else comes
-    /// meanwhile is dropped.
-    ///
-    /// # Errors
-    /// When one of them is not answered.
+    /// Pipelines requests, and returns the first response to each, in their order. The timeout is for all of them.
+    /// Other messages are dropped meanwhile.
+    // rename: request_each
     pub async fn ask_each<'a>(
         &mut self,
-        questions: impl Iterator<Item = Publish<'a>>,
-        within: Duration,
+        requests: impl Iterator<Item = Publish<'a>>,
+        timeout: Duration,
     ) -> Result<Vec<Message>, AskError> {
-        let first = self.asked + 1;
-        let deadline = Instant::now() + within;
-        for question in questions {
-            self.asked += 1;
-            let reply = self.answer_subject(self.asked);
-            let question = Publish { reply: Some(reply.as_bytes()), ..question };
-            timeout_at(deadline, self.writer.publish(&question)).await.map_err(|_| AskError::TimedOut(within))??;
+        let first = self.last_mark + 1;
+        let deadline = Instant::now() + timeout;
+        for request in requests {
+            self.last_mark += 1;
+            let reply = self.answer_subject(self.last_mark);
+            let request = Publish { reply: Some(reply.as_bytes()), ..request };
+            timeout_at(deadline, self.writer.publish(&request)).await.map_err(|_| AskError::TimedOut(timeout))??;
         }
-        let mut answers = vec![None; usize::try_from(self.asked + 1 - first).unwrap_or_default()];
-        let mut missing = answers.len();
+        let mut responses = vec![None; usize::try_from(self.last_mark + 1 - first).unwrap_or_default()];
+        let mut missing = responses.len();
         while missing > 0 {
             let Ok(incoming) = timeout_at(deadline, self.reader.next()).await else {
-                self.is_doubtful = true;
-                return Err(AskError::TimedOut(within));
+                self.has_timed_out = true;
+                return Err(AskError::TimedOut(timeout));
             };
             match incoming? {
                 Incoming::Message(message) => {
-                    let place = Self::answered(&message).and_then(|mark| mark.checked_sub(first));
-                    let place = place.and_then(|at| answers.get_mut(usize::try_from(at).ok()?));
-                    if let Some(place @ None) = place {
-                        *place = Some(message);
+                    let slot = Self::answered(&message).and_then(|mark| mark.checked_sub(first));
+                    let slot = slot.and_then(|at| responses.get_mut(usize::try_from(at).ok()?));
+                    if let Some(slot @ None) = slot {
+                        *slot = Some(message);
                         missing -= 1;
                     }
                 }
@@ -275,26 +271,27 @@ impl Exchange {
                 Incoming::Info(_) => {}
             }
         }
-        Ok(answers.into_iter().flatten().collect())
+        Ok(responses.into_iter().flatten().collect())
     }
 
-    /// Whether the next one can use it. A server may have taken the subject of answers from it meanwhile.
-    pub(crate) fn is_good(&mut self) -> bool {
-        // Nobody waits for it any more.
+    /// Whether the pool may reuse it. After a denial, the server may have revoked its inbox subscription.
+    pub(crate) fn is_reusable(&mut self) -> bool {
+        // Discards stale events.
         while self.reader.next_ready().is_some() {}
-        let is_there = self.writer.why().is_none() && !self.writer.info().lame_duck;
-        is_there && !self.is_doubtful && !self.reader.was_denied()
+        let is_open = self.writer.why().is_none() && !self.writer.info().lame_duck;
+        is_open && !self.has_timed_out && !self.reader.was_denied()
     }
 
-    /// Asks what several may answer, and hands over each answer's payload until that is enough or the time is over. What
-    /// else comes meanwhile is dropped.
-    pub async fn ask_all_round(&mut self, subject: &str, within: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
-        self.asked += 1;
-        let (mark, reply) = (self.asked, self.answer_subject(self.asked));
+    /// Sends an empty request, and passes the payload of each response to `is_enough`, until that returns `true` or the
+    /// timeout. Other messages are dropped meanwhile.
+    // rename: scatter_gather
+    pub async fn ask_all_round(&mut self, subject: &str, timeout: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
+        self.last_mark += 1;
+        let (mark, reply) = (self.last_mark, self.answer_subject(self.last_mark));
         let (reply, payload) = (Some(reply.as_bytes()), Bytes::new());
-        let question = Publish { subject: subject.as_bytes(), reply, headers: &[], payload: &payload };
-        let deadline = Instant::now() + within;
-        if !matches!(timeout_at(deadline, self.writer.publish(&question)).await, Ok(Ok(()))) {
+        let request = Publish { subject: subject.as_bytes(), reply, headers: &[], payload: &payload };
+        let deadline = Instant::now() + timeout;
+        if !matches!(timeout_at(deadline, self.writer.publish(&request)).await, Ok(Ok(()))) {
             return;
         }
         while let Ok(Ok(incoming)) = timeout_at(deadline, self.reader.next()).await {

@@ -1,4 +1,4 @@
-//! The task that reads.
+//! The read task of a raw connection: parses the socket's bytes, handles keepalives, and forwards events in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,88 +8,89 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
-use super::{FLOOD_SID, Incoming, Lost, MAX_AHEAD, PRESENCE_SID, Portion, SILENCE, Shared};
+use super::{Batch, FLOOD_SID, Incoming, Lost, MAX_READ_AHEAD, PRESENCE_SID, SILENCE, Shared};
 use crate::connection::idle::MAX_IDLE_INTERVAL;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{Parser, ServerOp};
 
-/// Room that there must be to read into.
-const MIN_ROOM: usize = 16 * 1024;
-/// Room that is made.
-const ROOM: usize = 64 * 1024;
-/// Room that is made for the rest of a large message at most, at once.
-const LARGE_ROOM: usize = 1024 * 1024;
-/// Bytes of messages that are handed on at once.
-const PORTION: usize = 128 * 1024;
-/// How long what the server said may still be read after writing has failed.
-const LAST_WORDS: Duration = Duration::from_secs(1);
-/// What something takes beside its bytes.
+/// The buffer grows when it has fewer spare bytes.
+const MIN_SPARE: usize = 16 * 1024;
+/// The least that it grows by, in bytes.
+const MIN_RESERVE: usize = 64 * 1024;
+/// The most that it grows by for the rest of a large message, in bytes.
+const MAX_RESERVE: usize = 1024 * 1024;
+/// The bytes at which a batch is forwarded.
+const BATCH_BYTES: usize = 128 * 1024;
+/// How long reading continues after a write has failed, to get the server's error. Also the timeout for the last batch.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The bytes that an event counts for besides its content.
 const OVERHEAD: usize = 128;
 
-/// Reads until the connection is gone, and says why.
+/// Reads until the connection closes, and records the reason.
 pub(super) async fn run<S: AsyncRead + Unpin>(
     mut socket: S,
     mut buffer: BytesMut,
     mut parser: Parser,
-    mut outlet: Outlet,
+    mut batcher: Batcher,
     shared: Arc<Shared>,
 ) {
-    let why = tokio::select! {
-        why = read(&mut socket, &mut buffer, &mut parser, &mut outlet, &shared) => why,
+    let reason = tokio::select! {
+        reason = read(&mut socket, &mut buffer, &mut parser, &mut batcher, &shared) => reason,
         () = async {
             shared.broken.cancelled().await;
-            sleep(LAST_WORDS).await;
+            sleep(DRAIN_TIMEOUT).await;
         } => Lost::Closed,
         () = shared.lost.cancelled() => return,
     };
-    // What failed first explains the rest, unless the server itself has explained it.
-    let why = match (why, shared.why_broken.get()) {
-        (why @ Lost::Server(_), _) | (why, None) => why,
+    // A write error came first and is the cause, unless the server has sent one.
+    let reason = match (reason, shared.write_error.get()) {
+        (reason @ Lost::Server(_), _) | (reason, None) => reason,
         (_, Some(broken)) => broken.clone(),
     };
-    // The owner gets what came before. It may be gone, or slow: then it learns why without.
-    let _ = timeout(LAST_WORDS, outlet.pass_on()).await;
-    shared.lose(why);
+    // Forwards the remaining events, unless the owner is gone or too slow.
+    let _ = timeout(DRAIN_TIMEOUT, batcher.flush()).await;
+    shared.close(reason);
 }
 
 async fn read<S: AsyncRead + Unpin>(
     socket: &mut S,
     buffer: &mut BytesMut,
     parser: &mut Parser,
-    outlet: &mut Outlet,
+    batcher: &mut Batcher,
     shared: &Shared,
 ) -> Lost {
     loop {
         loop {
             match parser.next(buffer) {
                 Ok(Some(op)) => {
-                    if let Err(why) = take(op, outlet, shared) {
-                        return why;
+                    if let Err(reason) = handle(op, batcher, shared) {
+                        return reason;
                     }
                 }
                 Ok(None) => break,
                 Err(error) => return error.into(),
             }
-            if outlet.bytes >= PORTION && outlet.pass_on().await.is_none() {
+            if batcher.bytes >= BATCH_BYTES && batcher.flush().await.is_none() {
                 return Lost::GivenUp;
             }
         }
-        if outlet.pass_on().await.is_none() {
+        if batcher.flush().await.is_none() {
             return Lost::GivenUp;
         }
-        if buffer.capacity() - buffer.len() < MIN_ROOM {
-            buffer.reserve(parser.missing(buffer).clamp(ROOM, LARGE_ROOM));
+        if buffer.capacity() - buffer.len() < MIN_SPARE {
+            buffer.reserve(parser.missing(buffer).clamp(MIN_RESERVE, MAX_RESERVE));
         }
         match fill(socket, buffer, shared).await {
             Ok(0) => return Lost::Closed,
             Ok(_) => {}
-            Err(why) => return why,
+            Err(reason) => return reason,
         }
     }
 }
 
-/// Reads something, and pings a silent server once. With many streams, a connection that sends nothing pings less often.
+/// Reads from the socket, and pings an idle server once. With many streams, a connection that sends nothing pings less
+/// often.
 async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, shared: &Shared) -> Result<usize, Lost> {
     let written = shared.written.notified();
     let keepalive = async {
@@ -108,47 +109,47 @@ async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, share
     }
 }
 
-fn take(op: ServerOp, outlet: &mut Outlet, shared: &Shared) -> Result<(), Lost> {
+fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lost> {
     match op {
         ServerOp::Message(message) if matches!(message.sid(), PRESENCE_SID | FLOOD_SID) => {}
         ServerOp::Message(message) => {
             let len = message.wire_len();
-            outlet.push(Incoming::Message(message), len);
+            batcher.push(Incoming::Message(message), len);
         }
         ServerOp::Ping => shared.pong()?,
         ServerOp::Pong => shared.pongs.send_modify(|pongs| *pongs = pongs.saturating_add(1)),
         ServerOp::Ok => {}
         ServerOp::Info(json) => {
             let info = ServerInfo::read(&json).ok_or(Lost::Nonsense("the server sent a malformed INFO"))?;
-            shared.servers.hear(&info);
+            shared.servers.discover(&info);
             let info = Arc::new(info);
             shared.info.send_replace(Arc::clone(&info));
-            outlet.push(Incoming::Info(info), json.len());
+            batcher.push(Incoming::Info(info), json.len());
         }
         ServerOp::Error(text) => match Denied::read(&text) {
-            // Whoever has the connection now need not be the one who asked for it.
-            Some(denied) if denied.is_harmless() => shared.servers.complain(&denied.text),
-            Some(denied) => outlet.push(Incoming::Denied(denied), text.len()),
+            // The connection may have another user by now.
+            Some(denied) if denied.is_harmless() => shared.servers.log_error(&denied.text),
+            Some(denied) => batcher.push(Incoming::Denied(denied), text.len()),
             None => {
-                let words = String::from_utf8_lossy(&text).into_owned();
-                shared.servers.complain(&words);
-                return Err(Lost::Server(words));
+                let message = String::from_utf8_lossy(&text).into_owned();
+                shared.servers.log_error(&message);
+                return Err(Lost::Server(message));
             }
         },
     }
     Ok(())
 }
 
-/// Where the owner takes what was read.
-pub(super) struct Outlet {
-    sender: mpsc::Sender<Portion>,
+/// Collects events, and forwards them within the read-ahead budget.
+pub(super) struct Batcher {
+    sender: mpsc::Sender<Batch>,
     budget: Arc<Semaphore>,
     items: Vec<Incoming>,
     bytes: usize,
 }
 
-impl Outlet {
-    pub(super) fn new(sender: mpsc::Sender<Portion>, budget: Arc<Semaphore>) -> Self {
+impl Batcher {
+    pub(super) fn new(sender: mpsc::Sender<Batch>, budget: Arc<Semaphore>) -> Self {
         Self { sender, budget, items: Vec::new(), bytes: 0 }
     }
 
@@ -157,16 +158,16 @@ impl Outlet {
         self.bytes += len + OVERHEAD;
     }
 
-    /// Hands on what has gathered, as soon as there is room for it; `None` when nobody takes it any more.
-    async fn pass_on(&mut self) -> Option<()> {
+    /// Forwards the collected events once the budget allows it; `None` if the receiver is gone.
+    async fn flush(&mut self) -> Option<()> {
         if self.items.is_empty() {
             return Some(());
         }
-        let len = u32::try_from(self.bytes.min(MAX_AHEAD)).unwrap_or(u32::MAX);
-        let room = Arc::clone(&self.budget).acquire_many_owned(len).await.ok()?;
+        let len = u32::try_from(self.bytes.min(MAX_READ_AHEAD)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.budget).acquire_many_owned(len).await.ok()?;
         let slot = self.sender.reserve().await.ok()?;
         self.bytes = 0;
-        slot.send(Portion { items: std::mem::take(&mut self.items), _room: room });
+        slot.send(Batch { items: std::mem::take(&mut self.items), permit });
         Some(())
     }
 }

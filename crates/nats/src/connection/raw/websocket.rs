@@ -29,7 +29,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
     }
 }
 
-/// An error of the socket stays as it is, so that one of TLS can be recognized.
+/// Keeps a socket error as it is, so that a TLS error can be recognized.
 fn as_io(error: Error) -> io::Error {
     match error {
         Error::Io(error) => error,
@@ -42,7 +42,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
         while self.unread.is_empty() {
             match ready!(self.frames.poll_next_unpin(cx)).transpose().map_err(as_io)? {
                 Some(frame) if frame.is_binary() || frame.is_text() => self.unread = frame.into_payload().into(),
-                // The library answers control frames, and ends the stream after a close frame.
+                // The library handles control frames, and ends the stream after a close frame.
                 Some(_) => {}
                 None => return Poll::Ready(Ok(())),
             }

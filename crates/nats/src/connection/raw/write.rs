@@ -1,6 +1,6 @@
-//! The task that writes.
+//! The write task of a raw connection: sends the queued operations, with a timeout for each write.
 
-#![expect(clippy::indexing_slicing, reason = "no more is written than was given")]
+#![expect(clippy::indexing_slicing, reason = "a write returns at most the length of its input")]
 
 use std::sync::Arc;
 
@@ -10,31 +10,31 @@ use tokio::time::timeout;
 use super::{Lost, Shared, WRITE_DEADLINE};
 use crate::connection::protocol::encode::Outbox;
 
-/// Writes what waits until the connection is gone.
+/// Writes until the connection closes.
 pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared>) {
     tokio::select! {
-        why = write(&mut socket, &shared) => shared.break_off(why),
+        reason = write(&mut socket, &shared) => shared.fail_write(reason),
         () = shared.lost.cancelled() => {}
     }
-    // Nothing depends on it: whoever wants to know that something was read asks for an answer.
+    // Best effort: a sender that needs confirmation makes a round trip.
     let _ = timeout(WRITE_DEADLINE, socket.shutdown()).await;
 }
 
 async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Lost {
-    let mut mine = Outbox::default();
+    let mut outbox = Outbox::default();
     let mut is_flushed = true;
     loop {
-        shared.take(&mut mine);
-        if !mine.is_empty() {
+        shared.take(&mut outbox);
+        if !outbox.is_empty() {
             shared.written.notify_waiters();
-            if let Err(why) = write_all(socket, &mine).await {
-                return why;
+            if let Err(reason) = write_all(socket, &outbox).await {
+                return reason;
             }
-            mine.clear();
+            outbox.clear();
             is_flushed = false;
         } else if !is_flushed {
-            if let Err(why) = in_time(socket.flush()).await {
-                return why;
+            if let Err(reason) = with_deadline(socket.flush()).await {
+                return reason;
             }
             is_flushed = true;
         } else {
@@ -46,7 +46,7 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Lost {
 async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, outbox: &Outbox) -> Result<(), Lost> {
     for mut piece in outbox.pieces() {
         while !piece.is_empty() {
-            match in_time(socket.write(piece)).await? {
+            match with_deadline(socket.write(piece)).await? {
                 0 => return Err(Lost::Closed),
                 written => piece = &piece[written..],
             }
@@ -55,7 +55,7 @@ async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, outbox: &Outbox) -> Re
     Ok(())
 }
 
-async fn in_time<T>(write: impl Future<Output = std::io::Result<T>>) -> Result<T, Lost> {
+async fn with_deadline<T>(write: impl Future<Output = std::io::Result<T>>) -> Result<T, Lost> {
     let written = timeout(WRITE_DEADLINE, write).await.map_err(|_| Lost::Stuck)?;
     written.map_err(|error| Lost::Io(error.to_string()))
 }

@@ -13,8 +13,8 @@ use rhio_core::secret::Secret;
 use rhio_core::settings::nats::{Credentials, Endpoint, Nats, Tls, Transport};
 
 use super::Reconnecting;
-use super::monitor::{Watch, addresses};
-use crate::connection::listener::shared::Inbound;
+use super::monitor::{Monitor, addresses};
+use crate::connection::listener::shared::SharedListener;
 use crate::connection::raw::connect::ConnectError;
 use crate::connection::servers::Servers;
 use crate::connection::{auth, handshake, tls};
@@ -22,18 +22,19 @@ use crate::fault::{is_crowded, is_refusal};
 
 /// The backoff between rounds of attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-/// Idle time before each PING. The third interval without a reply ends the connection, after 7.5 s. That is before the raw
-/// connections give up, so the retry that they trigger does not send its first request into a dead connection.
+/// The idle time before each PING. The third interval without a reply closes the connection, after 7.5 s. That is
+/// before the raw connections time out, so the retry that they trigger does not send its first request into a dead
+/// connection.
 const PING_INTERVAL: Duration = Duration::from_millis(2_500);
 /// How long connecting to one server may take, the handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How a connection is meant to be used.
+/// Options of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectSettings {
-    /// Do not fail when no server answers now, but go on trying in the background.
+    /// Keep trying in the background if no server is reachable at first.
     pub retry_on_initial_connect: bool,
-    /// Messages that wait for a slow reader of a subscription before some are dropped. Default 65,536.
+    /// The messages that a subscription buffers before it drops further ones. Default 65,536.
     pub subscription_capacity: usize,
 }
 
@@ -48,33 +49,33 @@ pub(crate) async fn connect(
     servers: &Arc<Servers>,
     purpose: &str,
     settings: ConnectSettings,
-    owner: &Arc<Inbound>,
+    owner: &Arc<SharedListener>,
 ) -> Result<Reconnecting, ConnectError> {
     let pins_server = servers.tls.as_ref().is_some_and(|tls| tls::pins_server(tls, &servers.endpoint));
-    let watch = Arc::new(Watch::new(Arc::clone(servers), purpose, owner, pins_server));
+    let monitor = Arc::new(Monitor::new(Arc::clone(servers), purpose, owner, pins_server));
     // The library uses one order of TLS handshake and `INFO`, for all servers and every reconnect.
     let client = if servers.endpoint.iter().any(|endpoint| endpoint.transport == Transport::TlsFirst) {
-        attempt(&watch, settings, true).await?
+        attempt(&monitor, settings, true).await?
     } else if servers.endpoint.iter().all(Endpoint::is_websocket) {
-        attempt(&watch, settings, false).await?
+        attempt(&monitor, settings, false).await?
     } else {
-        handshake::either(attempt(&watch, settings, false), attempt(&watch, settings, true)).await?
+        handshake::either(attempt(&monitor, settings, false), attempt(&monitor, settings, true)).await?
     };
-    let server_errors = Arc::clone(&watch.server_errors);
+    let server_errors = Arc::clone(&monitor.server_errors);
     Ok(Reconnecting { client, server_errors, pins_server, round_trip_start: Default::default() })
 }
 
 /// Tries each server once, with the TLS handshake before or after its `INFO`.
 async fn attempt(
-    watch: &Arc<Watch>,
+    monitor: &Arc<Monitor>,
     settings: ConnectSettings,
     tls_first: bool,
 ) -> Result<async_nats::Client, ConnectError> {
-    let config: &Nats = &watch.known;
-    let mut options = options(config, &watch.purpose, settings, Arc::clone(watch))?;
-    // The library's own verifier refuses a self-signed server certificate. Ours is not used otherwise, because with it the
-    // library insists on reading the system's CAs.
-    if watch.pins_server {
+    let config: &Nats = &monitor.shared;
+    let mut options = options(config, &monitor.purpose, settings, Arc::clone(monitor))?;
+    // The library's verifier rejects a self-signed server certificate. Ours is used only then, because with it the
+    // library insists on loading the system's CAs.
+    if monitor.pins_server {
         options = options.tls_client_config(tls::config(config.tls.as_ref()).await?);
     }
     if tls_first {
@@ -87,26 +88,22 @@ async fn attempt(
     // For a WebSocket, the library requires TLS by the scheme alone.
     let url = |endpoint: &Endpoint| Endpoint { tls: endpoint.tls || config.tls.is_some(), ..endpoint.clone() }.url();
     let servers: Vec<_> = config.endpoint.iter().map(url).collect();
-    let sdk = Box::pin(options.connect(servers)).await.map_err(|error| explain(config, &error))?;
-    watch.known.note_tls_first(tls_first);
-    Ok(sdk)
+    let client = Box::pin(options.connect(servers)).await.map_err(|error| classify(config, &error))?;
+    monitor.shared.set_tls_first(tls_first);
+    Ok(client)
 }
 
-/// What [`connect`] connects with, to change before connecting.
-///
-/// # Errors
-/// When a file that the configuration names is of no use.
+/// The library's options. Fails if a configured file is unusable.
 fn options(
     config: &Nats,
     purpose: &str,
     settings: ConnectSettings,
-    watch: Arc<Watch>,
+    monitor: Arc<Monitor>,
 ) -> Result<ConnectOptions, ConnectError> {
-    // Several crates of ours use rustls. With one provider compiled in it finds that by itself; this holds also when a
-    // dependency brings another one. An error means that it is set already.
+    // rustls needs a default provider if a dependency compiles in a second one. An error means that it is set already.
     let _ = rustls::crypto::ring::default_provider().install_default();
 
-    let servers = Arc::clone(&watch.known);
+    let servers = Arc::clone(&monitor.shared);
     let mut options = ConnectOptions::with_auth_callback(move |nonce| log_in(servers.credentials(), nonce));
     if let Some(tls) = &config.tls {
         options = with_tls(options, tls)?;
@@ -114,7 +111,9 @@ fn options(
     if settings.retry_on_initial_connect {
         options = options.retry_on_initial_connect();
     }
-    let (events, attempts, delays) = (Arc::clone(&watch), Arc::clone(&watch), watch);
+    let events = Arc::clone(&monitor);
+    let attempts = Arc::clone(&monitor);
+    let delays = monitor;
     let endpoints = config.endpoint.len();
     Ok(options
         .name(format!("rhio {purpose}"))
@@ -127,9 +126,10 @@ fn options(
             events.event(&event);
             async {}
         })
-        // Chooses no server; it is the only place where the library tells why the last attempt failed.
+        // Chooses no server. It is the only callback that shows why the last attempt failed.
         .reconnect_to_server_callback(move |servers, _| {
-            // The library notices that its client was dropped only while it is connected, and would otherwise dial for ever.
+            // The library notices that its client was dropped only while it is connected, and would otherwise keep
+            // dialing.
             let is_dropped = attempts.is_dropped();
             if !is_dropped {
                 attempts.attempt(&servers);
@@ -153,7 +153,7 @@ fn with_tls(options: ConnectOptions, tls: &Tls) -> Result<ConnectOptions, Connec
     Ok(options)
 }
 
-/// The library reads these files on every connect; this is to say at once, and clearly, what is wrong with one.
+/// The library reads these files at every connect. This check reports a bad one at once, with its key.
 fn check_pem(key: &'static str, path: &Path, kind: &str) -> Result<(), ConnectError> {
     let failed = |reason: String| ConnectError::File { key, path: path.into(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| failed(format!("cannot be read: {error}")))?;
@@ -171,22 +171,25 @@ async fn log_in(credentials: Option<Credentials>, nonce: Vec<u8>) -> Result<Auth
     let exposed = |secret: Option<Secret>| secret.map(|secret| secret.expose().to_owned());
     let signature = login.sig.map(|signature| BASE64URL_NOPAD.decode(signature.expose().as_bytes()));
     let mut auth = Auth::new();
-    (auth.username, auth.password, auth.token) = (login.user, exposed(login.pass), exposed(login.auth_token));
-    (auth.jwt, auth.nkey) = (exposed(login.jwt), login.nkey);
+    auth.username = login.user;
+    auth.password = exposed(login.pass);
+    auth.token = exposed(login.auth_token);
+    auth.jwt = exposed(login.jwt);
+    auth.nkey = login.nkey;
     auth.signature = signature.transpose().map_err(AuthError::new)?;
     Ok(auth)
 }
 
-/// How long to wait before an attempt, the first being 1. All servers are tried once before any waiting; then the wait
-/// doubles with every round, and is cut by up to a half at random, so that many clients do not come back all at once.
-fn backoff(attempt: usize, servers: usize, after_short_life: bool) -> Duration {
-    let round = attempt.saturating_sub(1) / servers.max(1) + usize::from(after_short_life);
+/// The delay before an attempt, counted from 1. Every server is tried once without a delay. Then it doubles with every
+/// round, less up to half as jitter.
+fn backoff(attempt: usize, servers: usize, was_short_lived: bool) -> Duration {
+    let round = attempt.saturating_sub(1) / servers.max(1) + usize::from(was_short_lived);
     let Some(doublings) = round.checked_sub(1) else { return Duration::ZERO };
     let wait = BACKOFF.delay(u32::try_from(doublings).unwrap_or(u32::MAX));
     wait.mul_f64(0.5 + fastrand::f64() / 2.0)
 }
 
-fn explain(config: &Nats, error: &async_nats::ConnectError) -> ConnectError {
+fn classify(config: &Nats, error: &async_nats::ConnectError) -> ConnectError {
     let servers = addresses(config);
     let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
     let mut causes = std::iter::successors(error.source(), |cause: &&(dyn StdError + 'static)| (*cause).source());
@@ -218,13 +221,13 @@ mod tests {
     fn backoff_starts_at_once_doubles_and_is_bounded() {
         assert_eq!(backoff(1, 1, false), Duration::ZERO);
         assert_eq!(backoff(3, 3, false), Duration::ZERO);
-        for (attempt, servers, most) in
+        for (attempt, servers, max) in
             [(2, 1, 50), (3, 1, 100), (4, 3, 50), (7, 1, 1600), (8, 1, 2000), (usize::MAX, 1, 2000)]
         {
-            let most = Duration::from_millis(most);
+            let max = Duration::from_millis(max);
             for _ in 0..50 {
                 let wait = backoff(attempt, servers, false);
-                assert!(wait >= most / 2 && wait <= most, "attempt {attempt} of {servers}: {wait:?}");
+                assert!(wait >= max / 2 && wait <= max, "attempt {attempt} of {servers}: {wait:?}");
             }
         }
         assert!(backoff(1, 1, true) > Duration::ZERO);

@@ -9,7 +9,7 @@ use rhio_core::settings::nats::Nats;
 
 use super::server_errors::ServerErrors;
 use crate::connection::handshake;
-use crate::connection::listener::shared::Inbound;
+use crate::connection::listener::shared::SharedListener;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::servers::Servers;
 use crate::fault::is_refusal;
@@ -22,21 +22,21 @@ pub(super) fn addresses(config: &Nats) -> String {
     config.endpoint.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Watches one connection and logs what an operator should know, each thing once.
-pub(super) struct Watch {
+/// Logs each change of one connection's state once.
+pub(super) struct Monitor {
     servers: String,
     pub purpose: String,
-    /// The same with their settings, and what they say to other connections.
-    pub known: Arc<Servers>,
+    /// The state that all connections of the client share.
+    pub shared: Arc<Servers>,
     pub server_errors: Arc<ServerErrors>,
     /// Lives as long as any clone of the client.
-    owner: Weak<Inbound>,
+    owner: Weak<SharedListener>,
     pub pins_server: bool,
-    state: Mutex<WatchState>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct WatchState {
+struct State {
     connected: Option<Instant>,
     lost: Option<Instant>,
     was_connected: bool,
@@ -44,10 +44,10 @@ struct WatchState {
     failure: String,
 }
 
-impl Watch {
-    pub fn new(known: Arc<Servers>, purpose: &str, owner: &Arc<Inbound>, pins_server: bool) -> Self {
-        let (servers, purpose, owner) = (addresses(&known), purpose.into(), Arc::downgrade(owner));
-        Self { servers, purpose, known, server_errors: Arc::default(), owner, pins_server, state: Mutex::default() }
+impl Monitor {
+    pub fn new(shared: Arc<Servers>, purpose: &str, owner: &Arc<SharedListener>, pins_server: bool) -> Self {
+        let (servers, purpose, owner) = (addresses(&shared), purpose.into(), Arc::downgrade(owner));
+        Self { servers, purpose, shared, server_errors: Arc::default(), owner, pins_server, state: Mutex::default() }
     }
 
     pub fn is_dropped(&self) -> bool {
@@ -99,7 +99,7 @@ impl Watch {
                 "NATS server entered lame duck mode; rhio reconnects when it closes the connection"
             ),
             Event::SlowConsumer(id) => {
-                if let Some(again) = self.known.due("slow consumer") {
+                if let Some(again) = self.shared.due("slow consumer") {
                     tracing::warn!(
                         code = "nats_slow_consumer",
                         %servers,
@@ -112,14 +112,14 @@ impl Watch {
             }
             Event::ServerError(ServerError::Other(text)) => {
                 if let Some(denied) = Denied::read(text.as_bytes()) {
-                    self.server_errors.record_denial(&denied, &self.known.inbox_prefix);
+                    self.server_errors.record_denial(&denied, &self.shared.inbox_prefix);
                 }
-                self.complain(text);
+                self.log_error(text);
             }
-            Event::ServerError(error) => self.complain(&error.to_string()),
-            // Failed attempts are logged by `attempt`, with their reasons; but for this one it is not told any.
+            Event::ServerError(error) => self.log_error(&error.to_string()),
+            // `attempt` logs failed attempts with their reasons, but does not see this one.
             Event::ClientError(ClientError::Other(text)) if *text == ConnectErrorKind::Dns.to_string() => {
-                if let Some(again) = self.known.due(text) {
+                if let Some(again) = self.shared.due(text) {
                     tracing::warn!(
                         code = "nats_dns_failed",
                         %servers,
@@ -133,9 +133,9 @@ impl Watch {
         }
     }
 
-    fn complain(&self, text: &str) {
+    fn log_error(&self, text: &str) {
         let (servers, purpose) = (&self.servers, &self.purpose);
-        if let Some(again) = self.known.due(text) {
+        if let Some(again) = self.shared.due(text) {
             tracing::warn!(
                 code = "nats_server_error",
                 %servers,
@@ -147,13 +147,13 @@ impl Watch {
         }
     }
 
-    /// Called before each attempt, with what became of the last one.
+    /// Called before each attempt, with the outcome of the previous ones.
     pub fn attempt(&self, servers: &[Server]) {
         let mut failures: Vec<String> = servers
             .iter()
             .filter_map(|server| {
                 let error = server.last_error.as_ref()?;
-                // Never the whole address: the library keeps what a server advertises, whatever is in there.
+                // Not the whole URL, which may hold anything that a server has advertised.
                 Some(format!("{}:{}: {error}", server.addr.host(), server.addr.port()))
             })
             .collect();

@@ -1,5 +1,5 @@
-//! Recent permission and authentication errors of a connection. Requests through async-nats get no response in these
-//! cases, so the cause is looked up here.
+//! Recent permission and authentication errors of the async-nats connection. Its requests only time out in these cases,
+//! so the cause is recorded here.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

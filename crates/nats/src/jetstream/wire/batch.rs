@@ -1,6 +1,6 @@
 //! Fast ingest (ADR-50) in gap mode `fail`: the server ends a batch at the first message that is missing or rejected.
 //!
-//! A message's reply subject carries its place: `<inbox>.<batch id>.<ack interval>.fail.<number>.<operation>.$FI`.
+//! A message's reply subject carries its position: `<inbox>.<batch id>.<ack interval>.fail.<number>.<operation>.$FI`.
 
 use std::borrow::Cow;
 
@@ -46,6 +46,7 @@ impl ReplySubjects {
 }
 
 /// The batch id and the message's index in a reply subject.
+// rename: parse_reply_subject
 pub fn place(subject: &[u8]) -> Option<(u64, usize)> {
     let mut tokens = subject.rsplit(|byte| *byte == b'.');
     let index = usize::try_from(decimal(tokens.nth(2)?)?).ok()?.checked_sub(1)?;
@@ -59,7 +60,6 @@ pub enum BatchReply<'a> {
     Flow(usize),
     /// The batch has ended.
     Ended {
-        /// The stream.
         stream: Cow<'a, str>,
         /// Its JetStream domain; empty for none.
         domain: Cow<'a, str>,
@@ -72,7 +72,6 @@ pub enum BatchReply<'a> {
     Rejected {
         /// The stream; empty if the reply names none.
         stream: Cow<'a, str>,
-        /// The reason.
         error: AnswerError,
     },
     /// An application's reply, or a gap notice, which precedes [`Self::Ended`].
@@ -95,7 +94,6 @@ struct Body<'a> {
 }
 
 impl<'a> BatchReply<'a> {
-    /// Parses a reply.
     pub fn read(message: &'a Message) -> Self {
         if is_nobody(message) {
             return Self::Rejected { stream: Cow::default(), error: AnswerError::Nobody };

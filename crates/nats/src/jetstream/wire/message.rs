@@ -1,6 +1,6 @@
-//! Single messages of a stream, read by their numbers.
+//! Requests for one stored message, and their responses: JSON from the leader, or the message itself by direct get.
 
-#![expect(clippy::indexing_slicing, reason = "cut where something was found")]
+#![expect(clippy::indexing_slicing, reason = "the indexes are search results")]
 
 use std::borrow::Cow;
 
@@ -10,62 +10,56 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{AnswerError, ErrorBody, check_listened};
+use super::{AnswerError, ErrorBody, check_responders};
 use crate::connection::protocol::headers::{self, CRLF, VERSION};
 use crate::connection::protocol::parse::Message;
 
-/// Asks for one stored message.
+/// Requests a stored message by sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct GetRequest<'a> {
-    /// The one with this number; the first at or behind it when a filter is given.
+    /// With a filter, the first match at or after this sequence.
     pub seq: u64,
-    /// Only subjects under it count.
     #[serde(rename = "next_by_subj", skip_serializing_if = "Option::is_none")]
     pub filter: Option<&'a str>,
 }
 
 impl GetRequest<'_> {
-    /// As the server takes it.
     pub fn json(&self) -> Vec<u8> {
-        // Numbers and texts can always be written as JSON.
+        // Numbers and strings always serialize.
         serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
-/// Asks for the last stored message under a filter.
+/// Requests the last stored message under a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct LastRequest<'a> {
-    /// Only subjects under it count.
     #[serde(rename = "last_by_subj")]
     pub filter: &'a str,
 }
 
 impl LastRequest<'_> {
-    /// As the server takes it.
     pub fn json(&self) -> Vec<u8> {
-        // Texts can always be written as JSON.
+        // Strings always serialize.
         serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
-/// One stored message as it was read alone.
+/// A stored message that was requested singly.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: StoredMessage
 pub struct Single {
-    /// Its number.
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// Its subject. One that is no UTF-8 can't be answered in JSON: then this is what the server made of it, with U+FFFD in
-    /// place of each byte that is no text.
+    /// `Err` if the subject is not UTF-8, which JSON cannot hold. It then has U+FFFD in place of each invalid byte.
     pub subject: Result<Vec<u8>, String>,
-    /// Its block of headers as it was sent; empty when it has none.
+    /// The header block as it was published; empty if there is none.
     pub headers: Vec<u8>,
-    /// Its payload.
     pub payload: Vec<u8>,
 }
 
 #[derive(Deserialize)]
-struct GetAnswer<'a> {
+struct GetResponse<'a> {
     #[serde(borrow)]
     message: Option<GetMessage<'a>>,
     error: Option<ErrorBody>,
@@ -83,15 +77,13 @@ struct GetMessage<'a> {
 }
 
 impl Single {
-    /// Reads the answer to a [`GetRequest`] at [`Api::get`](super::Api::get); `None` when there is no such message.
-    ///
-    /// # Errors
-    /// When it is no answer, or the server can't tell.
+    /// Parses a response from [`Api::get`](super::Api::get); `None` if there is no such message.
     pub fn read(message: &Message) -> Result<Option<Self>, AnswerError> {
         const NO_MESSAGE: u32 = 10037;
-        check_listened(message)?;
-        let answer: GetAnswer<'_> = serde_json::from_slice(message.payload()).map_err(|_| AnswerError::Unreadable)?;
-        match (answer.message, answer.error) {
+        check_responders(message)?;
+        let response: GetResponse<'_> =
+            serde_json::from_slice(message.payload()).map_err(|_| AnswerError::Unreadable)?;
+        match (response.message, response.error) {
             (_, Some(error)) if error.err_code == NO_MESSAGE => Ok(None),
             (_, Some(error)) => Err(error.into()),
             (None, None) => Err(AnswerError::Unreadable),
@@ -109,15 +101,12 @@ impl Single {
         }
     }
 
-    /// Reads the answer to a [`GetRequest`] at [`Api::direct_get`](super::Api::direct_get); `None` when there is no such
-    /// message. The server gives the message itself, with four headers of its own behind what was sent.
-    ///
-    /// # Errors
-    /// When it is no answer, or the server can't tell.
+    /// Parses a response from [`Api::direct_get`](super::Api::direct_get); `None` if there is no such message. The
+    /// server sends the message itself, with four headers of its own appended.
     pub fn read_direct(message: &Message) -> Result<Option<Self>, AnswerError> {
         let block = message.headers();
         let Some((sent, [_, subject, seq, time])) = split_added(block) else {
-            check_listened(message)?;
+            check_responders(message)?;
             return match headers::status(block) {
                 Some(status) if status.code == 404 => Ok(None),
                 Some(status) => {
@@ -128,7 +117,7 @@ impl Single {
             };
         };
         let time = std::str::from_utf8(time).ok().and_then(parse_time);
-        // A block without a line is the same as none.
+        // A block without headers is the same as none.
         let headers = if sent == VERSION { Vec::new() } else { [sent, CRLF, CRLF].concat() };
         Ok(Some(Self {
             seq: decimal(seq).ok_or(AnswerError::Unreadable)?,
@@ -140,21 +129,22 @@ impl Single {
     }
 }
 
-/// The subject of the message with this number in the answer to a [`GetRequest`] at
-/// [`Api::direct_get`](super::Api::direct_get). The server writes it behind the block that was sent, of which it first
-/// takes away the last two bytes, whatever they are: for an odd block the rest of the answer is not exact.
-pub fn subject_of_direct(answer: &Message, seq: u64) -> Option<Vec<u8>> {
-    let block = answer.headers().strip_suffix(b"\r\n\r\n")?;
+/// The subject in a direct get's response, if it is for this sequence. The server appends its headers after cutting the
+/// last two bytes off the stored block, whatever they are. So for a malformed block, the rest of the response is not
+/// exact.
+pub fn subject_of_direct(response: &Message, seq: u64) -> Option<Vec<u8>> {
+    let block = response.headers().strip_suffix(b"\r\n\r\n")?;
     let value = |name: &[u8]| {
-        let begin = memchr::memmem::rfind(block, name)? + name.len();
-        let end = memchr::memmem::find(&block[begin..], CRLF).map_or(block.len(), |len| begin + len);
-        Some(block[begin..end].trim_ascii())
+        let start = memchr::memmem::rfind(block, name)? + name.len();
+        let end = memchr::memmem::find(&block[start..], CRLF).map_or(block.len(), |len| start + len);
+        Some(block[start..end].trim_ascii())
     };
     let is_this = value(b"Nats-Sequence:").and_then(decimal) == Some(seq);
     value(b"Nats-Subject:").filter(|_| is_this).map(<[u8]>::to_vec)
 }
 
-/// What a block was before the server put its own lines behind it, without its end, and the values of those.
+/// Splits a block into the published part, without its terminator, and the values of the headers that the server has
+/// appended.
 fn split_added(block: &[u8]) -> Option<(&[u8], [&[u8]; 4])> {
     const NAMES: [&[u8]; 4] = [b"Nats-Stream", b"Nats-Subject", b"Nats-Sequence", b"Nats-Time-Stamp"];
     let mut rest = block.strip_suffix(b"\r\n\r\n")?;

@@ -1,4 +1,4 @@
-//! Message traces (NATS 2.11): which streams a message would reach, as the servers on its way report it.
+//! Message traces (NATS 2.11): which streams a message would reach, as the servers on its path report it.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::QUESTION;
 use crate::connection::protocol::headers::CRLF;
 
-/// Reports of one trace that are read, at most.
+/// The most reports of one trace that are read.
 const MAX_REPORTS: usize = 4096;
 
 /// The reports that have arrived about one traced message.
@@ -24,14 +24,14 @@ pub struct Trace {
 
 /// A stream that a traced message has reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: TracedStream
 pub struct Reached {
-    /// Its name.
     pub name: String,
     /// Its JetStream domain; empty for none.
     pub domain: String,
     /// Its server's cluster; empty for none.
     pub cluster: String,
-    /// The sequence number of the last message that it has stored, unless it refused this one for another reason.
+    /// Its last sequence, unless it rejected the message for another reason.
     pub last: Option<u64>,
 }
 
@@ -78,10 +78,11 @@ impl Trace {
         (numbers.next(), numbers.next()) >= (Some(2), Some(11))
     }
 
-    /// The headers of a message that is traced to `inbox` and not delivered. A stream refuses it also if it knows no traces.
+    /// The headers of a message that is traced to `inbox` and not delivered. A stream without trace support rejects it
+    /// too.
     pub fn headers(inbox: &str) -> Vec<u8> {
-        let question = QUESTION.strip_suffix(CRLF).unwrap_or(QUESTION);
-        [question, format!("Nats-Trace-Only: true\r\nNats-Trace-Dest: {inbox}\r\n\r\n").as_bytes()].concat()
+        let probe = QUESTION.strip_suffix(CRLF).unwrap_or(QUESTION);
+        [probe, format!("Nats-Trace-Only: true\r\nNats-Trace-Dest: {inbox}\r\n\r\n").as_bytes()].concat()
     }
 
     /// Reads a server's report. Anything else is ignored.
@@ -111,12 +112,12 @@ impl Trace {
         &self.streams
     }
 
-    /// Whether every server on its way has reported.
+    /// Whether every server on its path has reported.
     pub fn is_complete(&self) -> bool {
         self.reported.contains("") && self.forwarded.is_subset(&self.reported)
     }
 
-    /// Whether an ordinary message may get further: to a server that knows no traces, or into another account.
+    /// Whether an ordinary message may travel further: to a server without trace support, or into another account.
     pub fn is_cut(&self) -> bool {
         self.is_cut
     }

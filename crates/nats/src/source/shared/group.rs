@@ -1,7 +1,7 @@
-//! The task that reads one stream for many publications, and hands out the messages in rounds.
+//! The task that reads one stream for many publications, and distributes the messages in rounds.
 //!
-//! A consumer that breaks is the sign of a restarted or restored stream. So a handover opens the new consumer first, and takes
-//! effect only if the one that it replaces still exists afterwards.
+//! An interrupted consumer is the sign of a restarted or restored stream. So a handover opens the new consumer first,
+//! and takes effect only if the one that it replaces still exists afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Offer {
 }
 
 /// A publication that the group reads for.
-struct Seat {
+struct Member {
     source: SourceStream,
     mailbox: Arc<Mailbox>,
     /// It has all its messages before this sequence.
@@ -95,9 +95,9 @@ pub(super) struct Group {
     names: Vec<String>,
     budget: Arc<Budget>,
     backpressure: Arc<Backpressure>,
-    /// The consumer and its memory, while there are seats.
+    /// The consumer and its memory, while there are members.
     shared: Option<(StreamReader, Allotment)>,
-    seats: Vec<Seat>,
+    members: Vec<Member>,
     routes: Routes,
     round: Round,
     waste: Waste,
@@ -120,7 +120,7 @@ impl Group {
             budget,
             backpressure,
             shared: None,
-            seats: Vec::new(),
+            members: Vec::new(),
             routes: Routes::default(),
             round: Round::default(),
             waste: Waste::default(),
@@ -138,7 +138,7 @@ impl Group {
     pub async fn run(mut self, mut requests: mpsc::UnboundedReceiver<Request>) {
         loop {
             let is_blocked = self.is_blocked();
-            self.note_lag(is_blocked);
+            self.update_lag(is_blocked);
             let release_at = (self.round.messages > 0).then_some(self.release_at);
             let check_at = self.behind_since.map(|_| self.check_at);
             let deadline = [release_at, check_at, self.regroup_at].into_iter().flatten().min();
@@ -148,7 +148,7 @@ impl Group {
                 request = requests.recv() => match request {
                     // One sender is the registry's.
                     Some(Request::Join(offer)) => self.gather(*offer, requests.sender_strong_count().saturating_sub(1)),
-                    Some(Request::Leave) => self.unseat_closed(),
+                    Some(Request::Leave) => self.remove_closed(),
                     None => return,
                 },
                 Some(read) = OptionFuture::from(reading) => self.read_burst(read),
@@ -181,7 +181,7 @@ impl Group {
         self.backpressure.bytes() >= self.round_limit()
     }
 
-    fn note_lag(&mut self, is_blocked: bool) {
+    fn update_lag(&mut self, is_blocked: bool) {
         let has_caught_up = std::mem::take(&mut self.round.has_caught_up);
         let is_behind = is_blocked || self.shared.as_ref().is_some_and(|(reader, _)| reader.left() > 0);
         let since = self.behind_since.filter(|_| !has_caught_up);
@@ -213,13 +213,13 @@ impl Group {
             let mut is_wanted = false;
             for index in self.routes.matching(&message.subject) {
                 is_wanted = true;
-                if let Some(seat) = self.seats.get_mut(index).filter(|seat| message.seq >= seat.next) {
+                if let Some(member) = self.members.get_mut(index).filter(|member| message.seq >= member.next) {
                     let delivered = detached(&message);
                     self.round.bytes += size(&delivered);
-                    seat.round.push(delivered);
-                    if is_lingering && seat.pending == 0 {
-                        seat.pending = 1;
-                        seat.mailbox.announce();
+                    member.round.push(delivered);
+                    if is_lingering && member.pending == 0 {
+                        member.pending = 1;
+                        member.mailbox.announce();
                     }
                 }
             }
@@ -237,39 +237,41 @@ impl Group {
         let (now, left) = (Instant::now(), self.shared.as_ref().map_or(0, |(reader, _)| reader.left()));
         let (all, mut messages, mut served) = (std::mem::take(&mut self.round.messages), 0, 0);
         self.round.bytes = 0;
-        for seat in &mut self.seats {
-            let own = seat.round.len();
-            seat.backlog = seat.backlog.saturating_sub(own as u64).min(left);
-            let pending = pending_share(left, own, all).max(seat.backlog).max(is_lagging.into());
+        for member in &mut self.members {
+            let own = member.round.len();
+            member.backlog = member.backlog.saturating_sub(own as u64).min(left);
+            let pending = pending_share(left, own, all).max(member.backlog).max(is_lagging.into());
             if own > 0 {
-                (seat.served_at, messages, served) = (now, messages + own, served + 1);
+                member.served_at = now;
+                messages += own;
+                served += 1;
             }
-            if std::mem::replace(&mut seat.pending, pending) != pending || own > 0 {
-                seat.mailbox.push(&mut seat.round, pending, now);
+            if std::mem::replace(&mut member.pending, pending) != pending || own > 0 {
+                member.mailbox.push(&mut member.round, pending, now);
             }
         }
         self.release_at = now + linger(messages, served);
     }
 
     fn interrupt(&mut self, reason: &str) {
-        self.unseat(|_| true).iter().for_each(|seat| seat.mailbox.interrupt(reason));
+        self.remove_members(|_| true).iter().for_each(|member| member.mailbox.interrupt(reason));
         self.shared = None;
     }
 
-    /// Removes seats. The consumer keeps its filter until the next regrouping.
-    fn unseat(&mut self, is_leaving: impl Fn(&Seat) -> bool) -> Vec<Seat> {
-        let left: Vec<_> = self.seats.extract_if(.., |seat| is_leaving(seat)).collect();
-        if !left.is_empty() {
-            self.routes = Routes::new(self.seats.iter().map(|seat| &seat.source.filter));
+    /// Removes members. The consumer keeps its filter until the next regrouping.
+    fn remove_members(&mut self, is_leaving: impl Fn(&Member) -> bool) -> Vec<Member> {
+        let removed: Vec<_> = self.members.extract_if(.., |member| is_leaving(member)).collect();
+        if !removed.is_empty() {
+            self.routes = Routes::new(self.members.iter().map(|member| &member.source.filter));
             self.regroup_at.get_or_insert_with(|| Instant::now() + DEPARTURE_DELAY);
         }
-        left
+        removed
     }
 
-    fn unseat_closed(&mut self) {
+    fn remove_closed(&mut self) {
         self.offers.retain(|offer| !offer.mailbox.is_closed());
-        self.unseat(|seat| seat.mailbox.is_closed());
-        if self.seats.is_empty() {
+        self.remove_members(|member| member.mailbox.is_closed());
+        if self.members.is_empty() {
             self.shared = None;
         }
     }
@@ -278,7 +280,7 @@ impl Group {
     fn pause(&mut self) {
         self.release(true);
         let next = self.shared.as_ref().map_or(0, |(reader, _)| next_seq(reader));
-        self.seats.iter_mut().for_each(|seat| seat.next = seat.next.max(next));
+        self.members.iter_mut().for_each(|member| member.next = member.next.max(next));
     }
 
     /// Gives their own reader to the members that block the group, and to quiet ones whose next message would wait for the
@@ -286,36 +288,37 @@ impl Group {
     async fn evict_delayed(&mut self, now: Instant) {
         let (is_blocked, is_old) = (self.is_blocked(), |since: Instant| now.duration_since(since) >= MAX_DELAY);
         let is_far_behind = self.behind_since.is_some_and(is_old);
-        let is_busy = 2 * self.seats.iter().filter(|seat| seat.mailbox.oldest().is_some()).count() > self.seats.len();
-        let is_delayed = |seat: &Seat| {
-            let is_unserved = is_far_behind && seat.round.is_empty() && is_old(seat.served_at);
+        let is_busy =
+            2 * self.members.iter().filter(|member| member.mailbox.oldest().is_some()).count() > self.members.len();
+        let is_delayed = |member: &Member| {
+            let is_unserved = is_far_behind && member.round.is_empty() && is_old(member.served_at);
             match (is_blocked, is_busy) {
-                (true, true) => is_unserved && seat.mailbox.oldest().is_none(),
-                (true, false) => seat.mailbox.oldest().is_some_and(is_old),
-                (false, _) => is_unserved && seat.backlog == 0,
+                (true, true) => is_unserved && member.mailbox.oldest().is_none(),
+                (true, false) => member.mailbox.oldest().is_some_and(is_old),
+                (false, _) => is_unserved && member.backlog == 0,
             }
         };
-        if self.seats.iter().any(is_delayed) {
+        if self.members.iter().any(is_delayed) {
             self.evict(is_delayed).await;
         }
     }
 
-    async fn evict(&mut self, is_leaving: impl Fn(&Seat) -> bool) {
+    async fn evict(&mut self, is_leaving: impl Fn(&Member) -> bool) {
         self.pause();
-        let evicted = self.unseat(is_leaving);
+        let evicted = self.remove_members(is_leaving);
         if let Some((shared, _)) = &self.shared {
             let node = self.node;
-            stream::iter(evicted).for_each_concurrent(CONCURRENCY, |seat| reopen(node, seat, shared)).await;
+            stream::iter(evicted).for_each_concurrent(CONCURRENCY, |member| reopen(node, member, shared)).await;
         }
-        self.unseat_closed();
+        self.remove_closed();
         // The others get time to catch up.
         let now = Instant::now();
-        self.seats.iter_mut().for_each(|seat| seat.served_at = now);
+        self.members.iter_mut().for_each(|member| member.served_at = now);
         self.release(self.is_lagging);
     }
 
-    /// Takes an offer. `members`: how many publications of the stream have started.
-    fn gather(&mut self, offer: Offer, members: usize) {
+    /// Takes an offer. `started`: how many publications of the stream have started.
+    fn gather(&mut self, offer: Offer, started: usize) {
         let now = Instant::now();
         if now < self.refused_until || self.is_lagging && offer.reader.left() == 0 {
             return offer.decline();
@@ -323,17 +326,17 @@ impl Group {
         if self.offers.is_empty() {
             self.first_offer_at = now;
         }
-        let is_complete = members >= offer.publications;
+        let is_complete = started >= offer.publications;
         self.regroup_at = Some(if is_complete { now } else { (now + GATHER).min(self.first_offer_at + MAX_GATHER) });
         self.offers.push(offer);
     }
 
-    /// Replaces the consumer with one for the current seats and the offers that fit.
+    /// Replaces the consumer with one for the current members and the offers that fit.
     async fn regroup(&mut self) {
-        self.unseat_closed();
+        self.remove_closed();
         self.regroup_at = None;
         let mut offers = std::mem::take(&mut self.offers);
-        let newest = offers.last().map(|offer| &offer.source).or(self.seats.last().map(|seat| &seat.source));
+        let newest = offers.last().map(|offer| &offer.source).or(self.members.last().map(|member| &member.source));
         let Some(source) = newest.cloned() else { return };
         self.pause();
         if let Err(error) = self.replace_consumer(&source, &mut offers).await {
@@ -355,7 +358,7 @@ impl Group {
         let starts: Vec<_> = offered.into_iter().map(|next| range.contains(&next).then_some(next)).collect();
         let Some(start) = shared.iter().chain(starts.iter().flatten()).min().copied() else { return Ok(()) };
         let joining = offers.iter().zip(&starts).filter(|(_, start)| start.is_some()).map(|(offer, _)| &offer.source);
-        let sources = self.seats.iter().map(|seat| &seat.source).chain(joining);
+        let sources = self.members.iter().map(|member| &member.source).chain(joining);
         let filter = covering(&sources.map(|source| &source.filter).collect::<Vec<_>>());
         let is_unchanged = self.shared.as_ref().is_some_and(|(reader, _)| reader.filter() == filter);
         if is_unchanged && starts.iter().all(Option::is_none) {
@@ -373,32 +376,33 @@ impl Group {
             return Err(SourceError::Interrupted("the shared consumer is gone".to_owned()));
         }
         let is_continuous = join_all(offers.iter().map(|offer| offer.reader.has_consumer())).await;
-        self.seats.iter_mut().for_each(|seat| seat.next = seat.next.max(shared.unwrap_or(0)));
+        self.members.iter_mut().for_each(|member| member.next = member.next.max(shared.unwrap_or(0)));
         let (now, decided) = (Instant::now(), std::mem::take(offers).into_iter().zip(starts));
         for ((offer, start), is_continuous) in decided.zip(is_continuous) {
             let Some(next) = start.filter(|_| is_continuous) else {
                 offers.push(offer);
                 continue;
             };
-            let (backlog, Offer { source, mailbox, .. }) = (offer.reader.left(), offer);
+            let backlog = offer.reader.left();
+            let Offer { source, mailbox, .. } = offer;
             let (round, pending) = (Vec::new(), u64::MAX);
-            self.seats.push(Seat { source, mailbox, next, round, backlog, pending, served_at: now });
+            self.members.push(Member { source, mailbox, next, round, backlog, pending, served_at: now });
         }
-        self.routes = Routes::new(self.seats.iter().map(|seat| &seat.source.filter));
-        self.shared = (!self.seats.is_empty()).then(|| (reader, self.budget.join()));
+        self.routes = Routes::new(self.members.iter().map(|member| &member.source.filter));
+        self.shared = (!self.members.is_empty()).then(|| (reader, self.budget.join()));
         Ok(())
     }
 }
 
 /// Gives a member its own reader, from the first message that it has not taken.
-async fn reopen(node: PublicKey, seat: Seat, shared: &StreamReader) {
-    let (source, start) = (&seat.source, Start::At(seat.mailbox.clear().unwrap_or(seat.next)));
+async fn reopen(node: PublicKey, member: Member, shared: &StreamReader) {
+    let (source, start) = (&member.source, Start::At(member.mailbox.clear().unwrap_or(member.next)));
     debug!(stream = source.name, subject = %source.filter, "publication leaves the shared consumer");
     let names = reader_names(node, Some(&source.filter));
     match StreamReader::follow(&source.client, &source.stream, source.filter.as_str(), start, &names).await {
-        Ok(own) if shared.has_consumer().await => seat.mailbox.hand_over(Box::new(own)),
-        Ok(_) => seat.mailbox.interrupt("the shared consumer is gone"),
-        Err(error) => seat.mailbox.interrupt(&error.to_string()),
+        Ok(own) if shared.has_consumer().await => member.mailbox.hand_over(Box::new(own)),
+        Ok(_) => member.mailbox.interrupt("the shared consumer is gone"),
+        Err(error) => member.mailbox.interrupt(&error.to_string()),
     }
 }
 
@@ -417,7 +421,7 @@ async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) ->
 fn next_seq(reader: &StreamReader) -> u64 {
     match reader.place() {
         Start::At(seq) => seq.max(1),
-        Start::Behind(_) => 1,
+        Start::After(_) => 1,
     }
 }
 

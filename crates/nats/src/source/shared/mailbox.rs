@@ -1,4 +1,4 @@
-//! What a shared consumer has read for one publication.
+//! The queue between a shared consumer and one publication.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ pub(super) fn size(delivered: &Delivered) -> usize {
     size_of::<(Delivered, Instant)>() + record + stamped
 }
 
-/// What a publication finds in its mailbox.
+/// The next item of a mailbox.
 pub(super) enum Mail {
     Message(Delivered),
-    /// It continues with this reader.
+    /// The publication continues with this reader of its own.
     Reader(Box<StreamReader>),
     Interrupted(String),
     Empty {
@@ -82,7 +82,7 @@ impl Mailbox {
         self.changed.notified().await;
     }
 
-    /// Adds messages, with `pending` more behind them.
+    /// Adds messages, after which `pending` more remain.
     pub fn push(&self, messages: &mut Vec<Delivered>, pending: u64, now: Instant) {
         let (messages, mut content) = (std::mem::take(messages), self.content.lock());
         if !content.is_closed {

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Reads what comes in these pieces, as far as it can be read.
+/// Parses input that arrives in these pieces.
 fn read(pieces: &[&[u8]]) -> Result<Vec<ServerOp>, ParseError> {
     let (mut parser, mut buffer, mut ops) = (Parser::default(), BytesMut::new(), Vec::new());
     for piece in pieces {
@@ -14,7 +14,7 @@ fn read(pieces: &[&[u8]]) -> Result<Vec<ServerOp>, ParseError> {
     Ok(ops)
 }
 
-/// Number, subject, place for answers, headers, payload.
+/// Subscription id, subject, reply subject, headers, payload.
 type Parts<'a> = (u64, &'a [u8], Option<&'a [u8]>, &'a [u8], &'a [u8]);
 
 fn parts(op: &ServerOp) -> Parts<'_> {
@@ -40,12 +40,12 @@ fn assert_all(ops: &[ServerOp]) {
 }
 
 #[test]
-fn everything_that_a_server_says_is_read() {
+fn every_operation_is_parsed() {
     assert_all(&read(&[ALL]).unwrap());
 }
 
 #[test]
-fn it_may_come_in_halves_at_any_place() {
+fn input_may_be_split_anywhere() {
     for at in 0..=ALL.len() {
         assert_all(&read(&[&ALL[..at], &ALL[at..]]).unwrap());
     }
@@ -54,11 +54,11 @@ fn it_may_come_in_halves_at_any_place() {
 }
 
 #[test]
-fn parts_share_the_memory_that_was_read_into() {
+fn parts_are_slices_of_the_read_buffer() {
     let mut buffer = BytesMut::from(&b"HMSG s 1 r 12 14\r\nNATS/1.0\r\n\r\nhi\r\n"[..]);
-    let begin = buffer.as_ptr() as usize;
+    let start = buffer.as_ptr() as usize;
     let Ok(Some(ServerOp::Message(message))) = Parser::default().next(&mut buffer) else { panic!("a message") };
-    let at = |bytes: &Bytes| bytes.as_ptr() as usize - begin;
+    let at = |bytes: &Bytes| bytes.as_ptr() as usize - start;
     assert_eq!(at(&message.shared_subject()), 5);
     assert_eq!(at(&message.shared_reply().unwrap()), 9);
     assert_eq!((at(&message.shared_headers()), message.shared_headers().len()), (18, 12));
@@ -67,7 +67,7 @@ fn parts_share_the_memory_that_was_read_into() {
 }
 
 #[test]
-fn nonsense_is_told_at_once() {
+fn malformed_input_fails_at_once() {
     let too_large = format!("MSG s 1 {}\r\n", MAX_MESSAGE + 1);
     let largest = format!("MSG s 1 {MAX_MESSAGE}\r\n");
     for (text, error) in [
@@ -98,9 +98,9 @@ fn nonsense_is_told_at_once() {
 }
 
 #[test]
-fn a_line_without_end_is_not_kept() {
-    let endless = |word: &[u8], max: usize| {
-        let (mut parser, mut buffer) = (Parser::default(), BytesMut::from(word));
+fn an_endless_line_is_rejected() {
+    let endless = |field: &[u8], max: usize| {
+        let (mut parser, mut buffer) = (Parser::default(), BytesMut::from(field));
         for _ in 0..max / 1024 + 1 {
             buffer.extend_from_slice(&[b'x'; 1024]);
             if let Err(error) = parser.next(&mut buffer) {
@@ -116,14 +116,14 @@ fn a_line_without_end_is_not_kept() {
 }
 
 #[test]
-fn what_is_missing_of_a_message_is_known() {
+fn missing_counts_the_rest_of_a_message() {
     let (mut parser, mut buffer) = (Parser::default(), BytesMut::from(&b"MSG s 1 1000\r\nab"[..]));
     assert_eq!(parser.missing(&buffer), 0);
     assert_eq!(parser.next(&mut buffer), Ok(None));
     assert_eq!(parser.missing(&buffer), 1000);
 }
 
-/// A word of a subject: any bytes but white space.
+/// Any bytes but whitespace.
 fn subject() -> impl Strategy<Value = Vec<u8>> {
     let byte = any::<u8>().prop_filter("no white space", |b| !matches!(b, b' ' | b'\t' | b'\r' | b'\n'));
     prop::collection::vec(byte, 1..40)
@@ -139,17 +139,17 @@ prop_compose! {
         blank in prop::sample::select(vec![" ", "\t", "  "]),
     ) -> (Vec<u8>, (u64, Vec<u8>, Option<Vec<u8>>, Vec<u8>, Vec<u8>)) {
         let mut wire = if headers.is_empty() { b"MSG".to_vec() } else { b"HMSG".to_vec() };
-        let mut word = |bytes: &[u8]| {
+        let mut field = |bytes: &[u8]| {
             wire.extend_from_slice(blank.as_bytes());
             wire.extend_from_slice(bytes);
         };
-        word(&subject);
-        word(sid.to_string().as_bytes());
-        reply.iter().for_each(|reply| word(reply));
+        field(&subject);
+        field(sid.to_string().as_bytes());
+        reply.iter().for_each(|reply| field(reply));
         if !headers.is_empty() {
-            word(headers.len().to_string().as_bytes());
+            field(headers.len().to_string().as_bytes());
         }
-        word((headers.len() + payload.len()).to_string().as_bytes());
+        field((headers.len() + payload.len()).to_string().as_bytes());
         for piece in [b"\r\n", &headers[..], &payload, b"\r\n"] {
             wire.extend_from_slice(piece);
         }
@@ -176,8 +176,8 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_hurt_nobody_and_mean_the_same_in_pieces(input in bytes(), cut in any::<prop::sample::Index>()) {
-        let (begin, end) = input.split_at(cut.index(input.len() + 1));
-        prop_assert_eq!(read(&[&input]).is_ok(), read(&[begin, end]).is_ok());
+    fn arbitrary_input_never_panics_and_splitting_keeps_the_outcome(input in bytes(), cut in any::<prop::sample::Index>()) {
+        let (start, end) = input.split_at(cut.index(input.len() + 1));
+        prop_assert_eq!(read(&[&input]).is_ok(), read(&[start, end]).is_ok());
     }
 }

@@ -1,4 +1,4 @@
-//! Any bytes that NATS carries, at a real server: in, stored, and out again.
+//! Publishes, stores and reads back arbitrary bytes in subjects and headers, on a real server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use testkit::{NatsOptions, NatsServer, create_stream};
 
 use super::{connect, message, next, settings};
 
-/// Subject, block of headers, payload.
+/// Subject, header block, payload.
 type Sent = (&'static [u8], &'static [u8], &'static [u8]);
 
-const ODD: [Sent; 8] = [
+const UNUSUAL: [Sent; 8] = [
     (b"s.plain", b"", b"plain"),
     (b"s.\xFF", b"", b"no UTF-8 in the subject"),
     (b"s.value", b"NATS/1.0\r\nA: \xE9\r\n\r\n", b"\xE9"),
@@ -28,9 +28,9 @@ const ODD: [Sent; 8] = [
     (b"s.nothing", b"NATS/1.0 503\r\n\r\n", b""),
 ];
 
-/// What a stream holds of a block, with every server: newer ones take the status out of the first line, and a block
-/// away that has nothing else.
-fn kept(block: &[u8]) -> Vec<u8> {
+/// The part of a header block that every server version stores. Newer ones strip the status from the first line, and
+/// drop a block that has nothing else.
+fn normalized(block: &[u8]) -> Vec<u8> {
     let rest = block.windows(2).position(|window| window == b"\r\n").map_or(block, |at| &block[at..]);
     if rest.len() <= 4 { Vec::new() } else { [b"NATS/1.0", rest].concat() }
 }
@@ -46,9 +46,9 @@ async fn store(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats, messa
     }
     let mut stored = BTreeMap::new();
     while stored.len() < messages.len() {
-        let answer = message(reader).await;
-        let number = mark(answer.subject()).expect("a number");
-        stored.insert(number, PubAck::read(&answer).expect("it is stored").seq);
+        let response = message(reader).await;
+        let number = mark(response.subject()).expect("a mark");
+        stored.insert(number, PubAck::read(&response).expect("it is stored").seq);
     }
     stored
 }
@@ -56,50 +56,50 @@ async fn store(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats, messa
 async fn consumer(server: &NatsServer, settings: &Nats, name: &str, ack: &str) -> PullRequest {
     let config = json!({ "stream_name": "S", "config": { "name": name, "ack_policy": ack, "deliver_policy": "all" } });
     let subject = Api::new(settings).subject(&format!("CONSUMER.CREATE.S.{name}"));
-    let answer = server.client().await.request(subject, config.to_string().into()).await.unwrap();
-    assert!(!answer.payload.windows(7).any(|window| window == b"\"error\""), "{answer:?}");
+    let response = server.client().await.request(subject, config.to_string().into()).await.unwrap();
+    assert!(!response.payload.windows(7).any(|window| window == b"\"error\""), "{response:?}");
     let (expires, idle_heartbeat) = (Duration::from_secs(2), Duration::from_secs(1));
     PullRequest { batch: 1000, max_bytes: 1024 * 1024, expires, idle_heartbeat }
 }
 
-async fn ask(writer: &WriteHalf, subject: &str, inbox: &str, request: Vec<u8>) {
+async fn send_request(writer: &WriteHalf, subject: &str, inbox: &str, request: Vec<u8>) {
     let payload = Bytes::from(request);
     let (subject, reply) = (subject.as_bytes(), Some(inbox.as_bytes()));
     writer.publish(&Publish { subject, reply, headers: &[], payload: &payload }).await.unwrap();
 }
 
 #[tokio::test]
-async fn odd_messages_are_stored_and_delivered_as_they_are() {
+async fn unusual_messages_are_stored_and_delivered_unchanged() {
     let server = NatsServer::start(NatsOptions::new()).await;
     create_stream(&server.client().await, "S", &["s.>"], json!({})).await.unwrap();
     let settings = settings(&server.address());
     let (writer, mut reader) = connect(&settings, "test").await.unwrap();
-    let stored = store(&writer, &mut reader, &settings, &ODD).await;
-    assert!(stored.into_iter().eq((0..ODD.len() as u64).map(|number| (number, number + 1))));
+    let stored = store(&writer, &mut reader, &settings, &UNUSUAL).await;
+    assert!(stored.into_iter().eq((0..UNUSUAL.len() as u64).map(|number| (number, number + 1))));
 
     let request = consumer(&server, &settings, "c", "none").await;
     let inbox = inbox(&settings);
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
-    ask(&writer, &Api::new(&settings).next("S", "c"), &inbox, request.json()).await;
-    for (number, (subject, headers, payload)) in (1..).zip(ODD) {
+    send_request(&writer, &Api::new(&settings).next("S", "c"), &inbox, request.json()).await;
+    for (number, (subject, headers, payload)) in (1..).zip(UNUSUAL) {
         let message = message(&mut reader).await;
         let Pulled::Delivered(delivery) = Pulled::read(&message, inbox.as_bytes(), b"S", b"c") else {
             panic!("{message:?}")
         };
-        assert_eq!((delivery.stream_seq, delivery.consumer_seq, delivery.times), (number, number, 1));
-        assert_eq!(delivery.pending, ODD.len() as u64 - number);
+        assert_eq!((delivery.stream_seq, delivery.consumer_seq, delivery.count), (number, number, 1));
+        assert_eq!(delivery.pending, UNUSUAL.len() as u64 - number);
         assert!(delivery.time > 1_700_000_000_000_000_000);
         assert_eq!((message.subject(), message.payload()), (subject, payload));
-        assert_eq!(kept(message.headers()), kept(headers));
+        assert_eq!(normalized(message.headers()), normalized(headers));
     }
-    // The rest of the request is the server's own word.
+    // Only statuses follow.
     let mut heartbeats = 0;
     loop {
         let message = message(&mut reader).await;
         match Pulled::read(&message, inbox.as_bytes(), b"S", b"c") {
             Pulled::Status(Pull::Heartbeat) => heartbeats += 1,
-            Pulled::Status(Pull::Over(left)) => {
-                assert_eq!((left.messages, heartbeats), (1000 - ODD.len() as u64, 1));
+            Pulled::Status(Pull::Ended(remainder)) => {
+                assert_eq!((remainder.messages, heartbeats), (1000 - UNUSUAL.len() as u64, 1));
                 break;
             }
             other => panic!("{other:?}"),
@@ -108,72 +108,72 @@ async fn odd_messages_are_stored_and_delivered_as_they_are() {
 }
 
 #[tokio::test]
-async fn single_messages_are_read_as_they_are_but_for_subjects_that_json_cannot_hold() {
+async fn get_returns_exact_messages_except_for_binary_subjects() {
     let server = NatsServer::start(NatsOptions::new()).await;
     create_stream(&server.client().await, "S", &["s.>"], json!({})).await.unwrap();
     let settings = settings(&server.address());
     let (writer, mut reader) = connect(&settings, "test").await.unwrap();
-    store(&writer, &mut reader, &settings, &ODD).await;
+    store(&writer, &mut reader, &settings, &UNUSUAL).await;
     let (inbox, api) = (inbox(&settings), Api::new(&settings));
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
-    for (seq, (subject, headers, payload)) in (1..).zip(ODD) {
-        ask(&writer, &api.get("S"), &inbox, GetRequest { seq, filter: None }.json()).await;
-        let single = Single::read(&message(&mut reader).await).unwrap().expect("it is there");
+    for (seq, (subject, headers, payload)) in (1..).zip(UNUSUAL) {
+        send_request(&writer, &api.get("S"), &inbox, GetRequest { seq, filter: None }.json()).await;
+        let single = Single::read(&message(&mut reader).await).unwrap().expect("the message exists");
         let expected = std::str::from_utf8(subject).ok().map(str::as_bytes);
         assert_eq!((single.seq, single.subject.as_deref().ok()), (seq, expected));
-        assert_eq!((kept(&single.headers), &single.payload[..]), (kept(headers), payload));
+        assert_eq!((normalized(&single.headers), &single.payload[..]), (normalized(headers), payload));
     }
-    ask(&writer, &api.get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
+    send_request(&writer, &api.get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
     assert_eq!(Single::read(&message(&mut reader).await), Ok(None));
-    ask(&writer, &api.get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
+    send_request(&writer, &api.get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
     assert!(matches!(Single::read(&message(&mut reader).await), Err(AnswerError::Server { code: 404, .. })));
 }
 
 #[tokio::test]
-async fn single_messages_are_read_directly_as_they_are() {
+async fn direct_get_returns_exact_messages() {
     let server = NatsServer::start(NatsOptions::new()).await;
     create_stream(&server.client().await, "S", &["s.>"], json!({ "allow_direct": true })).await.unwrap();
     let settings = settings(&server.address());
     let (writer, mut reader) = connect(&settings, "test").await.unwrap();
-    store(&writer, &mut reader, &settings, &ODD).await;
+    store(&writer, &mut reader, &settings, &UNUSUAL).await;
     let (inbox, api) = (inbox(&settings), Api::new(&settings));
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
-    for (seq, (subject, headers, payload)) in (1..).zip(ODD) {
+    for (seq, (subject, headers, payload)) in (1..).zip(UNUSUAL) {
         let mut read = async |direct: bool| {
-            let place = if direct { api.direct_get("S") } else { api.get("S") };
-            ask(&writer, &place, &inbox, GetRequest { seq, filter: None }.json()).await;
-            let answer = message(&mut reader).await;
-            if direct { Single::read_direct(&answer) } else { Single::read(&answer) }
+            let subject = if direct { api.direct_get("S") } else { api.get("S") };
+            send_request(&writer, &subject, &inbox, GetRequest { seq, filter: None }.json()).await;
+            let response = message(&mut reader).await;
+            if direct { Single::read_direct(&response) } else { Single::read(&response) }
         };
-        let single = read(true).await.unwrap().expect("it is there");
+        let single = read(true).await.unwrap().expect("the message exists");
         assert_eq!((single.subject.as_deref(), &single.payload[..]), (Ok(subject), payload));
-        assert_eq!(kept(&single.headers), kept(headers));
-        // Both ways of reading give the same.
-        let other = read(false).await.unwrap().expect("it is there");
+        assert_eq!(normalized(&single.headers), normalized(headers));
+        // Both kinds of get return the same.
+        let other = read(false).await.unwrap().expect("the message exists");
         assert_eq!((single.seq, single.time, single.headers), (other.seq, other.time, other.headers));
     }
-    ask(&writer, &api.direct_get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
+    send_request(&writer, &api.direct_get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
     assert_eq!(Single::read_direct(&message(&mut reader).await), Ok(None));
-    ask(&writer, &api.direct_get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
+    send_request(&writer, &api.direct_get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
     assert_eq!(Single::read_direct(&message(&mut reader).await), Err(AnswerError::Nobody));
 }
 
 #[tokio::test]
-async fn a_work_queue_drops_what_is_acknowledged() {
+async fn a_work_queue_removes_acknowledged_messages() {
     let server = NatsServer::start(NatsOptions::new()).await;
     let client = server.client().await;
     create_stream(&client, "S", &["s.>"], json!({ "retention": "workqueue" })).await.unwrap();
     let settings = settings(&server.address());
     let (writer, mut reader) = connect(&settings, "test").await.unwrap();
-    store(&writer, &mut reader, &settings, &ODD).await;
+    store(&writer, &mut reader, &settings, &UNUSUAL).await;
     let request = consumer(&server, &settings, "c", "explicit").await;
     let inbox = inbox(&settings);
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
-    ask(&writer, &Api::new(&settings).next("S", "c"), &inbox, request.json()).await;
+    send_request(&writer, &Api::new(&settings).next("S", "c"), &inbox, request.json()).await;
     let payload = Bytes::from_static(ACK);
-    for _ in ODD {
+    for _ in UNUSUAL {
         let message = message(&mut reader).await;
-        let subject = message.reply().expect("a place to acknowledge it");
+        let subject = message.reply().expect("an ack subject");
         writer.publish(&Publish { subject, reply: None, headers: &[], payload: &payload }).await.unwrap();
     }
     writer.round_trip().await.unwrap();
@@ -184,7 +184,7 @@ async fn a_work_queue_drops_what_is_acknowledged() {
 }
 
 #[tokio::test]
-async fn what_is_not_stored_is_told() {
+async fn a_rejected_publish_reports_its_cause() {
     let server = NatsServer::start(NatsOptions::new()).await;
     let limit = json!({ "max_msgs": 1, "discard": "new" });
     create_stream(&server.client().await, "S", &["s.>"], limit).await.unwrap();
@@ -192,22 +192,22 @@ async fn what_is_not_stored_is_told() {
     let (writer, mut reader) = connect(&settings, "test").await.unwrap();
     let inbox = inbox(&settings);
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
-    let mut answer = async |subject: &str| {
-        ask(&writer, subject, &inbox, b"x".to_vec()).await;
+    let mut response = async |subject: &str| {
+        send_request(&writer, subject, &inbox, b"x".to_vec()).await;
         let message = message(&mut reader).await;
         PubAck::read(&message).map(|stored| stored.seq)
     };
-    assert_eq!(answer("s.1").await, Ok(1));
-    let full = answer("s.2").await.unwrap_err();
+    assert_eq!(response("s.1").await, Ok(1));
+    let full = response("s.2").await.unwrap_err();
     assert!(
         matches!(&full, AnswerError::Server { description, .. } if description.contains("maximum messages")),
         "{full}"
     );
-    assert_eq!(answer("elsewhere").await, Err(AnswerError::Nobody));
+    assert_eq!(response("elsewhere").await, Err(AnswerError::Nobody));
 }
 
 #[tokio::test]
-async fn what_a_user_may_not_do_is_told_with_its_subject() {
+async fn a_denial_reports_its_subject() {
     let rules = "authorization { users: [ { user: me, password: pw, permissions: {
         publish: { deny: [\"s.secret.>\"] }, subscribe: { deny: \"hidden\" } } } ] }";
     let server = NatsServer::start(NatsOptions::new().config(rules)).await;
@@ -238,7 +238,7 @@ async fn what_a_user_may_not_do_is_told_with_its_subject() {
 }
 
 #[tokio::test]
-async fn messages_as_large_as_servers_allow() {
+async fn messages_up_to_max_payload_are_carried() {
     let max = 8 * 1024 * 1024;
     let server = NatsServer::start(NatsOptions::new().max_payload(max)).await;
     let (writer, mut reader) = connect(&settings(&server.address()), "test").await.unwrap();
@@ -259,7 +259,7 @@ async fn messages_as_large_as_servers_allow() {
 }
 
 #[tokio::test]
-async fn a_server_that_stands_still_and_goes_on_is_left_and_one_that_ends_says_so() {
+async fn a_stopped_or_frozen_server_closes_the_connection() {
     let mut server = NatsServer::start(NatsOptions::new()).await;
     let (_writer, mut reader) = connect(&settings(&server.address()), "test").await.unwrap();
     server.stop().await;

@@ -1,4 +1,4 @@
-//! A server that does what a test says.
+//! A mock NATS server whose every byte a test scripts.
 
 use std::time::Duration;
 
@@ -12,8 +12,7 @@ use super::{SOON, connect, settings};
 
 pub const INFO: &str = "INFO {\"server_id\":\"N1\",\"max_payload\":1048576,\"headers\":true,\"proto\":1}\r\n";
 
-/// Waits for clients.
-pub struct Scripted {
+pub struct MockServer {
     listener: TcpListener,
 }
 
@@ -23,7 +22,7 @@ pub struct Client {
     read: Vec<u8>,
 }
 
-impl Scripted {
+impl MockServer {
     pub async fn start() -> Self {
         Self { listener: TcpListener::bind("127.0.0.1:0").await.expect("a port") }
     }
@@ -32,13 +31,13 @@ impl Scripted {
         settings(&self.listener.local_addr().expect("an address").to_string())
     }
 
-    /// Takes a client and says nothing yet.
+    /// Accepts a connection, and sends nothing yet.
     pub async fn accept(&self) -> Client {
         let accepted = tokio::time::timeout(SOON, self.listener.accept()).await.expect("in time");
         Client { socket: accepted.expect("a client").0, read: Vec::new() }
     }
 
-    /// A connection that is made, and the server's side of it.
+    /// An established connection, with the server's side of it.
     pub async fn connected(&self) -> (Client, WriteHalf, ReadHalf) {
         let settings = self.settings();
         let (client, connected) = tokio::join!(
@@ -53,13 +52,13 @@ impl Scripted {
         (client, writer, reader)
     }
 
-    /// What a client says that is told `text` and nothing more.
-    pub async fn refusal(&self, text: &[u8]) -> ConnectError {
+    /// The error of a client that receives `text` and nothing more.
+    pub async fn connect_error(&self, text: &[u8]) -> ConnectError {
         let settings = self.settings();
         let (_client, connected) = tokio::join!(
             async {
                 let mut client = self.accept().await;
-                client.say(text).await;
+                client.send(text).await;
                 client
             },
             connect(&settings, "test")
@@ -70,20 +69,20 @@ impl Scripted {
 
 impl Client {
     pub async fn greet(&mut self) {
-        self.say(INFO).await;
+        self.send(INFO).await;
         self.expect("PING\r\n").await;
-        self.say("PONG\r\n").await;
+        self.send("PONG\r\n").await;
     }
 
-    pub async fn say(&mut self, text: impl AsRef<[u8]>) {
-        self.try_say(text.as_ref()).await.expect("the client is there");
+    pub async fn send(&mut self, text: impl AsRef<[u8]>) {
+        self.try_send(text.as_ref()).await.expect("the client is connected");
     }
 
-    pub async fn try_say(&mut self, text: &[u8]) -> std::io::Result<()> {
+    pub async fn try_send(&mut self, text: &[u8]) -> std::io::Result<()> {
         tokio::time::timeout(SOON, self.socket.write_all(text)).await.expect("in time")
     }
 
-    /// Reads until the client has said this; returns all of it up to there.
+    /// Reads up to and including `end`, and returns what was read.
     pub async fn expect(&mut self, end: &str) -> String {
         let find = |read: &[u8]| read.windows(end.len()).position(|window| window == end.as_bytes());
         loop {
@@ -93,12 +92,12 @@ impl Client {
             }
             let len = tokio::time::timeout(SOON, self.socket.read_buf(&mut self.read)).await;
             let len = len.unwrap_or_else(|_| panic!("no {end:?} in {:?}", String::from_utf8_lossy(&self.read)));
-            assert!(len.expect("the client is there") > 0, "the client has gone");
+            assert!(len.expect("the client is connected") > 0, "the client has closed the connection");
         }
     }
 
     /// Whether the client has closed the connection within this time.
-    pub async fn is_left_within(&mut self, time: Duration) -> bool {
+    pub async fn is_closed_within(&mut self, time: Duration) -> bool {
         let end = async { while self.socket.read_buf(&mut self.read).await.is_ok_and(|len| len > 0) {} };
         tokio::time::timeout(time, end).await.is_ok()
     }
