@@ -22,7 +22,7 @@ use crate::leader::gate::{Connection, Gate, LeaderWait};
 pub mod connect;
 mod domain_server;
 pub mod inspector;
-pub(crate) mod polls;
+mod polls;
 
 use domain_server::DomainServer;
 use polls::Polls;
@@ -98,7 +98,6 @@ pub struct Ack(pub(crate) Subject);
 /// The connections of one NATS user. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(crate) sdk: async_nats::Client, // legacy
     /// The API of the configured domain.
     pub(crate) jetstream: JetStream,
     pub(crate) reconnecting: Arc<Reconnecting>,

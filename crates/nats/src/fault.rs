@@ -6,8 +6,6 @@
 use async_nats::jetstream::ErrorCode;
 use thiserror::Error;
 
-pub(crate) use crate::legacy::Complaint; // legacy
-
 /// The class of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerFault {

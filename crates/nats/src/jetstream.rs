@@ -6,8 +6,6 @@
 //!
 //! These requests take the first response, which may come from a deposed leader. `leader` guards against that.
 
-#![allow(dead_code, unused_imports)] // legacy
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -8,10 +8,8 @@ pub mod consumers;
 pub mod fault;
 pub mod fence;
 pub mod jetstream;
-#[allow(dead_code)] // legacy
 mod leader;
 pub mod lease;
-mod legacy; // legacy
 pub mod managed;
 pub mod provision;
 pub mod read;
@@ -30,13 +28,9 @@ pub use connection::listener; // alias
 pub use connection::raw; // alias
 pub use connection::version; // alias
 pub use jetstream::account; // alias
-pub(crate) use jetstream::creation; // alias
 pub use jetstream::limits; // alias
-pub(crate) use jetstream::subjects; // alias
 pub use read as reader; // alias
 pub use read::scan; // alias
-
-pub(crate) use legacy as refusal; // legacy
 
 #[cfg(test)]
 mod tests {

@@ -11,7 +11,7 @@ use crate::jetstream::facts::StreamFacts;
 use crate::jetstream::types::{DiscardPolicy, StreamConfig};
 use crate::jetstream::wire::{GetRequest, LastRequest};
 use crate::jetstream::{self, JetStream, creation};
-use crate::legacy::leader;
+use crate::leader;
 use crate::read::ReadError;
 use crate::read::single::glance;
 use crate::source::SourceError;

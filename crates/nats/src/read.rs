@@ -29,8 +29,6 @@ pub mod single;
 pub(crate) use ordered::first_stored_after;
 pub use ordered::{Start, StreamReader};
 
-pub(crate) use crate::legacy::first_after; // legacy
-
 /// Reading a stream failed.
 #[derive(Debug, Error)]
 pub enum ReadError {

@@ -20,13 +20,13 @@ use crate::jetstream::subjects::{changes, gaps_mean_loss, has_normal_gaps, is_li
 use crate::jetstream::types::{RetentionPolicy, StreamConfig, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::jetstream::{self, Stream};
-use crate::legacy::leader;
+use crate::leader;
 use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::scan::{Scan, peek};
 use crate::read::single::{get, get_all, glance};
 use crate::read::{ReadError, Scanned, Start, StreamReader, first_stored_after};
 
-pub(crate) mod consumer; // legacy
+mod consumer;
 pub mod deliveries;
 mod extent;
 mod lineage;
@@ -412,7 +412,7 @@ fn holes(info: &StreamInfo) -> u64 {
 }
 
 /// Whether a stream removes messages when they are acknowledged.
-pub(crate) fn is_queue(config: &StreamConfig) -> bool {
+fn is_queue(config: &StreamConfig) -> bool {
     !matches!(config.retention, RetentionPolicy::Limits)
 }
 

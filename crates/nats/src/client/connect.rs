@@ -5,7 +5,6 @@ use std::sync::Arc;
 use rhio_core::settings::nats::{Credentials, Nats};
 
 use super::Client;
-use super::polls::Polls;
 use crate::connection::listener::shared::SharedListener;
 use crate::connection::pool::Pool;
 pub use crate::connection::raw::connect::ConnectError;
@@ -26,16 +25,13 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
     let reconnecting = Arc::new(reconnecting::connect::connect(&servers, purpose, settings, &listener).await?);
     let pool = Pool::new(servers);
     let jetstream = JetStream::new(Arc::clone(&reconnecting), Arc::clone(&pool));
-    let polls = Arc::new(Polls::default());
-    polls.legacy.get_or_init(|| jetstream.clone()); // legacy
     Ok(Client {
-        sdk: reconnecting.client.clone(), // legacy
         jetstream,
         reconnecting,
         pool,
         inbound: listener,
         domain_server: Arc::default(),
-        polls,
+        polls: Arc::default(),
         gate: Arc::default(),
     })
 }

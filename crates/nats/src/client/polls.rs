@@ -11,14 +11,11 @@ use tokio::time::Instant;
 use crate::connection::idle::MAX_IDLE_INTERVAL;
 use crate::jetstream::types::StreamInfo;
 use crate::jetstream::{Error, Stream};
-use crate::legacy::leader;
+use crate::leader;
 
 /// The polls of each configured stream, by its name.
 #[derive(Debug, Default)]
-pub(crate) struct Polls {
-    streams: Mutex<HashMap<String, StreamPolls>>,
-    pub legacy: std::sync::OnceLock<crate::jetstream::JetStream>, // legacy
-}
+pub(crate) struct Polls(Mutex<HashMap<String, StreamPolls>>);
 
 #[derive(Debug, Default)]
 struct StreamPolls {
@@ -34,7 +31,7 @@ struct StreamPolls {
 
 impl Polls {
     fn with<T>(&self, name: &str, access: impl FnOnce(&mut StreamPolls) -> T) -> T {
-        access(self.streams.lock().entry(name.to_owned()).or_default())
+        access(self.0.lock().entry(name.to_owned()).or_default())
     }
 
     /// Records the outcome of a request for a stream's info.
@@ -44,12 +41,12 @@ impl Polls {
 
     /// Whether the last request for a stream's info succeeded, at most `max_age` ago.
     pub fn was_found(&self, name: &str, max_age: Duration) -> bool {
-        self.streams.lock().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
+        self.0.lock().get(name).and_then(|polls| polls.found_at).is_some_and(|at| at.elapsed() < max_age)
     }
 
     /// The stream's first sequence when it was last polled, unless that failed.
     pub fn first(&self, name: &str) -> Option<u64> {
-        self.streams.lock().get(name)?.first
+        self.0.lock().get(name)?.first
     }
 
     /// Counts a request to delete one of a stream's messages.
@@ -59,13 +56,13 @@ impl Polls {
 
     /// How many of a stream's messages this client has requested to delete.
     pub fn deletes(&self, name: &str) -> u64 {
-        self.streams.lock().get(name).map_or(0, |polls| polls.deletes)
+        self.0.lock().get(name).map_or(0, |polls| polls.deletes)
     }
 
     /// Forgets the streams that have left the configuration.
     pub fn prune(&self) {
         let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
-        self.streams.lock().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
+        self.0.lock().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));
     }
 
     /// A stream's info, from its leader and a request that is sent after this call. Cancel-safe.

@@ -30,14 +30,13 @@ mod write;
 
 pub use super::protocol::denied::{Denied, Operation};
 
-pub(crate) use crate::connection::eviction;
 pub use crate::connection::protocol::encode; // alias
 pub use crate::connection::protocol::headers; // alias
 pub use crate::connection::protocol::info; // alias
 pub use crate::connection::protocol::parse; // alias
 pub use crate::connection::raw as connection; // alias
 pub use crate::connection::servers; // alias
-pub use crate::jetstream::wire as js; // alias // alias
+pub use crate::jetstream::wire as js; // alias
 
 /// The idle time before a `PING`, and the timeout for any data after it.
 // rename: KEEPALIVE

@@ -3,8 +3,6 @@
 //! It carries JetStream's management requests, appends to the state stream, and rhio's own events. It cannot carry the messages
 //! of applications, because it fails on subjects and headers that are not UTF-8.
 
-#![allow(dead_code)] // legacy
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};

@@ -10,8 +10,6 @@ use super::types::{StorageType, StreamConfig};
 use super::{Error, JetStream, Stream};
 use crate::fault::{Limit, ServerFault, Setting};
 
-pub(crate) use crate::legacy::get_or_create; // legacy
-
 /// The fewest replicas that survive the loss of a server. Two need both servers.
 pub(crate) const FAULT_TOLERANT: usize = 3;
 /// The timeout for the account's limits. A user without the permission gets no response.

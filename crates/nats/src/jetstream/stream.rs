@@ -46,7 +46,7 @@ pub(crate) struct StreamDetails {
 }
 
 impl Stream {
-    pub fn new(jetstream: JetStream, info: StreamInfo) -> Self {
+    pub(super) fn new(jetstream: JetStream, info: StreamInfo) -> Self {
         Self { jetstream, info: Arc::new(info) }
     }
 

@@ -19,9 +19,6 @@ mod message;
 mod tests;
 mod trace;
 
-pub use crate::connection::protocol::reply::inbox; // alias
-pub(crate) use crate::connection::protocol::reply::is_nobody; // alias
-pub use crate::connection::protocol::reply::mark; // alias
 pub(super) use message::parse_time;
 pub use message::{GetRequest, LastRequest, Single, subject_of_direct};
 pub use trace::{Reached, Trace};

@@ -15,9 +15,9 @@ use crate::connection::raw::connect::Needs;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::raw::{Incoming, WriteError};
 use crate::fault::{Limit, ServerFault};
-use crate::fence::claim;
 use crate::jetstream::wire::PubReply;
 use crate::lease::Lease;
+use crate::lease::fence::claim;
 
 /// How long no ack may arrive while messages are in flight.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);

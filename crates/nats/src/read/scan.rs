@@ -14,10 +14,9 @@ use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::types::RetentionPolicy;
 use crate::jetstream::wire::GetRequest;
-use crate::legacy::leader;
+use crate::leader;
 
 pub use super::range as walk; // alias
-pub(crate) use crate::legacy::look_at; // legacy
 
 /// How long a scan waits for a pending message before it replaces the consumer.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);

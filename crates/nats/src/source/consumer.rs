@@ -46,13 +46,13 @@ pub(super) enum Redelivery {
 }
 
 /// The name of a node's durable consumer for a filter.
-pub(crate) fn name(node: PublicKey, filter: &Filter) -> String {
+pub(super) fn name(node: PublicKey, filter: &Filter) -> String {
     hashed_name(&format!("{node} {filter}"))
 }
 
 /// The names for the consumer with which a node follows any other stream; without a filter, for the one that its publications
 /// share. There are several, because a consumer overlaps with its successor and outlives a crash.
-pub(crate) fn reader_names(node: PublicKey, filter: Option<&Filter>) -> Vec<String> {
+pub(super) fn reader_names(node: PublicKey, filter: Option<&Filter>) -> Vec<String> {
     let filter = filter.map_or("", Filter::as_str);
     ["", " 1", " 2", " 3"].map(|slot| format!("reader-{}", hashed_name(&format!("{node} {filter}{slot}")))).into()
 }

@@ -8,7 +8,7 @@ use crate::jetstream::Detail;
 use crate::jetstream::subjects::replaces;
 use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
-use crate::legacy::leader;
+use crate::leader;
 use crate::read::Scanned;
 use crate::read::single::glance;
 

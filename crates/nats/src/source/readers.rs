@@ -8,8 +8,6 @@ use rhio_core::subject::Filter;
 use super::{SourceError, SourceStream, consumer, is_queue};
 use crate::jetstream::{Error, Stream};
 
-pub(crate) use crate::legacy::is_read_by; // legacy
-
 /// Whether `node` is reading the stream for its publication of `filter`, alone or through a shared consumer.
 pub(crate) async fn has_reader(stream: &Stream, node: PublicKey, filter: &Filter) -> Result<bool, Error> {
     let names = if is_queue(&stream.cached_info().config) {

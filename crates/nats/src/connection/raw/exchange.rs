@@ -18,8 +18,6 @@ use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::{inbox, is_nobody, mark};
 use crate::connection::servers::Servers;
 
-pub(crate) use crate::connection::pool::Lent; // alias
-
 /// The subscription id of the inbox.
 const INBOX_SID: u64 = 1;
 /// A subscription id from here on is for the responses of one mark, which is added to it.

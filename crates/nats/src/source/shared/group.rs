@@ -19,7 +19,7 @@ use tracing::debug;
 use super::mailbox::{Backpressure, Mailbox, size};
 use super::routes::{Routes, covering};
 use crate::jetstream::wire::GetRequest;
-use crate::legacy::leader;
+use crate::leader;
 use crate::read::single::get_all;
 use crate::read::{ReadError, Scanned, Start, StreamReader};
 use crate::source::consumer::reader_names;
