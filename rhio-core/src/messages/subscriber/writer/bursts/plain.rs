@@ -38,7 +38,8 @@ impl<D: Destination> Bursts<'_, D> {
         if seq <= self.burst.before {
             return Err(WriteError::Recreated);
         }
-        self.history.has_other_writers |= seq.0 > self.writer.last_seq.0 + 1;
+        // The burst's earlier records may have sequences too, although their acks were lost.
+        self.history.has_other_writers |= seq.0 > self.burst.before.0 + index as u64 + 1;
         self.writer.last_seq = self.writer.last_seq.max(seq);
         self.writer.has_stored = true;
         self.progress_at = self.destination.now();
@@ -104,6 +105,7 @@ impl<D: Destination> Target for Bursts<'_, D> {
                 return Err(OutOfOrder.into());
             }
             self.writer.has_stored |= assigned > 0;
+            self.writer.last_seq = self.writer.last_seq.max(end);
             let seqs = (after.0 + 1..).map(LocalSeq);
             return Ok(records.iter().take(assigned).map(|record| record.position).zip(seqs).collect());
         }
