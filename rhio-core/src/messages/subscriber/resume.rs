@@ -283,7 +283,13 @@ where
     if !earlier.is_empty() {
         reconcile_earlier(earlier, local, descriptor, &copies.known().await?, &mut limit).await?;
     }
-    Ok(reconcile(copies, local, descriptor, limit).await?.cursor)
+    let Some(last) = copies.last(descriptor).await? else { return Ok(Cursor::default()) };
+    if holds(local, descriptor, &last, limit).await? {
+        return Ok(last.cursor);
+    }
+    // The checkpoint may name a later message that a related log has written.
+    let others = reconcile_related(copies, local, descriptor, &copies.known().await?, limit).await?;
+    Ok(reconcile(copies, local, descriptor, others.through).await?.cursor)
 }
 
 /// Reconciles all related checkpoints with the destination, and returns the log's resume point.
