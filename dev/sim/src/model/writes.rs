@@ -100,7 +100,7 @@ impl WriteLog {
         if options.deduplicate && !options.exclusive && !since(Incident::Restarted) {
             return false;
         }
-        if is_queue && since(Incident::StateLost) {
+        if is_queue && (since(Incident::StateLost) || since(Incident::Truncated)) {
             return true;
         }
         // Once its checkpoint is lost or rolled back, a stream's message can be deleted and rewritten like any other.
@@ -139,6 +139,7 @@ impl WriteLog {
         let is_overtaken = !self.destination.enforces_order() && self.overtaken.get(&id).is_some_and(is_unrecorded);
         let counts_sequences = options.exclusive || !options.deduplicate && !is_known_shared;
         let is_unanswered = self.dropped.contains(&id) || options.exclusive && self.had(Incident::Interrupted, ..);
-        is_overtaken || counts_sequences && is_unanswered && self.had(Incident::ForeignConsumed, ..)
+        let is_overwritten = self.truncated.get(&id).is_some_and(|at| self.had(Incident::ForeignConsumed, at..));
+        is_overtaken || is_overwritten || counts_sequences && is_unanswered && self.had(Incident::ForeignConsumed, ..)
     }
 }
