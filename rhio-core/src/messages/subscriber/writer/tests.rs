@@ -152,6 +152,14 @@ fn every_mode_stores_each_record_once_and_in_order_after_a_leader_change() {
 }
 
 #[test]
+fn lost_acks_do_not_make_a_queue_look_shared() {
+    let mut driver = Driver::new(QUEUE, PLAIN, &[(1, Fault::AcksLost), (4, Fault::AcksLost)]);
+    driver.write(&[operation(1..=6)]).unwrap();
+    assert!(!driver.history.has_other_writers);
+    assert_eq!(driver.stream.stored(), [1, 2, 3, 4, 5, 6]);
+}
+
+#[test]
 fn a_dropped_record_is_overtaken_only_in_a_plain_burst() {
     let faults = [(4, Fault::Dropped)];
     for capabilities in [CLUSTERED, QUEUE] {
