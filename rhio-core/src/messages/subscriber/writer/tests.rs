@@ -160,6 +160,13 @@ fn lost_acks_do_not_make_a_queue_look_shared() {
 }
 
 #[test]
+fn records_that_a_queue_has_counted_are_acknowledged() {
+    let mut driver = Driver::new(QUEUE, PLAIN, &[(3, Fault::AcksLost)]);
+    driver.write(&[operation(1..=4)]).unwrap();
+    assert_eq!(driver.acknowledged(), Some(4));
+}
+
+#[test]
 fn a_dropped_record_is_overtaken_only_in_a_plain_burst() {
     let faults = [(4, Fault::Dropped)];
     for capabilities in [CLUSTERED, QUEUE] {

@@ -106,6 +106,9 @@ impl<D: Destination> Target for Bursts<'_, D> {
             }
             self.writer.has_stored |= assigned > 0;
             self.writer.last_seq = self.writer.last_seq.max(end);
+            // Like an ack, the count must outlive a session that fails before its checkpoint.
+            let counted = records.iter().take(assigned).next_back().map(|record| record.position);
+            self.writer.acknowledged = counted.or(self.writer.acknowledged);
             let seqs = (after.0 + 1..).map(LocalSeq);
             return Ok(records.iter().take(assigned).map(|record| record.position).zip(seqs).collect());
         }
