@@ -9,27 +9,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::log::omission::SignedOmission;
-use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
 use rhio_nats::replicas::ReplicaReader;
-use rhio_nats::state::{LogSubject, StateStore};
+use rhio_nats::state::StateStore;
 use rhio_net::links::Incoming;
 use tokio::time::Instant;
 
 use super::context::Context;
 use super::subscription::Subscription;
 use crate::replication;
-use crate::replication::granted_log::{GrantedLog, GrantedLogWatch};
-use crate::replication::readership::Readership;
+use crate::replication::granted_log::{Forwarder, ForwarderParts, GrantedLog};
 use crate::replication::replica::LogReplica;
 use crate::replication::server::{self, CATCH_UP_PRIORITY, EncodedBatch, LogRequest, ServedLog};
 use crate::replication::session_error::SessionError;
 use crate::replication::upstream::{QUERY_TIMEOUT, Upstream};
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
-use crate::status::{Count, EntryStatus};
+use crate::status::Count;
 use gaps::OmissionCache;
 use parts::{Part, lacking};
 
@@ -134,42 +133,21 @@ impl Forwarded {
     }
 }
 
+impl Forwarder for Forwarded {
+    fn parts(&self) -> ForwarderParts<'_> {
+        let subscription = &*self.subscription;
+        ForwarderParts {
+            granted: &self.granted,
+            status: &subscription.status,
+            readership: &subscription.readership,
+            replicas: &subscription.held,
+        }
+    }
+}
+
 impl ServedLog for Forwarded {
-    type Watch = GrantedLogWatch;
     type PayloadReader = Payloads;
     const PRIORITY: i32 = CATCH_UP_PRIORITY;
-
-    fn status(&self) -> &EntryStatus {
-        &self.subscription.status
-    }
-
-    fn readership(&self) -> &Readership {
-        &self.subscription.readership
-    }
-
-    fn admits(&self, reader: &PublicKey) -> bool {
-        self.granted.admits(reader)
-    }
-
-    fn subject(&self) -> &LogSubject {
-        &self.granted.replica.subject
-    }
-
-    fn state_lost(&self) {
-        self.subscription.held.forget();
-    }
-
-    fn watch(&self) -> GrantedLogWatch {
-        self.granted.watch()
-    }
-
-    fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
-        self.granted.head(watch)
-    }
-
-    async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
-        self.granted.changed(watch, reader).await
-    }
 
     fn payload_reader(&self) -> Self::PayloadReader {
         Payloads { readers: self.parts.iter().map(|_| None).collect(), omissions: OmissionCache::default() }
@@ -204,7 +182,7 @@ impl ServedLog for Forwarded {
             if !part.has(operation.seq()).await {
                 continue;
             }
-            let raw_omission = if part.replica.subject == *self.subject() {
+            let raw_omission = if part.replica.subject == self.granted.replica.subject {
                 Some(omission.cloned().unwrap_or_default())
             } else {
                 part.omission(&self.state, operation).await?

@@ -69,7 +69,7 @@ pub async fn check_copy(
             return Ok(Integrity::Intact);
         }
     }
-    if !has_content(bucket, &key, &object, (&known.hash(), known.size())).await? {
+    if !has_content(bucket, &key, &object, &known.hash(), known.size()).await? {
         return Ok(Integrity::Altered);
     }
     if object.is_as_written.is_none() && object.own_origin().is_some() {

@@ -118,7 +118,8 @@ impl BucketSubscription {
     pub fn new(
         entry: &SubscribeBucket,
         bucket: Arc<dyn Bucket>,
-        (author, me): (PublicKey, PublicKey),
+        author: PublicKey,
+        me: PublicKey,
         stop: CancellationToken,
     ) -> Self {
         let keys = KeyMap::of(entry);

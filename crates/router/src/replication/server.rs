@@ -76,28 +76,45 @@ pub struct EncodedBatch {
 /// An operation and its batch.
 pub type Prepared = (Arc<Operation>, EncodedBatch);
 
-/// One subscriber's view of a log. Each kind of log implements it.
-pub trait ServedLog: Send + Sync {
+/// Where a served log is stored, how far it goes, and who may read it.
+pub trait LogAccess: Send + Sync {
     /// Observes the log's head.
     type Watch: Send;
-    /// Reads the payloads of consecutive operations during catch-up.
-    type PayloadReader: Send;
-    /// The QUIC stream priority during catch-up.
-    const PRIORITY: i32;
-    /// Whether old operations are pruned. If not, a missing one is lost.
-    const IS_PRUNED: bool = true;
 
     fn status(&self) -> &EntryStatus;
     fn readership(&self) -> &Readership;
     fn admits(&self, reader: &PublicKey) -> bool {
         self.readership().admits(reader)
     }
+    /// Where the operations are stored.
+    fn subject(&self) -> &LogSubject;
+
+    fn watch(&self) -> Self::Watch;
+    /// The last durable operation. Fails when the log is no longer served.
+    fn head(&self, watch: &mut Self::Watch) -> Result<Option<Head>, CloseCode>;
+    /// Waits until the head or the reader's access may have changed. Fails when the log is no longer served.
+    fn changed(
+        &self,
+        watch: &mut Self::Watch,
+        reader: &PublicKey,
+    ) -> impl Future<Output = Result<(), CloseCode>> + Send;
+
+    /// The state stream has lost an operation that was durable.
+    fn state_lost(&self) {}
+}
+
+/// One subscriber's view of a log. Each kind of log implements it.
+pub trait ServedLog: LogAccess {
+    /// Reads the payloads of consecutive operations during catch-up.
+    type PayloadReader: Send;
+    /// The QUIC stream priority during catch-up.
+    const PRIORITY: i32;
+    /// Whether old operations are pruned. If not, a missing one is lost.
+    const IS_PRUNED: bool = true;
     /// The subscriber's filter, for messages.
     fn wanted(&self) -> Option<&Filter> {
         None
     }
-    /// Where the operations are stored.
-    fn subject(&self) -> &LogSubject;
 
     /// The code for a subscriber whose replica is not a prefix of this log.
     fn refuse(&self, mismatch: Mismatch) -> CloseCode {
@@ -113,16 +130,6 @@ pub trait ServedLog: Send + Sync {
     }
     /// A subscriber has proven that the log lacks an operation that this node signed.
     fn recover(&self, _refusal: Mismatch) {}
-
-    fn watch(&self) -> Self::Watch;
-    /// The last durable operation. Fails when the log is no longer served.
-    fn head(&self, watch: &mut Self::Watch) -> Result<Option<Head>, CloseCode>;
-    /// Waits until the head or the reader's access may have changed. Fails when the log is no longer served.
-    fn changed(
-        &self,
-        watch: &mut Self::Watch,
-        reader: &PublicKey,
-    ) -> impl Future<Output = Result<(), CloseCode>> + Send;
 
     fn payload_reader(&self) -> Self::PayloadReader;
     /// Whether loading and sending cost round trips, which consecutive operations should share. Otherwise a backlog of small
@@ -150,9 +157,6 @@ pub trait ServedLog: Send + Sync {
     fn skipping_to(&self, _first: &Operation) -> impl Future<Output = ()> + Send {
         async {}
     }
-
-    /// The state stream has lost an operation that was durable.
-    fn state_lost(&self) {}
 
     /// The hash of an operation that is cached in memory.
     fn cached_hash(&self, _seq: OpSeq) -> Option<OpHash> {

@@ -33,7 +33,7 @@ use crate::messages::publication::lineage::Returned;
 use crate::messages::publication::live_log::{LiveLog, LogProgress};
 use crate::messages::publication::{Logs, Publication};
 use crate::replication::readership::Readership;
-use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, Prepared, ServedLog};
+use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, LogAccess, Prepared, ServedLog};
 use crate::replication::session_error::SessionError;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
@@ -237,10 +237,8 @@ impl ServedMessages {
     }
 }
 
-impl ServedLog for ServedMessages {
+impl LogAccess for ServedMessages {
     type Watch = (watch::Receiver<LogProgress>, watch::Receiver<Logs>);
-    type PayloadReader = Payloads;
-    const PRIORITY: i32 = CATCH_UP_PRIORITY;
 
     fn status(&self) -> &EntryStatus {
         &self.publication.status
@@ -250,25 +248,8 @@ impl ServedLog for ServedMessages {
         &self.publication.readership
     }
 
-    fn wanted(&self) -> Option<&Filter> {
-        Some(self.selection.filter())
-    }
-
     fn subject(&self) -> &LogSubject {
         &self.subject
-    }
-
-    /// A subscriber that is ahead in a closed log needs no recovery.
-    fn is_author(&self) -> bool {
-        self.live.is_some()
-    }
-
-    fn recover(&self, refusal: Mismatch) {
-        let Some(live) = &self.live else { return };
-        match refusal {
-            Mismatch::Behind => live.behind.notify_one(),
-            Mismatch::Diverged => live.diverged.notify_one(),
-        }
     }
 
     fn watch(&self) -> Self::Watch {
@@ -291,6 +272,28 @@ impl ServedLog for ServedMessages {
             changed = logs.changed() => changed,
         };
         changed.map_err(|_| CloseCode::Unavailable)
+    }
+}
+
+impl ServedLog for ServedMessages {
+    type PayloadReader = Payloads;
+    const PRIORITY: i32 = CATCH_UP_PRIORITY;
+
+    fn wanted(&self) -> Option<&Filter> {
+        Some(self.selection.filter())
+    }
+
+    /// A subscriber that is ahead in a closed log needs no recovery.
+    fn is_author(&self) -> bool {
+        self.live.is_some()
+    }
+
+    fn recover(&self, refusal: Mismatch) {
+        let Some(live) = &self.live else { return };
+        match refusal {
+            Mismatch::Behind => live.behind.notify_one(),
+            Mismatch::Diverged => live.diverged.notify_one(),
+        }
     }
 
     fn payload_reader(&self) -> Self::PayloadReader {

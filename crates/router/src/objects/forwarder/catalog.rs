@@ -4,20 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::log::operation::{Head, Operation};
+use rhio_core::log::operation::Operation;
 use rhio_core::wire::CloseCode;
-use rhio_nats::state::LogSubject;
 use rhio_net::links::Incoming;
 use tokio::time::Instant;
 
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::replication::granted_log::{GrantedLog, GrantedLogWatch};
-use crate::replication::readership::Readership;
+use crate::replication::granted_log::{Forwarder, ForwarderParts, GrantedLog};
 use crate::replication::replica::LogReplica;
 use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, ServedLog, bare};
 use crate::replication::session_error::SessionError;
-use crate::status::{Count, EntryStatus};
+use crate::status::Count;
 
 /// One reader's view of the catalog.
 struct Forwarded {
@@ -30,7 +28,8 @@ pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
     request: &LogRequest,
-    (subscription, replica): (Arc<BucketSubscription>, Arc<LogReplica>),
+    subscription: Arc<BucketSubscription>,
+    replica: Arc<LogReplica>,
 ) -> Result<(), SessionError> {
     let granted = GrantedLog::new(&cx.replication, replica, subscription.stop.clone());
     if !granted.admits(&incoming.peer) {
@@ -39,43 +38,22 @@ pub async fn serve(
     server::serve(&cx.replication, incoming, request, &Forwarded { subscription, granted }).await
 }
 
+impl Forwarder for Forwarded {
+    fn parts(&self) -> ForwarderParts<'_> {
+        let subscription = &*self.subscription;
+        ForwarderParts {
+            granted: &self.granted,
+            status: &subscription.status,
+            readership: &subscription.readership,
+            replicas: &subscription.held,
+        }
+    }
+}
+
 impl ServedLog for Forwarded {
-    type Watch = GrantedLogWatch;
     type PayloadReader = ();
     const PRIORITY: i32 = LIVE_PRIORITY;
     const IS_PRUNED: bool = false;
-
-    fn status(&self) -> &EntryStatus {
-        &self.subscription.status
-    }
-
-    fn readership(&self) -> &Readership {
-        &self.subscription.readership
-    }
-
-    fn admits(&self, reader: &PublicKey) -> bool {
-        self.granted.admits(reader)
-    }
-
-    fn subject(&self) -> &LogSubject {
-        &self.granted.replica.subject
-    }
-
-    fn state_lost(&self) {
-        self.subscription.held.forget();
-    }
-
-    fn watch(&self) -> GrantedLogWatch {
-        self.granted.watch()
-    }
-
-    fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
-        self.granted.head(watch)
-    }
-
-    async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
-        self.granted.changed(watch, reader).await
-    }
 
     fn payload_reader(&self) {}
 

@@ -209,7 +209,7 @@ async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<O
     let Some(object) = place.bucket.head(key).await.map_err(|error| failed(error.to_string()))? else {
         return Ok(None);
     };
-    let same = has_content(&*place.bucket, key, &object, (&request.hash, object.size)).await;
+    let same = has_content(&*place.bucket, key, &object, &request.hash, object.size).await;
     let same = same.map_err(|error| failed(error.to_string()))?;
     if !same {
         return Err(CommandError::conflict(format!(

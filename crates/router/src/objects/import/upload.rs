@@ -124,9 +124,10 @@ async fn verify(
     }
     let failed = |error: String| CommandError::unavailable(format!("failed to verify the object: {error}"));
     let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
-    let content = (&hashed.hash, hashed.size);
     let is_intact = match &object {
-        Some(object) => has_content(bucket, key, object, content).await.map_err(|error| failed(error.to_string()))?,
+        Some(object) => has_content(bucket, key, object, &hashed.hash, hashed.size)
+            .await
+            .map_err(|error| failed(error.to_string()))?,
         None => false,
     };
     if is_intact {

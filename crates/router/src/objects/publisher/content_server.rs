@@ -167,7 +167,7 @@ async fn respond(
     // A user does not wait for replicas, and the user's node does not become one.
     let fanned_out = publication.filter(|_| !is_user);
     let _in_flight = fanned_out.map(|of| of.redirects.transfer(peer));
-    if fanned_out.is_some_and(|of| redirect::refuses(cx, of, peer, (request.hash, location.size))) {
+    if fanned_out.is_some_and(|of| redirect::refuses(cx, of, peer, request.hash, location.size)) {
         return Err(BlobError::Crowded);
     }
     let mut loading = pin!(hashing::outboard(&cx.store, &location, request.hash));

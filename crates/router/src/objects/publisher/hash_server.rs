@@ -44,7 +44,7 @@ async fn respond(
     let _share = cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?;
     let (publication, location) = find(cx, &peer, &hash).await?;
     let publication = publication.as_deref();
-    if publication.is_some_and(|of| redirect::refuses(cx, of, peer, (hash, location.size))) {
+    if publication.is_some_and(|of| redirect::refuses(cx, of, peer, hash, location.size)) {
         return Err(BlobError::Crowded);
     }
     let proof = match hashing::outboard(&cx.store, &location, hash).await {

@@ -15,7 +15,7 @@ use tracing::debug;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
 use crate::replication::readership::Readership;
-use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, ServedLog, bare};
+use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedLog, bare};
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
 
@@ -32,12 +32,8 @@ impl ServedCatalog {
     }
 }
 
-impl ServedLog for ServedCatalog {
+impl LogAccess for ServedCatalog {
     type Watch = watch::Receiver<Option<View>>;
-    type PayloadReader = ();
-    /// Catalogs are small and precede all transfers, so they have the priority of live messages.
-    const PRIORITY: i32 = LIVE_PRIORITY;
-    const IS_PRUNED: bool = false;
 
     fn status(&self) -> &EntryStatus {
         &self.publication.status
@@ -49,19 +45,6 @@ impl ServedLog for ServedCatalog {
 
     fn subject(&self) -> &LogSubject {
         &self.subject
-    }
-
-    /// A new epoch lists every object again, so no mismatch is permanent.
-    fn refuse(&self, _: Mismatch) -> CloseCode {
-        CloseCode::Unavailable
-    }
-
-    fn is_author(&self) -> bool {
-        true
-    }
-
-    fn recover(&self, _: Mismatch) {
-        self.state_lost();
     }
 
     fn state_lost(&self) {
@@ -84,6 +67,26 @@ impl ServedLog for ServedCatalog {
 
     async fn changed(&self, watch: &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
         watch.changed().await.map_err(|_| CloseCode::Unavailable)
+    }
+}
+
+impl ServedLog for ServedCatalog {
+    type PayloadReader = ();
+    /// Catalogs are small and precede all transfers, so they have the priority of live messages.
+    const PRIORITY: i32 = LIVE_PRIORITY;
+    const IS_PRUNED: bool = false;
+
+    /// A new epoch lists every object again, so no mismatch is permanent.
+    fn refuse(&self, _: Mismatch) -> CloseCode {
+        CloseCode::Unavailable
+    }
+
+    fn is_author(&self) -> bool {
+        true
+    }
+
+    fn recover(&self, _: Mismatch) {
+        self.state_lost();
     }
 
     fn payload_reader(&self) {}

@@ -84,14 +84,15 @@ async fn is_own(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
     let Some(hash) = marked_hash(&object) else {
         return Ok(true);
     };
-    Ok(object.is_as_written == Some(false) && !has_content(bucket, key, &object, (&hash, object.size)).await?)
+    Ok(object.is_as_written == Some(false) && !has_content(bucket, key, &object, &hash, object.size).await?)
 }
 
 impl BucketWait {
     /// Lists the objects under `prefix`. `budget` has a permit for each object that may be tracked.
     pub async fn begin(
         cx: &Context,
-        (bucket, prefix): (&str, &str),
+        bucket: &str,
+        prefix: &str,
         budget: &Arc<Semaphore>,
     ) -> Result<Result<Self, CommandError>> {
         let publication = publication(cx, bucket)?;

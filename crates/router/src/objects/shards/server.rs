@@ -150,7 +150,7 @@ async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: Ob
         Verification::Started => {
             let (registry, subscription) = (Arc::clone(&cx.registry), Arc::clone(subscription));
             let reading = tokio::spawn(async move {
-                let read = has_content(&*subscription.bucket, &key, &object, (&hash, object.size));
+                let read = has_content(&*subscription.bucket, &key, &object, &hash, object.size);
                 let result = subscription.stop.run_until_cancelled(read).await;
                 if let Some(Err(error)) = &result {
                     debug!(parent: subscription.status.span(), %key, %error, "failed to verify a copy for a member");

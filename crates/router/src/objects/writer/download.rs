@@ -12,7 +12,6 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::sources::balancer::WantedContent;
-use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -198,9 +197,4 @@ pub(super) fn reject_content(subscription: &BucketSubscription, peer: PublicKey,
         );
     }
     subscription.sources.ban(peer);
-}
-
-/// Waits for a response until the connection is idle for too long.
-pub(crate) async fn patiently<T>(connection: &Connection, future: impl Future<Output = T>) -> Result<T, WriteError> {
-    idle_timeout().run(connection, future).await.ok_or(WriteError::Stalled)
 }

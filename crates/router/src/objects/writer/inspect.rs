@@ -80,7 +80,7 @@ impl<'a> Inspection<'a> {
                 if let Some(matches) = destination.hashes.get(key, &object.etag, &hash) {
                     return Ok(matches);
                 }
-                let reading = stop.run_until_cancelled(has_content(bucket, key, object, (&hash, object.size)));
+                let reading = stop.run_until_cancelled(has_content(bucket, key, object, &hash, object.size));
                 let matches = reading.await.ok_or(WriteError::Superseded)??;
                 destination.hashes.insert(key, &object.etag, &hash, matches);
                 Ok(matches)
@@ -136,7 +136,8 @@ pub async fn has_content(
     bucket: &dyn Bucket,
     key: &ObjectKey,
     object: &Object,
-    (hash, size): (&BlobHash, u64),
+    hash: &BlobHash,
+    size: u64,
 ) -> Result<bool, WriteError> {
     Ok(object.size == size && read_hash(bucket, key, object).await? == Some(*hash))
 }

@@ -5,8 +5,8 @@ use rhio_net::connection::Connection;
 use rhio_net::protocol::exists;
 use rhio_net::rpc;
 
-use super::download::patiently;
 use super::error::WriteError;
+use crate::objects::transfer::content_stream::idle_timeout;
 
 /// `None` if the author refuses or its check is inconclusive. It must have [`exists::CAPABILITY`]. `epoch` is the
 /// oldest that a copy may stem from.
@@ -18,6 +18,6 @@ pub async fn exists(
 ) -> Result<Option<bool>, WriteError> {
     let takes_epoch = author.supports(exists::EPOCH_CAPABILITY).await;
     let request = exists::Request { bucket: bucket.to_owned(), key: key.clone(), epoch: epoch.filter(|_| takes_epoch) };
-    let response = patiently(author, rpc::call(author, &request)).await?;
+    let response = idle_timeout().run(author, rpc::call(author, &request)).await.ok_or(WriteError::Stalled)?;
     Ok(response.ok().map(|response| response.exists))
 }

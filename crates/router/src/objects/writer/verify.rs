@@ -45,7 +45,7 @@ pub async fn by_head(destination: &Destination, put: &Put, written: Written<Etag
 /// Reads a replica back. A corrupt one is deleted where that is allowed, and fails with [`BucketError::NotKept`].
 pub async fn by_reading(destination: &Destination, put: &Put, object: Object) -> Result<Etag, WriteError> {
     let bucket = destination.bucket();
-    if has_content(bucket, &put.key, &object, (&put.hash, put.size)).await? {
+    if has_content(bucket, &put.key, &object, &put.hash, put.size).await? {
         return Ok(object.etag);
     }
     // It may have been replaced during the read.

@@ -8,13 +8,17 @@ use rhio_core::log::descriptor::About;
 use rhio_core::log::operation::Head;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::wire::{CloseCode, Interest};
+use rhio_nats::state::LogSubject;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::replication::context::Context;
 use crate::replication::grants::{Grants, KnownGrants};
-use crate::replication::logs::replica::LogReplica;
+use crate::replication::logs::replica::{LogReplica, LogReplicas};
+use crate::replication::server::LogAccess;
+use crate::replication::server::readership::Readership;
 use crate::runtime::clock::now_millis;
+use crate::status::EntryStatus;
 
 /// Watches the replica's end and the grants.
 pub struct GrantedLogWatch {
@@ -51,26 +55,66 @@ impl GrantedLog {
     pub fn admits(&self, reader: &PublicKey) -> bool {
         now_millis() < self.until(reader)
     }
+}
 
-    pub fn watch(&self) -> GrantedLogWatch {
-        GrantedLogWatch { end: self.replica.end(), grants: self.grants.watch() }
+/// Serves a replica. Its [`LogAccess`] follows from the replica and the grants.
+pub trait Forwarder: Send + Sync {
+    fn parts(&self) -> ForwarderParts<'_>;
+}
+
+/// A replica, and the state of the subscription that stores it.
+pub struct ForwarderParts<'a> {
+    pub granted: &'a GrantedLog,
+    pub status: &'a EntryStatus,
+    pub readership: &'a Readership,
+    /// All of the subscription's replicas.
+    pub replicas: &'a LogReplicas,
+}
+
+impl<F: Forwarder> LogAccess for F {
+    type Watch = GrantedLogWatch;
+
+    fn status(&self) -> &EntryStatus {
+        self.parts().status
     }
 
-    pub fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
-        if self.stop.is_cancelled() {
+    fn readership(&self) -> &Readership {
+        self.parts().readership
+    }
+
+    fn admits(&self, reader: &PublicKey) -> bool {
+        self.parts().granted.admits(reader)
+    }
+
+    fn subject(&self) -> &LogSubject {
+        &self.parts().granted.replica.subject
+    }
+
+    fn state_lost(&self) {
+        self.parts().replicas.forget();
+    }
+
+    fn watch(&self) -> GrantedLogWatch {
+        let granted = self.parts().granted;
+        GrantedLogWatch { end: granted.replica.end(), grants: granted.grants.watch() }
+    }
+
+    fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
+        if self.parts().granted.stop.is_cancelled() {
             return Err(CloseCode::Unavailable);
         }
         Ok(watch.end.borrow_and_update().head)
     }
 
     /// Waits until the replica or a grant changes, or the reader's access expires.
-    pub async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
-        let remaining = Duration::from_millis(self.until(reader).saturating_sub(now_millis()));
+    async fn changed(&self, watch: &mut GrantedLogWatch, reader: &PublicKey) -> Result<(), CloseCode> {
+        let granted = self.parts().granted;
+        let remaining = Duration::from_millis(granted.until(reader).saturating_sub(now_millis()));
         tokio::select! {
             changed = watch.end.changed() => changed.map_err(|_| CloseCode::Unavailable),
             changed = watch.grants.changed() => changed.map_err(|_| CloseCode::Unavailable),
             () = tokio::time::sleep(remaining) => Ok(()),
-            () = self.stop.cancelled() => Err(CloseCode::Unavailable),
+            () = granted.stop.cancelled() => Err(CloseCode::Unavailable),
         }
     }
 }

@@ -286,7 +286,7 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
                 stream = Some(wait);
             }
             if let Some((name, prefix)) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
-                match BucketWait::begin(&cx.objects, (name, prefix), budget).await? {
+                match BucketWait::begin(&cx.objects, name, prefix, budget).await? {
                     Ok(wait) => bucket = Some(wait),
                     Err(refusal) => return Ok(Err(refusal)),
                 }

@@ -204,7 +204,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
             };
             let author = entry.author.resolve(&desired.nodes)?;
             let subscription =
-                Arc::new(BucketSubscription::new(entry, bucket, (author, cx.me), tasks.stop.child_token()));
+                Arc::new(BucketSubscription::new(entry, bucket, author, cx.me, tasks.stop.child_token()));
             update(&subscription, entry);
             tasks.tracker.spawn(objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             tasks.tracker.spawn(objects::receipts::statements::run(cx, Arc::clone(&subscription)));

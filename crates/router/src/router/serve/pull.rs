@@ -73,7 +73,9 @@ async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Res
         (Some(publication), _) if publication.readership.admits(&peer) => {
             server::serve(replication, incoming, &asked, &ServedCatalog::of(objects, publication, log)).await
         }
-        (None, Some(replica)) if forwards => catalog::serve(objects, incoming, &asked, replica).await,
+        (None, Some((subscription, replica))) if forwards => {
+            catalog::serve(objects, incoming, &asked, subscription, replica).await
+        }
         _ => Err(unavailable),
     }
 }

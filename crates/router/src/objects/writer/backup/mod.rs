@@ -183,7 +183,7 @@ impl Backups<'_> {
             let span = destination.subscription.status.span();
             debug!(parent: span, key = %to, %error, "failed to delete a corrupt backup");
         }
-        let is_intact = has_content(bucket, from, object, (&hash, object.size)).await?;
+        let is_intact = has_content(bucket, from, object, &hash, object.size).await?;
         if is_intact { Err(not_kept().into()) } else { Ok(Outcome::CorruptSource) }
     }
 
@@ -217,7 +217,7 @@ impl Backups<'_> {
         if has_same_etag || hashes.content(name, &found.etag) == Some(hash) {
             return Ok(true);
         }
-        let matches = has_content(self.bucket, name, found, (&hash, object.size)).await?;
+        let matches = has_content(self.bucket, name, found, &hash, object.size).await?;
         hashes.insert(name, &found.etag, &hash, matches);
         Ok(matches)
     }

@@ -11,7 +11,8 @@ use rhio_net::rpc;
 use rhio_net::savings::Savings;
 use tracing::debug;
 
-use crate::objects::writer::download::{Remote, patiently, reject_content};
+use crate::objects::transfer::content_stream::idle_timeout;
+use crate::objects::writer::download::{Remote, reject_content};
 use crate::objects::writer::error::WriteError;
 
 const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
@@ -50,7 +51,8 @@ pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window>
 
 async fn request(remote: &Remote, connection: &Connection, blocks: Range<u64>) -> Result<BlockHashes, WriteError> {
     let request = HashRequest { hash: remote.put.hash, blocks, priority: remote.priority };
-    let Proof(proof) = patiently(connection, rpc::call(connection, &request)).await??;
+    let Proof(proof) =
+        idle_timeout().run(connection, rpc::call(connection, &request)).await.ok_or(WriteError::Stalled)??;
     let violation = FetchError::Violation { offset: request.blocks.start * BLOCK };
     BlockHashes::verify(request.hash, remote.put.size, request.blocks, &proof).ok_or(violation.into())
 }
