@@ -140,12 +140,13 @@ pub async fn compare(
     cx: &Context,
     status: &EntryStatus,
     provider: &Provider,
-    (held, reported): (&LogReplicas, &[LogState]),
+    replicas: &LogReplicas,
+    reported: &[LogState],
     compared: &mut Compared,
 ) {
     for state in reported {
         let log = state.descriptor.id();
-        let (Some(replica), Some(theirs)) = (held.find(log), state.head) else { continue };
+        let (Some(replica), Some(theirs)) = (replicas.find(log), state.head) else { continue };
         let is_consistent = |ours: Head| ours.seq < theirs.seq || ours == theirs;
         let is_due = compared.get(&log).is_none_or(|at| at.elapsed() >= COMPARE_INTERVAL);
         if is_due && !replica.end().borrow().head.is_none_or(is_consistent) {

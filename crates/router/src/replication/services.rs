@@ -5,7 +5,6 @@ use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
 use rhio_net::protocol::service::{MAX_LEN, Request, Response};
 use rhio_net::rpc::{self, IdleTimeout};
-use rhio_net::stream::StreamError;
 use thiserror::Error;
 
 use super::context::Context;
@@ -82,12 +81,4 @@ pub fn diagnose(cx: &Context, peer: &PublicKey, service: &str, error: &PeerReque
             format!("the '{service}' request to peer {peer} failed: {reason}"),
         ),
     }
-}
-
-/// Runs `operation` with a timeout that traffic on the connection extends, because a slow link needs long for a large frame.
-pub async fn while_active<T>(
-    connection: &Connection,
-    operation: impl Future<Output = Result<T, StreamError>>,
-) -> Result<T, SessionError> {
-    Ok(IdleTimeout::default().run(connection, operation).await.ok_or(PeerTimeout)??)
 }

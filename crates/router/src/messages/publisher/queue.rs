@@ -157,8 +157,9 @@ impl StrandedCheck {
         logs.push((&live.descriptor, head));
         for (log, head) in logs {
             let is_admitted = |receipt: &Receipt| publication.readership.admits(&receipt.signer());
-            let of = (log.id(), head, log.id() != live.log);
-            let receipts = ChainCheck::default().receipts(&cx.replication, of, is_admitted).await?;
+            let receipts = ChainCheck::default()
+                .receipts(&cx.replication, log.id(), head, log.id() != live.log, is_admitted)
+                .await?;
             check.receipts.extend(receipts.into_iter().map(|receipt| (log.epoch, receipt)));
         }
         for position in oldest {

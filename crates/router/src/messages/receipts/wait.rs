@@ -166,8 +166,7 @@ impl StreamWait {
                 let is_wanted = |of: &Receipt| {
                     nodes.contains(&of.signer()) && publication.readership.admits(&of.signer()) && audits.admits(of)
                 };
-                let of = (log, tail.head, log != live.log);
-                for receipt in self.chain.receipts(&cx.replication, of, is_wanted).await? {
+                for receipt in self.chain.receipts(&cx.replication, log, tail.head, log != live.log, is_wanted).await? {
                     // A narrower filter's receipt has exactly the sequences that it stores, so subjects need no check.
                     let covered = sequences.intersection(&receipt.numbers().ranges().collect());
                     for (_, signed) in nodes.iter().zip(&mut signed).filter(|(node, _)| **node == receipt.signer()) {

@@ -89,18 +89,21 @@ pub async fn next_batch(
     connection: &Connection,
     grace: Option<Duration>,
 ) -> Result<Option<Batch>, ApplyError> {
-    let (mut idle, mut is_pruned) = (IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT), false);
+    let mut idle = IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT).with_poll_interval(POLL_INTERVAL);
+    let mut is_pruned = false;
     loop {
-        match tokio::time::timeout(grace.unwrap_or(POLL_INTERVAL), reader.next()).await {
-            Ok(frame) => match frame? {
-                Some(Frame::Batch(batch)) => return Ok(Some(batch)),
-                Some(Frame::Pruned { .. }) if !is_pruned => is_pruned = true,
-                Some(_) => return Err(StreamError::Unexpected.into()),
-                None => return Err(StreamError::Closed(CloseCode::Done).into()),
+        let frame = match grace {
+            Some(grace) => match tokio::time::timeout(grace, reader.next()).await {
+                Ok(frame) => frame,
+                Err(_) => return Ok(None),
             },
-            Err(_) if grace.is_some() => return Ok(None),
-            Err(_) if idle.is_over(connection) => return Err(ApplyError::Stalled),
-            Err(_) => {}
+            None => idle.run(connection, reader.next()).await.ok_or(ApplyError::Stalled)?,
+        };
+        match frame? {
+            Some(Frame::Batch(batch)) => return Ok(Some(batch)),
+            Some(Frame::Pruned { .. }) if !is_pruned => is_pruned = true,
+            Some(_) => return Err(StreamError::Unexpected.into()),
+            None => return Err(StreamError::Closed(CloseCode::Done).into()),
         }
     }
 }

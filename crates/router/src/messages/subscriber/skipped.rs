@@ -35,7 +35,8 @@ pub async fn notify(
     state: &StateStore,
     log: &LogDescriptor,
     filter: &Filter,
-    (author, pull): (&Connection, &mut FrameWriter),
+    author: &Connection,
+    pull: &mut FrameWriter,
 ) -> Result<(), ApplyError> {
     let (_, Some(through)) = state.record::<Mark>(&records::skipped(log, filter)).await? else { return Ok(()) };
     if !author.try_supports(skipped::CAPABILITY).await.ok_or(PeerTimeout)? {

@@ -146,7 +146,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         // A later change of the filter must find what was replicated under this one.
         cx.state.put_filter((stream, destination.id), &id, &subscription.scope).await?;
         // The forwarder needs the replicas while the author is unreachable.
-        held.load(&cx.state, (*author, filter), (destination.id, &id)).await?;
+        held.load(&cx.state, *author, filter, destination.id, &id).await?;
         Ok(destination)
     }
 
@@ -338,14 +338,8 @@ impl MessageSubscriber<'_> {
         let mut discards = Box::pin(discards::watch(cx, subscription, logs.subscribe()));
         loop {
             let list = logs.borrow().clone();
-            client::compare(
-                &cx.replication,
-                &subscription.status,
-                provider,
-                (&subscription.held, &list),
-                &mut compared,
-            )
-            .await;
+            client::compare(&cx.replication, &subscription.status, provider, &subscription.held, &list, &mut compared)
+                .await;
             let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
             if running.iter().any(|log| !done.contains_key(log) && !is_listed(log)) {
                 // Its messages may arrive through another log, which must start where this one ends.

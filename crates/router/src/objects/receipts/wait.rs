@@ -248,7 +248,7 @@ impl BucketWait {
                 && publication.readership.admits(&receipt.signer())
                 && audits.admits(receipt)
         };
-        let receipts = self.chain.receipts(&cx.replication, (view.log, view.head, false), is_wanted).await?;
+        let receipts = self.chain.receipts(&cx.replication, view.log, view.head, false, is_wanted).await?;
         let of =
             |node: &PublicKey| Receipts(receipts.iter().filter(|receipt| receipt.signer() == *node).cloned().collect());
         Ok(self.barrier.evaluate(
@@ -323,7 +323,7 @@ pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[Pub
         let inventory = publication.inventory();
         (inventory.len() as u64, inventory.unread() as u64)
     };
-    let receipts = ChainCheck::default().receipts(&cx.replication, (view.log, view.head, false), |_| true).await?;
+    let receipts = ChainCheck::default().receipts(&cx.replication, view.log, view.head, false, |_| true).await?;
     let mut tally = Tally::default();
     for (index, node) in nodes.iter().enumerate() {
         let of_node: Vec<_> = receipts.iter().filter(|receipt| receipt.signer() == *node).collect();

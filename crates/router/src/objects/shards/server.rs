@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
@@ -12,9 +11,7 @@ use rhio_core::objects::shard::handover::{Holding, Verdict};
 use rhio_core::objects::subscriber::transfer_plan::LiveObject;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN, MAX_RESPONSE_LEN, REQUEST, RESPONSE};
 use rhio_net::rpc;
-use rhio_net::stream::StreamError;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
@@ -30,38 +27,6 @@ use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 /// How long the checks of one request may take. A read continues after that, and a later request finds its result.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT: usize = 8;
-
-impl rpc::Request for Request {
-    type Response = Response;
-}
-
-impl rpc::Message for Request {
-    const KIND: u8 = REQUEST;
-    const MAX_LEN: usize = MAX_REQUEST_LEN;
-
-    fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).unwrap_or_default().into()
-    }
-
-    fn decode(payload: Bytes) -> Result<Self, StreamError> {
-        let request = serde_json::from_slice::<Self>(&payload).ok();
-        request.filter(|request| request.objects.len() <= MAX_OBJECTS).ok_or(StreamError::Unexpected)
-    }
-}
-
-impl rpc::Message for Response {
-    const KIND: u8 = RESPONSE;
-    const MAX_LEN: usize = MAX_RESPONSE_LEN;
-    const MISSING: StreamError = StreamError::Unexpected;
-
-    fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).unwrap_or_default().into()
-    }
-
-    fn decode(payload: Bytes) -> Result<Self, StreamError> {
-        serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)
-    }
-}
 
 /// Serves one request. An error resets the stream with its code.
 pub async fn serve(cx: &Context, mut incoming: Incoming) -> Result<(), SessionError> {

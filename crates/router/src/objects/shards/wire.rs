@@ -1,8 +1,12 @@
 //! The payloads of [`rhio_net::protocol::shard`]. Unknown fields are skipped.
 
+use bytes::Bytes;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::objects::shard::handover::Verdict;
 use rhio_core::wire::Interest;
+use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN, MAX_RESPONSE_LEN, REQUEST, RESPONSE};
+use rhio_net::rpc;
+use rhio_net::stream::StreamError;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::context::Context;
@@ -30,6 +34,38 @@ pub struct Response {
     pub verdicts: Vec<Verdict>,
 }
 
+impl rpc::Request for Request {
+    type Response = Response;
+}
+
+impl rpc::Message for Request {
+    const KIND: u8 = REQUEST;
+    const MAX_LEN: usize = MAX_REQUEST_LEN;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        let request = serde_json::from_slice::<Self>(&payload).ok();
+        request.filter(|request| request.objects.len() <= MAX_OBJECTS).ok_or(StreamError::Unexpected)
+    }
+}
+
+impl rpc::Message for Response {
+    const KIND: u8 = RESPONSE;
+    const MAX_LEN: usize = MAX_RESPONSE_LEN;
+    const MISSING: StreamError = StreamError::Unexpected;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)
+    }
+}
+
 /// Whether the author's grant lets a peer read the bucket. Requests name keys, so both sides check this.
 pub fn may_read(cx: &Context, peer: &PublicKey, author: PublicKey, bucket: &str) -> bool {
     !cx.replication.grants.governing(author, &Interest::Bucket(bucket.to_owned()), peer).is_empty()
@@ -38,7 +74,6 @@ pub fn may_read(cx: &Context, peer: &PublicKey, author: PublicKey, bucket: &str)
 #[cfg(test)]
 mod tests {
     use rhio_core::object::MAX_KEY_LEN;
-    use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN};
 
     use super::*;
 

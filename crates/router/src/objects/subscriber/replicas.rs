@@ -114,10 +114,15 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
         return (peer, false);
     };
     let mut has_served = false;
-    let wanted = (subscription.author, Interest::Bucket(subscription.remote.clone()));
     let watching = async {
-        let mut watch =
-            LogWatch::seek::<SubscribeError>(&cx.replication, &connection, wanted, Box::pin(pending())).await?;
+        let mut watch = LogWatch::seek::<SubscribeError>(
+            &cx.replication,
+            &connection,
+            subscription.author,
+            Interest::Bucket(subscription.remote.clone()),
+            Box::pin(pending()),
+        )
+        .await?;
         loop {
             if let Some(state) = watch.next().await?.first() {
                 subscription.sources.join(peer, &connection, state);

@@ -216,8 +216,15 @@ impl<'a> Session<'a> {
             if self.catalog.listed().is_none() {
                 subscription.status.active();
             }
-            let ends = (&subscription.held, std::slice::from_ref(state));
-            client::compare(&self.cx.replication, &subscription.status, provider, ends, &mut self.compared).await;
+            client::compare(
+                &self.cx.replication,
+                &subscription.status,
+                provider,
+                &subscription.held,
+                std::slice::from_ref(state),
+                &mut self.compared,
+            )
+            .await;
             if provider.is_replica() {
                 // A replica that is behind still has objects.
                 subscription.sources.join(provider.peer, &provider.connection, state);

@@ -77,7 +77,8 @@ impl LogWatch {
     pub async fn seek<E>(
         cx: &Context,
         connection: &Connection,
-        (author, interest): (PublicKey, Interest),
+        author: PublicKey,
+        interest: Interest,
         preempted: Event,
     ) -> Result<Self, E>
     where

@@ -229,7 +229,7 @@ async fn try_replicas(
             continue;
         };
         let preempted = author_returns(cx, wanted.author, providers.author_backoff(now_millis()));
-        match LogWatch::seek::<Unserved>(cx, &connection, (wanted.author, wanted.interest.clone()), preempted).await {
+        match LogWatch::seek::<Unserved>(cx, &connection, wanted.author, wanted.interest.clone(), preempted).await {
             Ok(watch) => {
                 info!(
                     parent: wanted.status.span(),

@@ -53,8 +53,10 @@ impl LogReplicas {
     pub async fn load(
         &self,
         state: &StateStore,
-        (author, filter): (PublicKey, &Filter),
-        (created, id): (u64, &str),
+        author: PublicKey,
+        filter: &Filter,
+        created: u64,
+        id: &str,
     ) -> Result<(), StateError> {
         if self.logs.borrow().0 == Some(created) {
             return Ok(());

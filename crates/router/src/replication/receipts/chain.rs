@@ -20,7 +20,9 @@ impl ChainCheck {
     pub async fn receipts(
         &mut self,
         cx: &Context,
-        (log, end, is_closed): (LogId, Option<Head>, bool),
+        log: LogId,
+        end: Option<Head>,
+        is_closed: bool,
         is_wanted: impl Fn(&Receipt) -> bool,
     ) -> Result<Vec<Receipt>, StateError> {
         let mut valid = Vec::new();

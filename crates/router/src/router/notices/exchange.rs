@@ -20,11 +20,10 @@ use tracing::debug;
 use super::collect;
 use crate::replication::notices::format::{Notices, Scope, Skipped};
 use crate::replication::notices::store::Published;
-use crate::replication::services::while_active;
 use crate::replication::session_error::SessionError;
 use crate::router::layers::Layers;
 use crate::runtime::supervisor::backoff;
-use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
+use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, PeerTimeout, RESPONSE_TIMEOUT, within};
 
 /// How often publications and subscriptions are checked for changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,9 +72,11 @@ async fn receive(
     connection: &Connection,
     subscribed: &mut watch::Receiver<Subscribed>,
 ) -> Result<Infallible, SessionError> {
-    let (mut writer, mut reader) = while_active(connection, open(connection)).await?;
+    let (mut writer, mut reader) =
+        IdleTimeout::default().run(connection, open(connection)).await.ok_or(PeerTimeout)??;
     let inbox = &layers.replication.notices.notices;
-    let mut latest = inbox.insert(author, while_active(connection, read(&mut reader, NOTICES)).await?);
+    let first = IdleTimeout::default().run(connection, read(&mut reader, NOTICES)).await.ok_or(PeerTimeout)??;
+    let mut latest = inbox.insert(author, first);
     loop {
         let skipped = lacking(&latest.notices.skipped, author, &subscribed.borrow_and_update());
         let report = Notices { skipped, waiting: Vec::new() }.encode();
@@ -106,7 +107,7 @@ pub async fn fetch(layers: &Layers, author: PublicKey) -> Result<Notices, Sessio
         let (_writer, mut reader) = open(&connection).await?;
         read(&mut reader, NOTICES).await
     };
-    while_active(&connection, request).await
+    Ok(IdleTimeout::default().run(&connection, request).await.ok_or(PeerTimeout)??)
 }
 
 async fn open(connection: &Connection) -> Result<(FrameWriter, FrameReader), StreamError> {

@@ -54,7 +54,7 @@ pub(super) async fn pull(
     }
     let (mut acks, reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
     if state.consumed {
-        Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, (connection, &mut acks))).await?;
+        Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, connection, &mut acks)).await?;
     }
     if let Some(head) = checkpoint.head {
         client::acknowledge::<ApplyError>(&mut acks, head).await?;
