@@ -513,17 +513,38 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Whether the bucket was deleted and re-created since the last [`Bucket::is_taken`]. Always `false` if
+    /// Whether the bucket was deleted and re-created since the last [`Bucket::record_generation`]. Always `false` if
     /// the storage cannot detect that.
+    #[allow(deprecated, reason = "an older implementation overrides only the former name")]
+    async fn is_recreated(&self) -> bool {
+        self.is_anew().await
+    }
+
+    /// The former name of [`Bucket::is_recreated`].
+    #[deprecated(note = "use `Bucket::is_recreated`")]
     async fn is_anew(&self) -> bool {
         false
     }
 
     /// Records the current generation, once the caller has handled a re-created bucket.
+    #[allow(deprecated, reason = "an older implementation overrides only the former name")]
+    async fn record_generation(&self) {
+        self.is_taken().await;
+    }
+
+    /// The former name of [`Bucket::record_generation`].
+    #[deprecated(note = "use `Bucket::record_generation`")]
     async fn is_taken(&self) {}
 
     /// Whether an object's metadata survives an overwrite without metadata, so that it may describe other content. The
     /// bucket is probed once, in a folder of this key if necessary. The result is `true` while the probe fails.
+    #[allow(deprecated, reason = "an older implementation overrides only the former name")]
+    async fn keeps_stale_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        self.outlived_by_labels(key).await
+    }
+
+    /// The former name of [`Bucket::keeps_stale_metadata`].
+    #[deprecated(note = "use `Bucket::keeps_stale_metadata`")]
     async fn outlived_by_labels(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(false)
     }

@@ -26,6 +26,7 @@ impl EtagVerifier {
     }
 
     /// The former name of [`Self::matches`].
+    #[deprecated(note = "use `EtagVerifier::matches`")]
     pub fn holds(self) -> bool {
         self.matches()
     }

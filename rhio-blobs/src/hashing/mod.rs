@@ -15,6 +15,7 @@ pub(crate) mod tree;
 use tree::{Cv, GROUP_CHUNKS};
 
 /// The former name of [`etag`].
+#[deprecated(note = "use `rhio_blobs::hashing::etag::EtagVerifier`")]
 pub mod named {
     pub use super::etag::EtagVerifier as Named;
 }

@@ -245,7 +245,7 @@ async fn a_root_may_appear_late_and_lose_its_state_directory() {
     for _ in 0..2 {
         fs::create_dir_all(path(&fixture, "disk/b")).unwrap();
         put(&bucket, "k", "x").await;
-        bucket.is_taken().await;
+        bucket.record_generation().await;
         assert_eq!(bucket.list(None).await.unwrap().objects.len(), 1);
         fs::remove_dir_all(path(&fixture, "disk")).unwrap();
     }

@@ -16,7 +16,7 @@ async fn the_probe_predicts_whether_an_overwrite_keeps_the_origin(fixture: &Fixt
     let app = testkit::Bucket::new(&fixture.endpoint(), fixture.bucket.name());
     app.put("folder/k", "theirs").await;
     let stored = fixture.bucket.head(&key("folder/k")).await.unwrap().unwrap();
-    let is_stale = fixture.bucket.outlived_by_labels(&key("folder/k")).await.unwrap();
+    let is_stale = fixture.bucket.keeps_stale_metadata(&key("folder/k")).await.unwrap();
     assert_eq!(stored.own_origin().is_some(), is_stale, "{stored:?}");
     assert_eq!(app.keys().await, ["folder/k"], "no probe object is left");
 }
@@ -41,7 +41,7 @@ async fn leftover_probes(forbidden: &str, names: [&str; 3]) -> Vec<String> {
     for name_to_probe in names {
         // A new client, as after a restart.
         let bucket = crate::setup::s3_bucket(server, name);
-        assert!(!bucket.outlived_by_labels(&key(name_to_probe)).await.unwrap());
+        assert!(!bucket.keeps_stale_metadata(&key(name_to_probe)).await.unwrap());
         assert_eq!(crate::setup::keys(&*bucket).await, Vec::<String>::new(), "a probe object is not listed");
     }
     app.keys().await

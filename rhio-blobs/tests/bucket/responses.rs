@@ -110,10 +110,10 @@ async fn a_failed_metadata_probe_assumes_stale_metadata_and_is_retried() {
     });
     let fake = fake.await;
     let bucket = bucket(&fake);
-    assert!(bucket.outlived_by_labels(&key("a/k")).await.unwrap());
+    assert!(bucket.keeps_stale_metadata(&key("a/k")).await.unwrap());
     is_full.store(false, Ordering::Relaxed);
-    assert!(!bucket.outlived_by_labels(&key("a/k")).await.unwrap());
+    assert!(!bucket.keeps_stale_metadata(&key("a/k")).await.unwrap());
     let count = fake.requests().len();
-    assert!(!bucket.outlived_by_labels(&key("b/k")).await.unwrap());
+    assert!(!bucket.keeps_stale_metadata(&key("b/k")).await.unwrap());
     assert_eq!(fake.requests().len(), count, "the result is cached");
 }

@@ -295,7 +295,7 @@ async fn probes_stay_under_the_prefix() {
         let bucket = bucket.with_prefix(prefix);
         let name = key(&format!("{prefix}x/y//z"));
         assert!(bucket.check_key(&name, 1).await.is_err());
-        assert!(bucket.outlived_by_labels(&name).await.unwrap());
+        assert!(bucket.keeps_stale_metadata(&name).await.unwrap());
         bucket.check_nested(&name).await.unwrap();
         let writes = writes(&fake);
         assert!(writes.len() >= 6, "{writes:?}");

@@ -218,7 +218,7 @@ async fn a_lost_lease_ends_retries_and_refuses_every_mutation() {
         bucket.put_part(&upload, 1, 0, body()).await.err(),
         bucket.complete(&upload, &[part], &any).await.err(),
         bucket.abort(&upload).await.err(),
-        bucket.outlived_by_labels(&key).await.err(),
+        bucket.keeps_stale_metadata(&key).await.err(),
     ] {
         assert!(error.unwrap().to_string().contains("not the leader"));
     }

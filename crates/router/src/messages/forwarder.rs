@@ -65,7 +65,8 @@ pub async fn serve(
     incoming: &mut Incoming,
     request: &LogRequest,
     replicas: Vec<(Arc<Subscription>, Arc<LogReplica>)>,
-    (filter, floors): (Filter, Vec<Floor>),
+    filter: Filter,
+    floors: Vec<Floor>,
 ) -> Result<(), SessionError> {
     let unavailable = || SessionError::Refused(CloseCode::Unavailable);
     let (first, replica) = replicas.first().ok_or_else(unavailable)?;

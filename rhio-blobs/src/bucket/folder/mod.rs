@@ -278,10 +278,18 @@ impl Bucket for FolderBucket {
     }
 
     async fn is_anew(&self) -> bool {
+        self.is_recreated().await
+    }
+
+    async fn is_recreated(&self) -> bool {
         self.run_blocking(|dir| Ok(dir.is_recreated())).await.unwrap_or(false)
     }
 
     async fn is_taken(&self) {
+        self.record_generation().await;
+    }
+
+    async fn record_generation(&self) {
         if let Err(error) = self.run_blocking(BucketDir::record_generation).await {
             tracing::debug!(bucket = self.dir.name, %error, "failed to record the bucket's creation time; it will be checked again");
         }

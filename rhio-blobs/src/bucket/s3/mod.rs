@@ -233,6 +233,10 @@ impl Bucket for S3Bucket {
     }
 
     async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        self.keeps_stale_metadata(key).await
+    }
+
+    async fn keeps_stale_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         Ok(self.prober().keeps_stale_metadata(key).await)
     }
 

@@ -71,6 +71,18 @@ pub struct ServedMessages {
     sent: Option<SentStore>,
 }
 
+/// A subscriber's request for a log.
+pub struct MessagePull<'a> {
+    pub peer: PublicKey,
+    pub connection: &'a Connection,
+    pub log: LogId,
+    /// The first operation that the subscriber lacks.
+    pub next: OpSeq,
+    pub filter: Filter,
+    /// The watermarks up to which it has the records from earlier logs.
+    pub floors: Vec<Floor>,
+}
+
 /// Reads the records of consecutive operations.
 pub struct Payloads {
     history: Option<History>,
@@ -84,10 +96,9 @@ impl ServedMessages {
     pub async fn open(
         cx: &Context,
         publication: Arc<Publication>,
-        (peer, connection): (PublicKey, &Connection),
-        (log, next): (LogId, OpSeq),
-        (filter, floors): (Filter, Vec<Floor>),
+        pull: MessagePull<'_>,
     ) -> Result<Self, SessionError> {
+        let MessagePull { peer, connection, log, next, filter, floors } = pull;
         let logs = publication.logs().borrow().clone();
         let subject = cx.state.own(log);
         let is_new = next == OpSeq(0) && floors.is_empty();

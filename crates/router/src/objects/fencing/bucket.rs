@@ -129,7 +129,11 @@ impl Bucket for FencedBucket {
     }
 
     async fn is_anew(&self) -> bool {
-        self.inner.is_anew().await
+        self.is_recreated().await
+    }
+
+    async fn is_recreated(&self) -> bool {
+        self.inner.is_recreated().await
     }
 
     async fn is_listed(&self, key: &ObjectKey) -> Result<bool, BucketError> {
@@ -222,14 +226,22 @@ impl Bucket for FencedBucket {
     }
 
     async fn is_taken(&self) {
+        self.record_generation().await;
+    }
+
+    async fn record_generation(&self) {
         if self.lease.is_held() {
-            self.inner.is_taken().await;
+            self.inner.record_generation().await;
         }
     }
 
     // This and the following two may write probe objects.
     async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        self.as_leader(self.inner.outlived_by_labels(key)).await
+        self.keeps_stale_metadata(key).await
+    }
+
+    async fn keeps_stale_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        self.as_leader(self.inner.keeps_stale_metadata(key)).await
     }
 
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {

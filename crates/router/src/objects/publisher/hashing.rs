@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use rhio_blobs::bucket::{Bucket, BucketError, Content, Denied, Etag, Object};
-use rhio_blobs::hashing::named::Named;
+use rhio_blobs::hashing::etag::EtagVerifier;
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::memory::InMemory;
 use rhio_blobs::outboard::{Outboard, OutboardDraft};
@@ -180,7 +180,7 @@ async fn read(
 /// Computes the hash and the outboard, and the MD5 if the ETag looks like one.
 struct ContentHasher {
     hasher: Hasher<OutboardDraft>,
-    md5: Option<Named>,
+    md5: Option<EtagVerifier>,
 }
 
 struct Digests {
@@ -192,7 +192,7 @@ struct Digests {
 impl ContentHasher {
     /// `version` is an ETag that may be the content's MD5.
     fn new(store: &ObjectStore, version: Option<&Etag>) -> Self {
-        let md5 = version.and_then(|version| Named::new(&version.0));
+        let md5 = version.and_then(|version| EtagVerifier::new(&version.0));
         Self { hasher: Hasher::new(store.outboards.draft()), md5 }
     }
 
@@ -202,7 +202,7 @@ impl ContentHasher {
     }
 
     fn finish(self) -> std::io::Result<Digests> {
-        Ok(Digests { hashed: self.hasher.finish()?, md5_matches: self.md5.map(Named::holds) })
+        Ok(Digests { hashed: self.hasher.finish()?, md5_matches: self.md5.map(EtagVerifier::matches) })
     }
 }
 

@@ -139,7 +139,7 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
             // Only the previous scope can detect that the bucket was re-created since the checkpoint.
             let previous = scope(&std::mem::replace(prefix, keys.prefix.clone()));
             if let Some(previous) = cx.store.bucket_in(bucket, &previous)
-                && previous.is_anew().await
+                && previous.is_recreated().await
             {
                 reset(destination).await?;
             }

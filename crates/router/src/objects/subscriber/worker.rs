@@ -61,7 +61,7 @@ async fn deleted(cx: &Context, bucket: &dyn Bucket, generation: Option<String>) 
         tokio::time::sleep(polling::check_interval(cx.poll_interval)).await;
         let is_replaced =
             bucket.generation().await.zip(generation.as_ref()).is_some_and(|(now, opened)| now != *opened);
-        if is_replaced || bucket.is_anew().await {
+        if is_replaced || bucket.is_recreated().await {
             return BucketError::Missing(bucket.name().to_owned());
         }
         if !cx.store.buckets().is_listed_within(bucket.name(), polling::max_check_age(cx.poll_interval))
@@ -98,12 +98,12 @@ impl BucketSubscriber {
         let (destination, bucket) = (&self.destination, self.destination.bucket());
         bucket.check().await?;
         let generation = bucket.generation().await;
-        if bind_generation(destination, generation.as_deref()).await? || bucket.is_anew().await {
+        if bind_generation(destination, generation.as_deref()).await? || bucket.is_recreated().await {
             reset(destination).await?;
-            bucket.is_taken().await;
+            bucket.record_generation().await;
             return Err(BucketError::Missing(bucket.name().to_owned()).into());
         }
-        bucket.is_taken().await;
+        bucket.record_generation().await;
         *self.generation.lock() = generation;
         if let Some(permit) = self.subscription.control.permit().filter(|_| self.subscription.has_bucket()) {
             abort_obsolete_uploads(destination, &catalog.plan, &permit).await?;

@@ -71,7 +71,7 @@ impl<'a> Inspection<'a> {
         let bucket = destination.bucket();
         match check {
             Check::IsListed => Ok(bucket.is_listed(key).await?),
-            Check::KeepsStaleMetadata => Ok(bucket.outlived_by_labels(key).await?),
+            Check::KeepsStaleMetadata => Ok(bucket.keeps_stale_metadata(key).await?),
             Check::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
             Check::MatchesOrigin => {
                 let Some(hash) = marked_hash(object) else {
@@ -110,7 +110,7 @@ impl<'a> Inspection<'a> {
     async fn is_checksummed(&self) -> Result<bool, WriteError> {
         Ok(matches!(self.existing.origin, Origin::ThisKey { same_hash: true, .. })
             && self.object.is_as_written == Some(true)
-            && !self.destination.bucket().outlived_by_labels(self.key).await?)
+            && !self.destination.bucket().keeps_stale_metadata(self.key).await?)
     }
 
     async fn matches_side_file(&self) -> Result<bool, WriteError> {

@@ -5,7 +5,7 @@ use rhio_net::links::Incoming;
 use tokio::time::Instant;
 
 use crate::messages::forwarder;
-use crate::messages::publisher::served_log::ServedMessages;
+use crate::messages::publisher::served_log::{MessagePull, ServedMessages};
 use crate::objects::forwarder::catalog;
 use crate::objects::publisher::served_log::ServedCatalog;
 use crate::replication::recovery;
@@ -53,18 +53,12 @@ async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Res
     if let Want::Messages { filter, floors } = want {
         return match messages.registry.publisher_of(log) {
             Some(publication) if publication.readership.admits(&peer) => {
-                let source = ServedMessages::open(
-                    messages,
-                    publication,
-                    (peer, &incoming.connection),
-                    (log, next),
-                    (filter, floors),
-                )
-                .await?;
+                let pull = MessagePull { peer, connection: &incoming.connection, log, next, filter, floors };
+                let source = ServedMessages::open(messages, publication, pull).await?;
                 server::serve(replication, incoming, &asked, &source).await
             }
             None if forwards => {
-                forwarder::serve(messages, incoming, &asked, messages.registry.replicas_of(log), (filter, floors)).await
+                forwarder::serve(messages, incoming, &asked, messages.registry.replicas_of(log), filter, floors).await
             }
             _ => Err(unavailable),
         };
