@@ -1,13 +1,8 @@
 //! Trust in a private CA, or in one server certificate.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::ClientConfig;
 
 use super::error::Error;
 
@@ -24,20 +19,7 @@ impl Trust {
     /// # Errors
     /// When it has none, or is malformed.
     pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
-        let pinned = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-        // The parser's errors quote the input, which may hold a private key.
-        let pinned = pinned.map_err(|_| invalid("malformed PEM"))?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(pinned.iter().cloned());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
-        let verifier = Verifier { pinned, issued: issued.map_err(|_| invalid("no certificate found"))? };
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(invalid)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
+        let config = rhio_key::trust::client_config(pem).map_err(|error| Error::Invalid(error.to_string()))?;
         Ok(Self(Arc::new(config)))
     }
 
@@ -54,54 +36,5 @@ pub fn explain_tls_error(cause: String) -> String {
     match cause.contains("CaUsedAsEndEntity") {
         true => "the server's certificate is marked as a CA; issue it with basicConstraints=CA:FALSE".to_owned(),
         false => cause,
-    }
-}
-
-fn invalid(reason: impl Display) -> Error {
-    Error::Invalid(format!("invalid trusted certificates: {reason}"))
-}
-
-#[derive(Debug)]
-struct Verifier {
-    pinned: Vec<CertificateDer<'static>>,
-    issued: Arc<WebPkiServerVerifier>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        // The handshake's signature still has to prove that the server holds the key.
-        if self.pinned.iter().any(|pinned| pinned.as_ref() == leaf.as_ref()) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        self.issued.verify_server_cert(leaf, intermediates, name, ocsp, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.issued.verify_tls12_signature(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.issued.verify_tls13_signature(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.issued.supported_verify_schemes()
     }
 }
