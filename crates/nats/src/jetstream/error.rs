@@ -117,13 +117,6 @@ impl Error {
     }
 }
 
-impl ServerFault {
-    /// The same as [`Error::fault`].
-    pub fn of(error: &Error) -> Self {
-        error.fault()
-    }
-}
-
 impl From<Kind> for Error {
     fn from(kind: Kind) -> Self {
         Self(Box::new(kind))

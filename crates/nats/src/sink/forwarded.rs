@@ -71,7 +71,8 @@ impl Replicas {
         client: &Client,
         name: &str,
         filter: &Filter,
-        (incarnation, covered): (String, Filter),
+        incarnation: String,
+        covered: Filter,
     ) -> Result<Self, SourceError> {
         let stream = client.jetstream.get_stream(name).await.map_err(|error| SourceError::opening(name, error))?;
         Ok(Self {

@@ -21,7 +21,8 @@ impl StateStore {
     /// Stores the filter of a subscription that writes to the incarnation `created` of a destination stream, unless it has one.
     pub async fn put_filter(
         &self,
-        (stream, created): (&str, u64),
+        stream: &str,
+        created: u64,
         subscription: &str,
         scope: &Scope,
     ) -> Result<(), StateError> {
@@ -35,7 +36,7 @@ impl StateStore {
     }
 
     /// The filters of all subscriptions that have ever written to this incarnation of a destination stream, oldest first.
-    pub async fn filters(&self, (stream, created): (&str, u64)) -> Result<Vec<Scope>, StateError> {
+    pub async fn filters(&self, stream: &str, created: u64) -> Result<Vec<Scope>, StateError> {
         let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
         let mut messages = self.stream.messages(&pattern.of(self.node), 1).await?;
         let mut filters = Vec::new();

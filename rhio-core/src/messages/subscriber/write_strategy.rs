@@ -94,11 +94,11 @@ impl StreamCapabilities {
         self.is_queue || self.is_short_lived
     }
 
-    /// Whether the message at a checkpoint's sequence confirms that checkpoint. Each is given as its source position and the
-    /// time at which NATS stored it, in nanoseconds.
+    /// Whether the message at a checkpoint's sequence confirms that checkpoint. `stored` and `committed` are the times at
+    /// which NATS stored the message and the checkpoint, in nanoseconds.
     ///
     /// A power cut can bring back a checkpoint from before the stream was refilled. Its sequence may hold an earlier message then.
-    pub fn confirms(self, (message, stored): (Position, u64), (through, committed): (Position, u64)) -> bool {
+    pub fn confirms(self, message: Position, stored: u64, through: Position, committed: u64) -> bool {
         let skew = if self.may_drop { MAX_CLOCK_SKEW_NANOS } else { 0 };
         let is_covered = message.seq <= through.seq && message.time <= through.time;
         message == through || is_covered && stored <= committed.saturating_add(skew)

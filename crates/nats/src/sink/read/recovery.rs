@@ -60,9 +60,9 @@ impl StoredRecords<'_> {
             return Ok(Presence::Lost);
         }
         if let Some(message) = peek(&destination.client, &destination.stream, local.0).await? {
-            let is_same = self.position(&message).is_some_and(|position| {
-                destination.capabilities.confirms((position, message.time), (through, committed))
-            });
+            let is_same = self
+                .position(&message)
+                .is_some_and(|position| destination.capabilities.confirms(position, message.time, through, committed));
             return Ok(if is_same { Presence::Held } else { Presence::Lost });
         }
         // The message may have been consumed, expired or deleted, which is no loss. But if the stream was truncated, a

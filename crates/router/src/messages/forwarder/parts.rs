@@ -39,8 +39,15 @@ impl Part {
         replica: Arc<LogReplica>,
         covered: &Filter,
     ) -> Result<Option<Self>, SourceError> {
-        let about = (replica.descriptor.incarnation(), covered.clone());
-        match Replicas::open(&cx.client, &subscription.stream, &subscription.local_filter, about).await {
+        match Replicas::open(
+            &cx.client,
+            &subscription.stream,
+            &subscription.local_filter,
+            replica.descriptor.incarnation(),
+            covered.clone(),
+        )
+        .await
+        {
             Ok(replicas) => {
                 Ok(Some(Self { replicas: replicas.mapped(subscription.subjects.clone()), subscription, replica }))
             }

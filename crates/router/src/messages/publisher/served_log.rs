@@ -141,8 +141,14 @@ impl ServedMessages {
         let source = (about.created == logs.lineage.id).then_some(stream);
         let returned = match logs.lineage.returned_in(&closed.descriptor) {
             Some(Returned { incarnation, first, last, .. }) => {
-                let of_log = (incarnation.clone(), about.filter.clone());
-                let replicas = Replicas::open(&cx.client, &publication.stream, &about.filter, of_log).await?;
+                let replicas = Replicas::open(
+                    &cx.client,
+                    &publication.stream,
+                    &about.filter,
+                    incarnation.clone(),
+                    about.filter.clone(),
+                )
+                .await?;
                 Some(replicas.within(LocalSeq(*first), LocalSeq(*last)))
             }
             None => None,

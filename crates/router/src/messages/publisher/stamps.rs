@@ -66,7 +66,7 @@ impl Stamps {
                 ids.dedup();
                 let mut filters = Vec::new();
                 for id in ids {
-                    filters.extend(cx.state.filters((stream, id)).await?.into_iter().map(|scope| scope.filter));
+                    filters.extend(cx.state.filters(stream, id).await?.into_iter().map(|scope| scope.filter));
                 }
                 self.subscribed.insert(filters)
             }

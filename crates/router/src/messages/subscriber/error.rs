@@ -145,7 +145,7 @@ impl ApplyError {
     pub(super) fn is_checkpoint_refused(&self) -> bool {
         use ServerFault::{Forbidden, Full, Overrun, ReadOnly};
         let Self::State(StateError::Nats { source, .. }) = self else { return false };
-        matches!(ServerFault::of(source), Full(_) | Forbidden | Overrun | ReadOnly)
+        matches!(source.fault(), Full(_) | Forbidden | Overrun | ReadOnly)
     }
 
     /// What the error means for the messages that the destination has acknowledged.

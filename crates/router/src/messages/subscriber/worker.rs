@@ -144,7 +144,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         }
         drop(sink);
         // A later change of the filter must find what was replicated under this one.
-        cx.state.put_filter((stream, destination.id), &id, &subscription.scope).await?;
+        cx.state.put_filter(stream, destination.id, &id, &subscription.scope).await?;
         // The forwarder needs the replicas while the author is unreachable.
         held.load(&cx.state, *author, filter, destination.id, &id).await?;
         Ok(destination)

@@ -123,7 +123,7 @@ impl From<&AskError> for ErrorCode {
 impl From<&ReadError> for ErrorCode {
     fn from(error: &ReadError) -> Self {
         match error {
-            ReadError::Nats(error) => of_fault(ServerFault::of(error), Self::StreamFailed),
+            ReadError::Nats(error) => of_fault(error.fault(), Self::StreamFailed),
             ReadError::Ask(error) => error.into(),
             ReadError::Ended { .. } | ReadError::Message(_) | ReadError::Untold(_) | ReadError::Unreadable(_) => {
                 Self::StreamFailed
@@ -139,7 +139,7 @@ impl From<&SourceError> for ErrorCode {
             SourceError::Missing(_) => Self::StreamMissing,
             SourceError::NotCaptured { .. } | SourceError::Changes { .. } => Self::NotCaptured,
             SourceError::Consumer { fault, .. } => of_fault(*fault, Self::StreamRefuses),
-            SourceError::Nats { source, .. } => of_fault(ServerFault::of(source), Self::StreamFailed),
+            SourceError::Nats { source, .. } => of_fault(source.fault(), Self::StreamFailed),
             SourceError::Interrupted(_) => Self::StreamFailed,
             SourceError::Read(error) => error.into(),
         }
@@ -165,7 +165,7 @@ impl From<&SinkError> for ErrorCode {
             SinkError::Lost(lost) => lost.into(),
             SinkError::Occupied(_) => Self::SameKey,
             SinkError::NotEvicted(_) => Self::NotEvicted,
-            SinkError::Nats { source, .. } => of_fault(ServerFault::of(source), Self::StreamFailed),
+            SinkError::Nats { source, .. } => of_fault(source.fault(), Self::StreamFailed),
             SinkError::Read(error) => error.into(),
         }
     }
@@ -174,11 +174,11 @@ impl From<&SinkError> for ErrorCode {
 impl From<&StateError> for ErrorCode {
     fn from(error: &StateError) -> Self {
         match error {
-            StateError::Nats { source, .. } => of_state_fault(ServerFault::of(source)),
+            StateError::Nats { source, .. } => of_state_fault(source.fault()),
             StateError::Ask { error, .. } => error.into(),
             StateError::Refused { .. } => Self::SameKey,
             StateError::Damaged { .. } | StateError::Format { .. } => Self::StateDamaged,
-            StateError::Read(ReadError::Nats(error)) => of_state_fault(ServerFault::of(error)),
+            StateError::Read(ReadError::Nats(error)) => of_state_fault(error.fault()),
             StateError::Read(ReadError::Ask(error)) => error.into(),
             StateError::Read(
                 ReadError::Ended { .. } | ReadError::Message(_) | ReadError::Untold(_) | ReadError::Unreadable(_),

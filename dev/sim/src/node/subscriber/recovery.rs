@@ -94,7 +94,7 @@ impl LocalStream for Recovery<'_> {
             // All servers share one clock here.
             let stream = StreamCapabilities { may_drop: false, ..destination.capabilities };
             let stored = if self.session.breaks(Broken::TrustRefilledSequence) { 0 } else { message.time };
-            return Ok(position_of(log, &message).is_some_and(|at| stream.confirms((at, stored), (through, committed))));
+            return Ok(position_of(log, &message).is_some_and(|at| stream.confirms(at, stored, through, committed)));
         }
         if destination.capabilities.is_queue {
             return Ok(true);

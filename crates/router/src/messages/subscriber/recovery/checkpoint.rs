@@ -196,7 +196,7 @@ pub async fn earlier(
     subscription: &Subscription,
     local_created: u64,
 ) -> Result<Vec<(String, Scope)>, ApplyError> {
-    let mut scopes = cx.state.filters((&subscription.stream, local_created)).await?;
+    let mut scopes = cx.state.filters(&subscription.stream, local_created).await?;
     scopes.retain(|scope| *scope != subscription.scope && scope.shares_subjects(&subscription.scope));
     let latest = scopes.split_off(scopes.len().saturating_sub(MAX_EARLIER));
     Ok(latest.into_iter().map(|scope| (subscription.cursor_id_under(&scope, local_created), scope)).collect())
