@@ -69,7 +69,7 @@ test-one: servers $(if $(EXTRA)$(MINIO),minio) ## Runs the tests whose names con
 		-E 'test($(or $(T),$(error which one? make test-one T=name)))'
 
 .PHONY: sim-replay
-sim-replay: ## Prints one simulation run: SCENARIO=messages|buckets|holders|held-buckets|restores|queues|destinations SEED=7
+sim-replay: ## Prints one simulation run: SCENARIO=messages SEED=7 (see docs/design/simulation.md)
 	$(CARGO) run --bin sim-replay -- $(or $(SCENARIO),messages) $(or $(SEED),$(error which seed? make sim-replay SCENARIO=messages SEED=7))
 
 # RHIO_CRASH_SEED=… makes the same choices again.

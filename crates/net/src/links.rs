@@ -22,6 +22,7 @@ use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
+use rhio_core::peers::limits::{MAX_DISCOVERY_PEERS, MAX_LINKS};
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::throttle::Throttle;
 use rhio_core::wire::CloseCode;
@@ -43,10 +44,6 @@ pub use joining::{Inviter, JoinError};
 
 /// Connections with one peer. A restarted node briefly leaves old ones behind.
 const MAX_PER_PEER: usize = 4;
-/// Connections with all peers.
-const MAX_LINKS: usize = 1024;
-/// Peers that are dialled only for discovery.
-const MAX_DISCOVERY_PEERS: usize = 64;
 /// How often the admission of connected peers is checked again.
 const ADMISSION_INTERVAL: Duration = Duration::from_secs(2);
 /// A dialled peer that neither sends data nor closes the connection for this long has admitted this node.

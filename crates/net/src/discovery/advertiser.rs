@@ -14,6 +14,7 @@ use rhio_core::log::total::Total;
 use rhio_core::peers::advertisement::{
     Advertisement, Advertisements, MAX_FORWARDED, PeerVersions, SignedAdvertisement, Visibility,
 };
+use rhio_core::peers::limits::ADVERTISE_INTERVAL;
 use rhio_core::statement::StatementError;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,8 +24,6 @@ use super::now;
 
 /// How often the local logs are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum interval between advertisements of a growing log.
-const ADVERTISE_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an unchanged log is advertised again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 

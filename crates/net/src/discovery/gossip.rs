@@ -14,6 +14,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::peers::address_book::GossipState;
 use rhio_core::peers::advertisement::{MAX_PER_ROUND, PeerVersions};
 use rhio_core::peers::introduction::SignedIntroduction;
+use rhio_core::peers::limits::{GOSSIP_FRAME_COST, GOSSIP_INTERVAL, MAX_GOSSIP_RATE};
 use rhio_core::wire::{CloseCode, Frame};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -32,8 +33,6 @@ use crate::stream::{self, FrameReader, FrameWriter, StreamError, close};
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
-/// The delay before new statements are sent, which batches them.
-const SEND_INTERVAL: Duration = Duration::from_millis(200);
 /// How long opening the stream or sending one frame may take.
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often an idle session checks the peer's address and due introductions.
@@ -42,10 +41,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Inbound sessions per peer. Each of its connections has one, and an old one may linger.
 const MAX_SESSIONS_PER_PEER: usize = 8;
-/// The read rate of one session, in bytes per second.
-const MAX_READ_RATE: u64 = 256 * 1024;
-/// Bytes that each frame counts for in addition to its length, because verifying its signature takes time.
-const FRAME_COST: usize = 1024;
 
 /// The kinds of statement that this node exchanges; `None` disables one.
 #[derive(Clone, Default)]
@@ -209,7 +204,7 @@ impl Gossip {
         let mut advertisements = self.topics.advertiser.as_ref().map(|advertiser| advertiser.subscribe());
         let mut state = PeerState::default();
         let mut pacer = Pacer::default();
-        pacer.set(Some(MAX_READ_RATE));
+        pacer.set(Some(MAX_GOSSIP_RATE));
         let mut read = reader.received();
         loop {
             // A connection survives a change of the peer's public address, which the peer cannot see by itself.
@@ -245,11 +240,11 @@ impl Gossip {
                     let len = usize::try_from(reader.received() - read).unwrap_or(usize::MAX);
                     read = reader.received();
                     // Rate-limit reads, so that a flood cannot monopolise the CPU.
-                    tokio::time::sleep(pacer.take(len.saturating_add(FRAME_COST), std::time::Instant::now())).await;
+                    tokio::time::sleep(pacer.take(len.saturating_add(GOSSIP_FRAME_COST), std::time::Instant::now())).await;
                 }
-                () = changed(&mut book) => tokio::time::sleep(SEND_INTERVAL).await,
-                () = changed(&mut advertisements) => tokio::time::sleep(SEND_INTERVAL).await,
-                () = tokio::time::sleep(if has_more { SEND_INTERVAL } else { POLL_INTERVAL }) => {}
+                () = changed(&mut book) => tokio::time::sleep(GOSSIP_INTERVAL).await,
+                () = changed(&mut advertisements) => tokio::time::sleep(GOSSIP_INTERVAL).await,
+                () = tokio::time::sleep(if has_more { GOSSIP_INTERVAL } else { POLL_INTERVAL }) => {}
             }
         }
     }

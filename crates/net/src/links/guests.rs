@@ -2,14 +2,12 @@
 //! dialled because an author has introduced it.
 
 use rhio_core::id::PublicKey;
+use rhio_core::peers::limits::MAX_GUESTS;
 use rhio_core::wire::CloseCode;
 
 use super::Links;
 use super::discovered::Origin;
 use crate::stream::close;
-
-/// Connections with guests. This reserves most of the table for configured peers; further guests use another replica.
-const MAX_GUESTS: usize = 256;
 
 impl Links {
     /// Whether the peer is in the directory, or the limit for guests is not reached.

@@ -1,21 +1,11 @@
-//! The daemon's limits and intervals that live in its IO crates. A test compares them with the source. Times are in
-//! milliseconds.
+//! The daemon's [limits](rhio_core::peers::limits), with times in milliseconds.
 
-/// Connections of one node.
-pub const MAX_LINKS: usize = 1024;
-/// Inbound connections from peers that only an author's grant admits.
-pub const MAX_GUESTS: usize = 256;
-/// Peers that a node dials only for discovery.
-pub const MAX_DISCOVERY_PEERS: usize = 64;
-/// How often a gossip stream sends what is new. It is also the simulation's step, and the time of every hop.
-pub const STEP: u64 = 200;
-/// Inbound gossip per stream, in bytes per second.
-pub const GOSSIP_RATE: usize = 256 * 1024;
-/// What each frame counts for on top of its bytes.
-pub const FRAME_COST: usize = 1024;
-/// How often a node advertises a log that grows.
-pub const ADVERTISE_INTERVAL: u64 = 5_000;
-/// How often an author checks whether to redirect a stream reader.
-pub const REDIRECT_INTERVAL: u64 = 10_000;
-/// How long a replica may deliver nothing.
-pub const IDLE_TIMEOUT: u64 = 10_000;
+use rhio_core::peers::limits;
+pub use rhio_core::peers::limits::{GOSSIP_FRAME_COST as FRAME_COST, MAX_DISCOVERY_PEERS, MAX_GUESTS, MAX_LINKS};
+
+/// The gossip interval is also the simulation's step, and the time of every hop.
+pub const STEP: u64 = limits::GOSSIP_INTERVAL.as_millis() as u64;
+pub const GOSSIP_RATE: usize = limits::MAX_GOSSIP_RATE as usize;
+pub const ADVERTISE_INTERVAL: u64 = limits::ADVERTISE_INTERVAL.as_millis() as u64;
+pub const REDIRECT_INTERVAL: u64 = limits::REDIRECT_INTERVAL.as_millis() as u64;
+pub const IDLE_TIMEOUT: u64 = limits::REPLICA_IDLE_TIMEOUT.as_millis() as u64;

@@ -2,9 +2,9 @@
 //! [`rhio_core::sources::redirect`] decides.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::peers::limits::REDIRECT_INTERVAL;
 use rhio_core::sources::redirect::{Coverage, Request};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame};
@@ -18,9 +18,6 @@ use crate::replication::redirect::{Introduced, candidates, grant_delay, introduc
 use crate::replication::session_error::SessionError;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
-
-/// How often a direct subscriber is checked again. When an author starts, all arrive before any has advertised the log.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Decides periodically whether to redirect one subscriber.
 #[derive(Debug)]
@@ -52,7 +49,7 @@ impl RedirectCheck {
         let (peer, scope) = (incoming.peer, filter.as_str());
         // A subscriber that returns has found no replica, and stays for the whole session.
         let is_back = publications.iter().any(|of| of.redirects.with(|policy, now| policy.is_direct(peer, scope, now)));
-        self.next = (!is_back).then(|| Instant::now() + CHECK_INTERVAL);
+        self.next = (!is_back).then(|| Instant::now() + REDIRECT_INTERVAL);
         let targets: Option<Vec<_>> = publications.iter().map(|of| replicas(cx, of, peer, filter)).collect();
         let Some(targets) = targets.filter(|targets| !targets.is_empty()) else { return Ok(false) };
 

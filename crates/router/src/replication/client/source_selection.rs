@@ -11,6 +11,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::subscriber::applier::LossBounds;
 use rhio_core::peers::grant::Offer;
+use rhio_core::peers::limits::REPLICA_IDLE_TIMEOUT;
 use rhio_core::sources::providers::{Gap, Providers, distance};
 use rhio_core::sources::redirect::{DIAL_TIMEOUT, redirect_targets};
 use rhio_core::wire::Interest;
@@ -36,8 +37,6 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const DIAL_STAGGER: Duration = Duration::from_millis(250);
 /// How long replicas are tried in turn before a connected author is asked again.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a replica may deliver nothing before another one is tried.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const SOLE_REPLICA_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The peer that serves a subscription.
@@ -83,7 +82,7 @@ impl Provider {
 
     /// How long it may deliver nothing; unlimited for the author.
     pub fn idle_timeout(&self) -> Option<Duration> {
-        self.is_replica().then_some(if self.has_others { IDLE_TIMEOUT } else { SOLE_REPLICA_IDLE_TIMEOUT })
+        self.is_replica().then_some(if self.has_others { REPLICA_IDLE_TIMEOUT } else { SOLE_REPLICA_IDLE_TIMEOUT })
     }
 }
 
