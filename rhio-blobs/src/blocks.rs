@@ -36,8 +36,10 @@ pub fn prove(outboard: &Outboard, blocks: Range<u64>) -> Result<Vec<u8>, ServeEr
         false => ChunkRanges::from(first..ChunkNum(blocks.end * BLOCK_CHUNKS)),
     };
     let tree = BaoTree::new(outboard.size(), BlockSize::from_chunk_log(BLOCK_CHUNKS.trailing_zeros() as u8));
-    let (mut proof, mut after) = (Vec::new(), Vec::new());
-    let (mut stack, mut neighbours) = (vec![*outboard.hash().as_bytes()], ReadPairs::default());
+    let mut proof = Vec::new();
+    let mut after = Vec::new();
+    let mut stack = vec![*outboard.hash().as_bytes()];
+    let mut neighbours = ReadPairs::default();
     for item in ResponseIter::new(tree, chunks) {
         // The traversal never pops more than was pushed.
         let expected = stack.pop().unwrap_or_default();
@@ -68,7 +70,8 @@ impl BlockHashes {
     /// `None` unless this is exactly the proof for these blocks of this blob.
     pub fn verify(hash: BlobHash, size: u64, blocks: Range<u64>, proof: &[u8]) -> Option<Self> {
         let count = count(size, &blocks)?;
-        let (mut hashes, mut rest) = (Self { size, blocks, values: Vec::new() }, proof);
+        let mut hashes = Self { size, blocks, values: Vec::new() };
+        let mut rest = proof;
         let root = hashes.subtree(0..count, true, &mut rest)?;
         (root == *hash.as_bytes() && rest.is_empty()).then_some(hashes)
     }

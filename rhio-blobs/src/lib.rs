@@ -5,6 +5,7 @@
 //! protocol, and [`fetch`] the getter side, which verifies what it receives.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 #[doc(hidden)]
 pub mod blocks;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rhio_core::id::BlobHash;
 use rhio_core::settings::nats::Nats;
-use rhio_nats::raw::exchange::AskError;
+use rhio_nats::connection::raw::exchange::AskError;
 use rhio_nats::sender::{RequestError, Sender};
 use serde::Deserialize;
 use serde_json::json;
@@ -53,7 +53,7 @@ pub async fn import(
     let request = json!({ "path": path, "bucket": bucket, "key": key }).to_string();
     let mut sender = Sender::connect(settings).await?;
     let response = sender.request("rhio.import", request.into(), within).await.map_err(|error| match error {
-        RequestError::Nobody => ImportError::Nobody,
+        RequestError::NoResponders => ImportError::Nobody,
         RequestError::Refused(reason) if reason.contains("missing API token") => {
             ImportError::Refused("the node requires its API token, which import does not send; use put".to_owned())
         }

@@ -2,7 +2,7 @@
 
 use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 
 use crate::reading::{InspectError, Reader};
 use crate::received::{Received, Report, Verifier};

@@ -26,6 +26,7 @@
 //! ```
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 #[cfg(feature = "datasets")]
 pub mod collections;
@@ -57,7 +58,7 @@ pub use rhio_core::messages::signed::{Flaw, Invalid, MappingError, Place, Proof,
 pub use rhio_core::settings::nats::{ClientCert, Credentials, Nats, Tls};
 pub use rhio_key::memory::MemoryError;
 pub use rhio_key::{Identity, IdentityError};
-pub use rhio_nats::raw::exchange::AskError;
+pub use rhio_nats::connection::raw::exchange::AskError;
 pub use rhio_nats::sender::Kept;
 pub use subscription::{Event, Subscription};
 

@@ -11,10 +11,10 @@ use rhio_core::messages::signed::{self, Forked, HEADER, MessageRef, Unsignable};
 use rhio_core::settings::nats::Nats;
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
-use rhio_nats::raw::connection::Lost;
-use rhio_nats::raw::exchange::AskError;
-use rhio_nats::raw::js::AnswerError;
-use rhio_nats::sender::{Captor, Kept, Outgoing, Sender};
+use rhio_nats::connection::raw::Lost;
+use rhio_nats::connection::raw::exchange::AskError;
+use rhio_nats::jetstream::wire::AnswerError;
+use rhio_nats::sender::{CapturingStream, Kept, Outgoing, Sender};
 use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
@@ -128,20 +128,20 @@ struct Inner {
 /// The stream that captures a subject, if any, and when that was looked up.
 #[derive(Debug)]
 struct Capture {
-    stream: Option<Captor>,
+    stream: Option<CapturingStream>,
     at: Instant,
 }
 
 /// A subject's log, which is locked while a batch is in flight.
 struct Log {
     page: Page,
-    stream: Option<Captor>,
+    stream: Option<CapturingStream>,
 }
 
 impl Log {
     /// Whether a stream acknowledges each message.
     fn is_acknowledged(&self) -> bool {
-        self.stream.as_ref().is_some_and(|stream| stream.answers)
+        self.stream.as_ref().is_some_and(|stream| stream.acks)
     }
 }
 
@@ -264,7 +264,7 @@ impl Inner {
     /// subject yet, so the head may be outdated.
     async fn resume(
         &mut self,
-        stream: &Captor,
+        stream: &CapturingStream,
         subject: &str,
         ends: Ends,
         is_first: bool,
@@ -294,7 +294,8 @@ impl Inner {
         if log.stream.is_some() && !has_msg_id {
             extra.push((MSG_ID, &id[..32]));
         }
-        let (subject, payload) = (message.subject.clone(), message.payload.clone());
+        let subject = message.subject.clone();
+        let payload = message.payload.clone();
         let outgoing = Outgoing { subject, headers: message.block(&extra), payload };
         let len = outgoing.len();
         let of_stream = log.stream.as_ref().and_then(|stream| stream.max_len);
@@ -312,7 +313,8 @@ impl Inner {
     ) -> Result<Vec<Result<Receipt, PublishError>>, PublishError> {
         let is_acknowledged =
             |message: &SignedMessage| logs.get(&*message.outgoing.subject).is_some_and(Log::is_acknowledged);
-        let (mut stored, mut plain) = (Vec::new(), Vec::new());
+        let mut stored = Vec::new();
+        let mut plain = Vec::new();
         for message in signed.iter().flatten() {
             if is_acknowledged(message) { &mut stored } else { &mut plain }.push(message.outgoing.clone());
         }
@@ -361,7 +363,8 @@ impl Inner {
         logs: &mut BTreeMap<&str, Log>,
     ) -> Result<(), PublishError> {
         for (subject, log) in logs {
-            let (mut taken, mut is_unsure) = (log.page.ends.taken, false);
+            let mut taken = log.page.ends.taken;
+            let mut is_unsure = false;
             for (_, result) in batch.iter().zip(published).filter(|(message, _)| message.subject == *subject) {
                 match result {
                     Ok(receipt) => taken = Some(Head { seq: OpSeq(receipt.number), hash: receipt.hash }),

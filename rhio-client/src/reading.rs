@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use rhio_core::settings::nats::Nats;
 use rhio_nats::client::Client;
-use rhio_nats::connect::ConnectError;
-use rhio_nats::raw::exchange::AskError;
-use rhio_nats::reader::{ReadError, Scanned};
-use rhio_nats::scan::Scan;
+use rhio_nats::client::connect::ConnectError;
+use rhio_nats::client::inspector::{AccountInspector, StreamError};
+use rhio_nats::connection::raw::exchange::AskError;
+use rhio_nats::jetstream::facts::Retention;
+use rhio_nats::read::scan::Scan;
+use rhio_nats::read::{ReadError, Scanned};
 use rhio_nats::sender::Sender;
-use rhio_nats::survey::{Retention, StreamError, Survey};
 use thiserror::Error;
 
 /// The timeout for the stream's info.
@@ -61,7 +62,7 @@ impl Reader {
         from: u64,
         headers_only: bool,
     ) -> Result<Self, InspectError> {
-        let info = Survey::new(client, INFO_TIMEOUT).stream(stream).await;
+        let info = AccountInspector::new(client, INFO_TIMEOUT).stream(stream).await;
         let info = info.map_err(|error| InspectError::Stream(stream.to_owned(), error))?;
         if info.retention == Retention::Limits {
             return Ok(Self::Scan(Box::new(Scan::named(client, stream, filter, from, headers_only).await?)));

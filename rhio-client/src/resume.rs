@@ -8,8 +8,8 @@ use rhio_core::log::operation::Head;
 use rhio_core::messages::signed::{self, Forked, Proof};
 use rhio_core::settings::nats::Nats;
 use rhio_key::memory::Ends;
-use rhio_nats::connect::{ConnectSettings, connect};
-use rhio_nats::sender::{Captor, Sender};
+use rhio_nats::client::connect::{ConnectSettings, connect};
+use rhio_nats::sender::{CapturingStream, Sender};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
@@ -42,7 +42,7 @@ pub struct Search<'a> {
     /// The signer.
     pub me: PublicKey,
     /// The stream that captures the subject.
-    pub stream: &'a Captor,
+    pub stream: &'a CapturingStream,
     pub subject: &'a str,
 }
 
@@ -68,7 +68,8 @@ impl Search<'_> {
         if !is_unclear {
             return Ok(signed::resume_head(persisted, own.as_ref()));
         }
-        let (mut best, mut forked) = (own, None);
+        let mut best = own;
+        let mut forked = None;
         let search = self.scan_backwards(end, |proof| {
             forked = forked.or(signed::resume_head(persisted, Some(&proof)).err());
             best = best.into_iter().chain([proof]).max_by_key(|proof| proof.head.seq);
@@ -80,7 +81,7 @@ impl Search<'_> {
 
     /// The head from which to continue if the outcome of the last messages is unknown.
     pub async fn settle(&self, sender: &mut Sender, ends: Ends) -> Found<Option<Head>> {
-        if !self.stream.keeps {
+        if !self.stream.has_limits_retention {
             // They may have been stored and consumed already.
             return Ok(Ok(ends.head));
         }

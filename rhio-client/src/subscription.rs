@@ -2,8 +2,8 @@
 
 use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
-use rhio_nats::listener::{Heard, Listener};
-use rhio_nats::raw::exchange::AskError;
+use rhio_nats::connection::listener::{Listener, ListenerEvent};
+use rhio_nats::connection::raw::exchange::AskError;
 
 use crate::received::{Received, Verifier};
 
@@ -49,9 +49,10 @@ impl Subscription {
     /// If the server denies the subject, or rejects the credentials.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         Ok(match self.listener.next().await? {
-            Heard::Interrupted(reason) => Event::Interrupted(reason),
-            Heard::Message(message) => {
-                let (subject, block) = (message.shared_subject(), message.shared_headers());
+            ListenerEvent::Interrupted(reason) => Event::Interrupted(reason),
+            ListenerEvent::Message(message) => {
+                let subject = message.shared_subject();
+                let block = message.shared_headers();
                 let received = self.verifier.receive(subject, block, message.shared_payload());
                 Event::Message(Box::new(received))
             }

@@ -6,6 +6,7 @@
 //! The `unstable` feature adds the daemon's internals, which may change in any release.
 #![cfg_attr(not(feature = "unstable"), allow(dead_code, reason = "some state is read only by unstable items"))]
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 #[cfg(feature = "unstable")]
 pub mod backoff;

@@ -34,7 +34,8 @@ impl Splitter {
     /// Consumes `input` up to the next line feed and returns that line, or consumes all of it.
     pub fn next_line(&mut self, input: &mut &[u8]) -> Option<Line> {
         let mut parts = input.splitn(2, |byte| *byte == b'\n');
-        let (part, rest) = (parts.next().unwrap_or_default(), parts.next());
+        let part = parts.next().unwrap_or_default();
+        let rest = parts.next();
         *input = rest.unwrap_or_default();
         match &mut self.line {
             Line::Complete(line) if part.len() <= self.max_len - line.len() => line.extend_from_slice(part),

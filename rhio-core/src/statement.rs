@@ -91,7 +91,8 @@ impl<S: Statement> Signed<S> {
     /// As [`Signed::read`].
     pub fn read_cached(raw: Bytes, is_verified: impl FnOnce(&PublicKey, &S) -> bool) -> Result<Self, StatementError> {
         if raw.len() > max_len::<S>() {
-            let (got, max) = (raw.len() as u64, max_len::<S>() as u64);
+            let got = raw.len() as u64;
+            let max = max_len::<S>() as u64;
             return Err(DecodeError::TooLarge { what: "statement", got, max }.into());
         }
         let mut reader = Decoder::new(raw.clone());

@@ -124,7 +124,8 @@ impl Filter {
 
     /// Whether some subject matches both filters.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let (mut left, mut right) = (self.0.split('.'), other.0.split('.'));
+        let mut left = self.0.split('.');
+        let mut right = other.0.split('.');
         loop {
             match (left.next(), right.next()) {
                 (None, None) => return true,
@@ -138,7 +139,8 @@ impl Filter {
 
     /// The filter for the subjects that match both; `None` if there are none.
     pub fn intersection(&self, other: &Self) -> Option<Self> {
-        let (mut left, mut right) = (self.0.split('.'), other.0.split('.'));
+        let mut left = self.0.split('.');
+        let mut right = other.0.split('.');
         let mut both = Vec::new();
         loop {
             match (left.next(), right.next()) {
@@ -163,7 +165,8 @@ impl Filter {
 
     /// Whether every subject that matches `other` also matches this filter.
     pub fn covers(&self, other: &Self) -> bool {
-        let (mut outer, mut inner) = (self.0.split('.'), other.0.split('.'));
+        let mut outer = self.0.split('.');
+        let mut inner = other.0.split('.');
         loop {
             match (outer.next(), inner.next()) {
                 (None, None) => return true,

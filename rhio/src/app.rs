@@ -60,7 +60,8 @@ use source::Source;
 /// # Errors
 /// When it cannot start, or cannot bind its UDP port again after a change of role.
 pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals: Signals) -> Result<()> {
-    let (config, me) = (&loaded.config, PublicKey::from(key.verifying_key()));
+    let config = &loaded.config;
+    let me = PublicKey::from(key.verifying_key());
     summary::started(config, loaded.file.as_deref(), me);
 
     let listeners = Listeners::bind(config).await?;
@@ -73,7 +74,8 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let mut replica = Replica::new(host, port, identity);
 
     // HTTP answers while the node waits for NATS, and while the router restarts.
-    let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+    let stop = CancellationToken::new();
+    let tasks = TaskTracker::new();
     listeners.spawn(&tasks, &overview, &stop);
     tasks.spawn(overview::record(Arc::clone(&overview), stop.clone()));
     tasks.close();

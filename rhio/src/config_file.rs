@@ -65,7 +65,8 @@ impl FileWatcher {
     pub async fn changed(&mut self) {
         loop {
             self.interval.tick().await;
-            let (found, previous) = (self.poll(), self.unsettled.take());
+            let found = self.poll();
+            let previous = self.unsettled.take();
             if found == self.seen {
                 continue;
             }

@@ -118,7 +118,8 @@ impl fmt::Debug for NodeKey {
 
 impl From<Identity> for NodeKey {
     fn from(identity: Identity) -> Self {
-        let (key, generated) = (identity.signing_key().clone(), identity.generated);
+        let key = identity.signing_key().clone();
+        let generated = identity.generated;
         Self { key, source: Source::File(identity.path), generated, permissions: identity.warning, ignored: Vec::new() }
     }
 }

@@ -4,6 +4,7 @@
 //! document, are derived from it.
 
 #![forbid(unsafe_code)]
+#![warn(missing_docs)]
 
 mod error;
 pub mod limits;

@@ -186,7 +186,8 @@ impl Collection {
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let permit =
             self.reserve(&self.0.queue_space, size_of_write(&write), deadline).await.map_err(Error::not_applied)?;
-        let (claim, (reply, response)) = (Claim::default(), oneshot::channel());
+        let claim = Claim::default();
+        let (reply, response) = oneshot::channel();
         let queued = QueuedWrite { write, is_brief, claim: claim.clone(), reply, permit };
         // A closed queue drops the request, and its sender with it.
         let _ = self.0.queue.send(Request::Write(Box::new(queued)));
@@ -208,7 +209,8 @@ impl Collection {
     /// Fails with 409 unless every member has reported that it reads this delta format. An older one would diverge.
     async fn require_format(&self, format: u64) -> Result<(), Error> {
         self.ready().await.map_err(|error| Error::not_applied(error.message))?;
-        let (members, mut status) = (self.0.resolved.borrow().peers(), self.0.status.subscribe());
+        let members = self.0.resolved.borrow().peers();
+        let mut status = self.0.status.subscribe();
         let reported = |status: &Status, key: &Option<PublicKey>| status.formats.get(key.as_ref()?).copied();
         let have_all_reported = |status: &Status| members.iter().all(|(_, key)| reported(status, key).is_some());
         drop(timeout(REPORT_TIMEOUT, status.wait_for(have_all_reported)).await);
@@ -232,7 +234,8 @@ impl Collection {
     /// The states of entities, in their order.
     pub async fn states(&self, ids: Vec<String>) -> Result<Vec<Arc<EntityState>>, Error> {
         ids.iter().try_for_each(|id| rhio_crdt::check_id(id))?;
-        let (mut states, mut ids) = (Vec::with_capacity(ids.len()), ids.into_iter());
+        let mut states = Vec::with_capacity(ids.len());
+        let mut ids = ids.into_iter();
         while ids.len() > 0 {
             let ids: Vec<_> = ids.by_ref().take(MAX_READ_IDS).collect();
             let bytes = ids.iter().map(|id| size_of::<String>() + id.len()).sum();
@@ -296,7 +299,8 @@ impl Collection {
 
     /// Why a request was not served.
     fn delay(&self) -> String {
-        let (name, status) = (self.name(), self.0.status.borrow());
+        let name = self.name();
+        let status = self.0.status.borrow();
         match (status.state, &status.error) {
             _ if self.0.queue.is_closed() => format!("collection {name} has stopped"),
             (State::Rebuilding, _) => format!("collection {name} is rebuilding"),
@@ -376,7 +380,8 @@ impl Local for Collection {
             State::Rebuilding => Phase::Rebuilding,
             State::Starting | State::Failed => Phase::Unavailable,
         };
-        let (generation, is_holding) = (status.generation, status.recovery == Some(Recovery::Holding));
+        let generation = status.generation;
+        let is_holding = status.recovery == Some(Recovery::Holding);
         Progress { phase, generation, deltas: status.seen, is_recovering: status.recovery.is_some(), is_holding }
     }
 

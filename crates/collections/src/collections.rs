@@ -91,7 +91,8 @@ impl Running {
                     None => "its writes are ignored here".to_owned(),
                 };
                 let problem = format!("{role} '{name}' is neither in 'nodes' nor a joined peer, so {effect}");
-                let (name, problem) = (Some(name), Some(problem));
+                let name = Some(name);
+                let problem = Some(problem);
                 members.retain(|member| member.name != name);
                 members.push(MemberStatus { name, problem, state: MemberState::Unresolved, ..MemberStatus::default() });
             }
@@ -168,7 +169,8 @@ impl Collections {
         let node = self.key.verifying_key().into();
         let (collection, requests) =
             Collection::new(spec, node, store, Arc::downgrade(&self.registry), Arc::downgrade(&self.peers));
-        let (stop, sync) = (self.stop.child_token(), Arc::<sync::State>::default());
+        let stop = self.stop.child_token();
+        let sync = Arc::<sync::State>::default();
         self.tasks.spawn(worker::run(collection.clone(), self.key.clone(), requests, stop.clone()));
         let anti_entropy = sync::run(collection.clone(), sync.clone(), self.peers.clone());
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(anti_entropy));

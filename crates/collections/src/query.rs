@@ -126,7 +126,8 @@ impl Collection {
             if entity.is_none() && filter.at.is_none() {
                 return Ok(self.delta_count(filter.author.as_ref()));
             }
-            let (mut history, mut count) = (History::open(self, entity, filter, 1..=applied).await?, 0);
+            let mut history = History::open(self, entity, filter, 1..=applied).await?;
+            let mut count = 0;
             while let Some(batch) = history.next(usize::MAX).await? {
                 count += batch.len() as u64;
             }

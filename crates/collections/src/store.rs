@@ -21,8 +21,8 @@ use rhio_nats::fault::ServerFault;
 use rhio_nats::lease::Lease;
 use rhio_nats::managed::{self, Layout, Lookup, ManagedStream, Put, Spec};
 pub use rhio_nats::managed::{Error as StoreError, Rejection, StreamInfo};
-pub use rhio_nats::reader::{Scanned as Record, StreamReader};
-pub use rhio_nats::scan::Scan;
+pub use rhio_nats::read::scan::Scan;
+pub use rhio_nats::read::{Scanned as Record, StreamReader};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 mod subjects;
@@ -230,7 +230,8 @@ impl Store {
         // The server knows the last message of a subject without a search.
         for (index, newest) in last(stream, keys).await?.into_iter().enumerate() {
             let (Some(newest), Some(records)) = (newest, found.get_mut(index / Origin::ALL.len())) else { continue };
-            let (subject, mut from) = (String::from_utf8_lossy(&newest.subject).into_owned(), 1);
+            let subject = String::from_utf8_lossy(&newest.subject).into_owned();
+            let mut from = 1;
             for _ in 1..MAX_KEYED {
                 let next = stream.get(&[Lookup::Next(&subject, from)]).await?.pop().flatten();
                 let Some(earlier) = next.filter(|next| next.seq < newest.seq) else { break };

@@ -6,6 +6,8 @@
 //! Each key is declared once, below `sections/`, with its path, type, default and description. Decoding, environment variables
 //! and error hints use that declaration, and `tests/config/reference` generates the reference page and the schemas from it.
 
+#![warn(missing_docs)]
+
 mod env;
 mod error;
 mod given;

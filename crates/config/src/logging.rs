@@ -36,7 +36,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("rhio::otlp", "rhio::telemetry::otlp"),
     ("rhio::relaying::door", "rhio::relay::acceptor"),
     ("rhio::relaying", "rhio::relay"),
-    ("rhio_net::nearby", "rhio_net::mdns"),
+    ("rhio_net::nearby", "rhio_net::discovery::mdns"),
 ];
 
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];

@@ -81,7 +81,8 @@ pub(super) fn is_typo_of(name: &str, known: &str) -> bool {
             _ => name.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches(['-', '_']),
         }
     }
-    let (mut a, mut b) = (name.as_bytes(), known.as_bytes());
+    let mut a = name.as_bytes();
+    let mut b = known.as_bytes();
     while let ([x, rest_a @ ..], [y, rest_b @ ..]) = (a, b)
         && x == y
     {

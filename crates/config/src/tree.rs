@@ -312,7 +312,8 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
             entries.push((Key { name, origin }, node));
         }
         // What is written here goes before what is taken over, and that in its order.
-        let (mut taken, mut counted) = (HashSet::new(), 0);
+        let mut taken = HashSet::new();
+        let mut counted = 0;
         for section in merged {
             taken.extend(entries.iter().skip(counted).map(|(key, _)| key.name.clone()));
             counted = entries.len();

@@ -40,7 +40,8 @@ impl Decimal {
 
     /// The product, rounded down; `None` on overflow.
     fn times(self, unit: u128) -> Option<u128> {
-        let (product, scale) = (self.digits.checked_mul(unit)?, 10_u128.checked_pow(self.exponent.unsigned_abs())?);
+        let product = self.digits.checked_mul(unit)?;
+        let scale = 10_u128.checked_pow(self.exponent.unsigned_abs())?;
         if self.exponent < 0 { Some(product / scale) } else { product.checked_mul(scale) }
     }
 
@@ -92,7 +93,9 @@ pub(super) fn validity(text: &str) -> Result<Duration, &'static str> {
 
 /// Reads Go's durations, with days, weeks and years added. A number alone is seconds.
 pub(super) fn nanoseconds(text: &str) -> Result<u128, &'static str> {
-    let (mut rest, mut total, mut is_first) = (text.trim(), 0_u128, true);
+    let mut rest = text.trim();
+    let mut total = 0_u128;
+    let mut is_first = true;
     loop {
         let (number, tail) = Decimal::split(rest).ok_or("is not a duration")?;
         let (unit, tail) = tail.split_at(tail.find(|c: char| !c.is_alphabetic()).unwrap_or(tail.len()));

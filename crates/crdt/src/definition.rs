@@ -126,7 +126,8 @@ impl Definition {
 }
 
 fn check_vote(delta: &Delta) -> Result<(), Invalid> {
-    let (observed, own) = (&delta.observed, delta.id.author.to_string());
+    let observed = &delta.observed;
+    let own = delta.id.author.to_string();
     let mut names = delta.set.keys().chain(observed.properties.keys());
     let is_own = names.all(|name| name.strip_suffix(".validator").unwrap_or(name) == own)
         && observed.authors.iter().all(|author| author.0 == *delta.id.author.as_bytes());

@@ -154,7 +154,8 @@ fn sweep(state: &EntityState, keep: BTreeSet<String>) -> Sweep {
 }
 
 fn sweep_if_due(state: &EntityState) -> Option<Sweep> {
-    let (mut kept, mut freed) = (0, 0);
+    let mut kept = 0;
+    let mut freed = 0;
     for (name, cells) in &state.properties {
         if is_live(cells) {
             kept += name.len();
@@ -177,7 +178,8 @@ fn plan_delete(state: &EntityState, delta: &mut Delta) {
 }
 
 fn plan_sets(definition: &Definition, state: &EntityState, write: &Write, delta: &mut Delta) -> Result<(), Invalid> {
-    let (is_patch, exists) = (write.op == Op::Patch, state.exists());
+    let is_patch = write.op == Op::Patch;
+    let exists = state.exists();
     for (name, value) in &write.properties {
         let resolver = definition.resolver(name);
         let cells = state.properties.get(name).map(Vec::as_slice).unwrap_or_default();

@@ -102,7 +102,9 @@ fn at_own_uri(source: &Value) -> Option<(String, Value)> {
 ///
 /// Sites change different properties concurrently, so `required`, `if` and the like cannot be decided from one delta.
 fn property_rules(uri: &str, source: &Value) -> Value {
-    let (mut rules, mut visited, mut pending) = (vec![Value::Bool(true)], BTreeSet::new(), vec![String::new()]);
+    let mut rules = vec![Value::Bool(true)];
+    let mut visited = BTreeSet::new();
+    let mut pending = vec![String::new()];
     while let Some(pointer) = pending.pop() {
         let Some(Value::Object(schema)) = source.pointer(&pointer) else { continue };
         if !visited.insert(pointer.clone()) {

@@ -59,7 +59,8 @@ impl Seen {
 
     /// The ids that `other` lacks.
     pub fn difference(&self, other: &Self) -> Self {
-        let (mut rest, none) = (Self::default(), StoredRanges::default());
+        let mut rest = Self::default();
+        let none = StoredRanges::default();
         for (author, sessions) in &self.0 {
             for (session, ranges) in sessions {
                 let ranges = ranges.minus(other.session(author, *session).unwrap_or(&none));

@@ -119,7 +119,8 @@ impl EntityState {
     ///
     /// Applying a delta again changes nothing, except that its numeric adds count again unless `is_twin` is set.
     pub fn apply(&mut self, delta: &Delta, is_twin: bool) {
-        let (observed, author) = (&delta.observed, Author::from(&delta.id.author));
+        let observed = &delta.observed;
+        let author = Author::from(&delta.id.author);
         if !self.enter_epoch(delta) {
             return;
         }
@@ -315,7 +316,8 @@ impl EntityState {
             let cells = cells.iter().enumerate().filter(|(_, cell)| !cell.removed.is_empty());
             cells.map(|(slot, cell)| ((name.clone(), slot), cell.removed.clone()))
         });
-        let (invalid, removed) = (invalid.collect(), removed.collect());
+        let invalid = invalid.collect();
+        let removed = removed.collect();
         Extension { epoch: self.epoch, confirmed: self.confirmed.clone(), invalid, removed }
     }
 

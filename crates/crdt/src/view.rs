@@ -93,7 +93,8 @@ impl EntityState {
             let entries = stamped(cells).into_iter().filter_map(|(Stamp { time, session, n }, slot, live)| {
                 let author = (*authors.get(slot)?)?;
                 let op = if matches!(live, Live::Set(_)) { Change::Set } else { Change::Add };
-                let (delta, concurrent) = (DeltaId { author, session, n }, has_conflict && op == Change::Set);
+                let delta = DeltaId { author, session, n };
+                let concurrent = has_conflict && op == Change::Set;
                 Some(Entry { value: live.into_value(), op, author, time, delta, concurrent })
             });
             let entries: Vec<_> = entries.collect();
@@ -107,7 +108,8 @@ impl EntityState {
     pub fn etag(&self, definition: &Definition) -> String {
         let mut version = self.version();
         for (name, cells) in &self.properties {
-            let (resolver, implied) = (definition.resolver(name), implied_resolver(cells));
+            let resolver = definition.resolver(name);
+            let implied = implied_resolver(cells);
             if resolver != implied
                 && let Some(value) = resolver.resolve(live(cells))
                 && Some(&value) != implied.resolve(live(cells)).as_ref()

@@ -45,8 +45,7 @@ impl ClientError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
     #[error("no responders for the NATS request")]
-    // rename: NoResponders
-    NobodyServes,
+    NoResponders,
     #[error("NATS request timed out")]
     TimedOut,
     #[error("{0}")]
@@ -104,8 +103,7 @@ pub struct Client {
     /// Raw connections for reads and one-off requests.
     pub(crate) pool: Arc<Pool>,
     /// The raw connection for subscriptions.
-    // rename: listener
-    pub(crate) inbound: Arc<SharedListener>,
+    pub(crate) listener: Arc<SharedListener>,
     pub(crate) polls: Arc<Polls>,
     domain_server: Arc<DomainServer>,
     gate: Arc<Gate>,
@@ -143,13 +141,12 @@ impl Client {
     /// The id of the server that stores the streams, which changes at every restart. For another JetStream domain it is
     /// that domain's server, once that has responded. Otherwise it is the connected one.
     pub fn server_id(&self) -> String {
-        let remote = if self.is_far() { self.domain_server.id() } else { None };
+        let remote = if self.is_remote_domain() { self.domain_server.id() } else { None };
         remote.unwrap_or_else(|| self.reconnecting.server_info().server_id)
     }
 
     /// Whether the streams are in another JetStream domain than the connected server.
-    // rename: is_remote_domain
-    pub(crate) fn is_far(&self) -> bool {
+    pub(crate) fn is_remote_domain(&self) -> bool {
         self.pool.settings().domain.is_some() && self.is_other_domain(&self.reconnecting.server_info())
     }
 
@@ -160,27 +157,24 @@ impl Client {
     }
 
     /// Updates [`Self::server_id`] if the streams are in another domain.
-    // rename: refresh_domain_server
-    pub(crate) async fn look_home(&self) {
-        if let Some(domain) = self.pool.settings().domain.as_ref().filter(|_| self.is_far()) {
+    pub(crate) async fn refresh_domain_server(&self) {
+        if let Some(domain) = self.pool.settings().domain.as_ref().filter(|_| self.is_remote_domain()) {
             self.domain_server.refresh(&self.pool, domain).await;
         }
     }
 
     /// Reconnects if the server has denied the inbox subscription. The server does not restore a subscription when its
     /// permission returns.
-    // rename: reconnect_if_denied
-    pub(crate) async fn hear_again(&self) {
+    pub(crate) async fn reconnect_if_denied(&self) {
         if self.reconnecting.server_errors.take_inbox_denied() {
-            self.inbound.reconnect();
+            self.listener.reconnect();
             // It fails only when the connection is closed for good.
             let _ = self.reconnecting.client.force_reconnect().await;
         }
     }
 
     /// The server's error message, while it rejects the credentials.
-    // rename: auth_error
-    pub fn refusal(&self) -> Option<String> {
+    pub fn auth_error(&self) -> Option<String> {
         self.reconnecting.server_errors.auth_error()
     }
 
@@ -273,15 +267,14 @@ impl Client {
     pub async fn subscribe(&self, subject: impl Into<String>) -> Result<Subscription, ClientError> {
         let subject = subject.into();
         Filter::parse(&subject).map_err(ClientError::of)?;
-        let messages = self.inbound.subscribe(vec![subject], None);
-        self.inbound.confirm().await;
+        let messages = self.listener.subscribe(vec![subject], None);
+        self.listener.confirm().await;
         Ok(Subscription(messages))
     }
 
     /// Starts connecting for subscriptions, so that a service responds as soon as it is registered.
-    // rename: start_listener
-    pub fn prepare_to_listen(&self) {
-        self.inbound.start();
+    pub fn start_listener(&self) {
+        self.listener.start();
     }
 
     /// Sends a request to a service.
@@ -294,7 +287,7 @@ impl Client {
                 Ok(Reply { code, error: header("Nats-Service-Error"), payload: response.payload })
             }
             Err(error) => Err(match error.kind() {
-                RequestErrorKind::NoResponders => RequestError::NobodyServes,
+                RequestErrorKind::NoResponders => RequestError::NoResponders,
                 RequestErrorKind::TimedOut => RequestError::TimedOut,
                 _ => RequestError::Failed(error.to_string()),
             }),

@@ -167,7 +167,7 @@ impl ConsumerState {
 
 /// Whether the server can move a consumer. The version of another JetStream domain is unknown, and assumed to suffice.
 pub fn is_supported(client: &Client) -> bool {
-    client.is_far() || version::is_at_least(&client.server_info().version, (2, 14, 0))
+    client.is_remote_domain() || version::is_at_least(&client.server_info().version, (2, 14, 0))
 }
 
 /// Whether rhio uses this name for a consumer that reads a publication.
@@ -178,7 +178,8 @@ pub fn is_reserved(name: &str) -> bool {
 
 /// Lists a stream's consumers. An unavailable one is no error: an ephemeral consumer stays so while its server is down.
 pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerError> {
-    let (mut listing, mut offset) = (Listing::default(), 0_usize);
+    let mut listing = Listing::default();
+    let mut offset = 0_usize;
     loop {
         let page = client.jetstream.list_consumers(stream, offset).await;
         let page = page.map_err(|error| failed(format!("LIST.{stream}"), &error))?;

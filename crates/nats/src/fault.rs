@@ -105,8 +105,7 @@ const OUT_OF_STORAGE: [u64; 4] = [
 impl ServerFault {
     /// Classifies a JetStream error by its code. The description matters only for "store failed", which is one code for
     /// all limits.
-    // rename: from_api_error
-    pub fn answered(code: u64, text: &str) -> Self {
+    pub fn from_api_error(code: u64, text: &str) -> Self {
         match code {
             STREAM_NOT_FOUND => Self::Missing,
             NOT_ENABLED | NOT_ENABLED_FOR_ACCOUNT => Self::Disabled,
@@ -168,21 +167,18 @@ fn limit(text: &str) -> Option<Limit> {
 }
 
 /// The stream's last sequence, from the rejection of a conditional publish: "wrong last sequence: 17".
-// rename: parse_last_sequence
-pub(crate) fn last_given(text: &str) -> Option<u64> {
+pub(crate) fn parse_last_sequence(text: &str) -> Option<u64> {
     text.strip_prefix("wrong last sequence: ")?.parse().ok()
 }
 
 /// Whether a connection error is about `max_control_line`, which a long subject exceeds.
-// rename: is_control_line_error
-pub(crate) fn is_long_line(text: &str) -> bool {
+pub(crate) fn is_control_line_error(text: &str) -> bool {
     text.to_lowercase().contains("maximum control line")
 }
 
 /// Whether a connection error is about the credentials: "authorization violation", "authentication expired". An
 /// "authentication timeout" only means that `CONNECT` came too late.
-// rename: is_auth_error
-pub(crate) fn is_refusal(text: &str) -> bool {
+pub(crate) fn is_auth_error(text: &str) -> bool {
     // The text may join the errors of several servers.
     let text = text.to_lowercase().replace("authentication timeout", "");
     text.contains("authorization") || text.contains("authentication")
@@ -190,8 +186,7 @@ pub(crate) fn is_refusal(text: &str) -> bool {
 
 /// Whether a connection error is about a limit of connections or subscriptions: "maximum account active connections
 /// exceeded".
-// rename: is_connection_limit
-pub(crate) fn is_crowded(text: &str) -> bool {
+pub(crate) fn is_connection_limit(text: &str) -> bool {
     let text = text.to_lowercase();
     text.contains("maximum") && (text.contains("connections exceeded") || text.contains("subscriptions exceeded"))
 }
@@ -220,7 +215,7 @@ mod tests {
             (10065, ServerFault::Unsuited(Setting::Subjects)),
             (10001, ServerFault::Refused(10001)),
         ] {
-            assert_eq!(ServerFault::answered(code, "maximum messages exceeded"), fault, "{code}");
+            assert_eq!(ServerFault::from_api_error(code, "maximum messages exceeded"), fault, "{code}");
         }
     }
 
@@ -233,28 +228,28 @@ mod tests {
             ("write /data/1.blk: no space left on device", ServerFault::Full(Limit::Storage)),
             ("something new", ServerFault::Refused(10077)),
         ] {
-            assert_eq!(ServerFault::answered(10077, text), fault, "{text}");
+            assert_eq!(ServerFault::from_api_error(10077, text), fault, "{text}");
         }
     }
 
     #[test]
     fn the_last_sequence_is_parsed_from_a_rejection() {
-        assert_eq!(last_given("wrong last sequence: 56105"), Some(56105));
-        assert_eq!(last_given("wrong last sequence"), None);
-        assert!(is_long_line("Maximum Control Line Exceeded"));
+        assert_eq!(parse_last_sequence("wrong last sequence: 56105"), Some(56105));
+        assert_eq!(parse_last_sequence("wrong last sequence"), None);
+        assert!(is_control_line_error("Maximum Control Line Exceeded"));
     }
 
     #[test]
     fn auth_errors_and_connection_limits_are_recognised() {
         for text in ["Authorization Violation", "User Authentication Expired", "Account Authentication Expired"] {
-            assert!(is_refusal(text), "{text}");
+            assert!(is_auth_error(text), "{text}");
         }
-        assert!(!is_refusal("Authentication Timeout"));
-        assert!(is_refusal("a:1: authentication timeout; b:1: authorization violation"));
+        assert!(!is_auth_error("Authentication Timeout"));
+        assert!(is_auth_error("a:1: authentication timeout; b:1: authorization violation"));
         let limits = ["maximum connections exceeded", "maximum account active connections exceeded"];
         for text in limits.into_iter().chain(["Maximum Subscriptions Exceeded"]) {
-            assert!(is_crowded(text) && !is_refusal(text), "{text}");
+            assert!(is_connection_limit(text) && !is_auth_error(text), "{text}");
         }
-        assert!(!is_crowded("maximum payload exceeded"));
+        assert!(!is_connection_limit("maximum payload exceeded"));
     }
 }

@@ -122,12 +122,12 @@ impl JetStream {
     /// Finds out whether the user may send requests such as `STREAM.CREATE.S`, in at most 1 s each. Returns the first denial or
     /// connection error. The requests are empty, so they change nothing.
     pub async fn find_denial(&self, requests: &[String]) -> Option<AskError> {
-        let mut pooled = match self.pool.lend().await {
+        let mut pooled = match self.pool.checkout().await {
             Ok(pooled) => pooled,
             Err(error) => return Some(error),
         };
         for request in requests {
-            match pooled.exchange().ok()?.ask(&self.api.subject(request), Bytes::new(), DENIAL_TIMEOUT).await {
+            match pooled.exchange().ok()?.request(&self.api.subject(request), Bytes::new(), DENIAL_TIMEOUT).await {
                 Ok(_) | Err(AskError::TimedOut(_)) => {}
                 Err(error) => return Some(error),
             }

@@ -18,6 +18,6 @@ mod hedge;
 mod store;
 mod unleased;
 
-pub use election::{Election, Standing};
+pub use election::{Election, ElectionRole};
 pub use guard::Lease;
 pub use rhio_core::lease::Record;

@@ -6,31 +6,17 @@ pub mod client;
 pub mod connection;
 pub mod consumers;
 pub mod fault;
-pub mod fence;
 pub mod jetstream;
 mod leader;
 pub mod lease;
 pub mod managed;
 pub mod provision;
 pub mod read;
-pub mod redundancy;
-pub mod replicas;
 pub mod sender;
 pub mod service;
 pub mod sink;
 pub mod source;
 pub mod state;
-
-pub use client::connect; // alias
-pub use client::inspector as survey; // alias
-pub use connection::idle; // alias
-pub use connection::listener; // alias
-pub use connection::raw; // alias
-pub use connection::version; // alias
-pub use jetstream::account; // alias
-pub use jetstream::limits; // alias
-pub use read as reader; // alias
-pub use read::scan; // alias
 
 #[cfg(test)]
 mod tests {
@@ -41,8 +27,11 @@ mod tests {
     /// A future is as large as its rarest branch, and is copied each time it is created, so rare branches are boxed.
     #[test]
     fn per_message_futures_are_small() {
-        let sizes =
-            [size(crate::source::Follower::next), size(crate::read::scan::Scan::next), size(crate::sink::Sink::told)];
+        let sizes = [
+            size(crate::source::Follower::next),
+            size(crate::read::scan::Scan::next),
+            size(crate::sink::Sink::next_ack),
+        ];
         assert!(sizes.iter().all(|size| *size <= 1024), "{sizes:?}");
     }
 }

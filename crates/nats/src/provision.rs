@@ -13,7 +13,7 @@ use crate::jetstream::wire::{GetRequest, LastRequest};
 use crate::jetstream::{self, JetStream, creation};
 use crate::leader;
 use crate::read::ReadError;
-use crate::read::single::glance;
+use crate::read::single::get_lossy;
 use crate::source::SourceError;
 
 mod plan;
@@ -83,10 +83,10 @@ async fn read_state(jetstream: &JetStream, name: &str) -> Result<SourceState, je
 pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_seq: u64) -> Result<u64, ReadError> {
     let filter = filter.as_str();
     // Usually the last message matches, which saves the server a search of all subjects.
-    if let Some(last) = glance(client, stream, GetRequest { seq: last_seq.max(1), filter: Some(filter) }).await? {
+    if let Some(last) = get_lossy(client, stream, GetRequest { seq: last_seq.max(1), filter: Some(filter) }).await? {
         return Ok(last.seq);
     }
-    let mut pooled = client.pool.lend().await?;
+    let mut pooled = client.pool.checkout().await?;
     let mut jetstream = client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
     Ok(jetstream.get_message(stream, &LastRequest { filter }).await?.map_or(0, |last| last.seq))
 }

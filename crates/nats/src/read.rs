@@ -16,7 +16,7 @@ use crate::connection::protocol::parse::Message;
 use crate::connection::raw::exchange::AskError;
 use crate::connection::raw::{Denied, Lost, WriteError};
 use crate::fault::{Limit, ServerFault};
-use crate::jetstream::wire::{AnswerError, Delivery, Single};
+use crate::jetstream::wire::{AnswerError, Delivery, StoredMessage};
 use crate::jetstream::{self, ErrorKind};
 
 pub(crate) mod limits;
@@ -131,8 +131,8 @@ impl Scanned {
     }
 }
 
-impl From<Single> for Scanned {
-    fn from(single: Single) -> Self {
+impl From<StoredMessage> for Scanned {
+    fn from(single: StoredMessage) -> Self {
         Self {
             seq: single.seq,
             time: single.time,

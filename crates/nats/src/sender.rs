@@ -11,13 +11,13 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::protocol::encode::Publish;
-use crate::connection::protocol::reply::is_nobody;
+use crate::connection::protocol::reply::is_no_responders;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::connect::ConnectError;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::servers::Servers;
 use crate::jetstream::types::RetentionPolicy;
-use crate::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, Single};
+use crate::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, StoredMessage};
 use crate::jetstream::{self, ErrorKind, RawRequests, stream_info};
 use crate::read::ReadError;
 use crate::read::single::{get_over, last_over};
@@ -68,8 +68,7 @@ pub enum RequestError {
     #[error(transparent)]
     Ask(#[from] AskError),
     #[error("no responders for the NATS request")]
-    // rename: NoResponders
-    Nobody,
+    NoResponders,
     /// The service responded with this error.
     #[error("{0}")]
     Refused(String),
@@ -77,26 +76,28 @@ pub enum RequestError {
 
 /// What a publisher needs to know about the stream that captures its subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: CapturingStream
-pub struct Captor {
+pub struct CapturingStream {
     pub name: String,
     /// The stream's limit for one message with its headers, in bytes, if it has one.
     pub max_len: Option<u64>,
     /// It acknowledges publishes.
-    // rename: acks
-    pub answers: bool,
+    pub acks: bool,
     /// It has limits retention, so consumers do not remove its messages.
-    // rename: has_limits_retention
-    pub keeps: bool,
+    pub has_limits_retention: bool,
 }
 
-impl Captor {
+impl CapturingStream {
     /// A user may lack the permission to read the configuration. The stream is then assumed to acknowledge, and to be a
     /// queue.
     fn new(name: String, config: Option<stream_info::Config>) -> Self {
         let max_len = config.as_ref().and_then(|config| u64::try_from(config.max_msg_size).ok().filter(|max| *max > 0));
         let answers = config.as_ref().is_none_or(|config| !config.no_ack);
-        Self { name, max_len, answers, keeps: config.is_some_and(|config| config.retention == RetentionPolicy::Limits) }
+        Self {
+            name,
+            max_len,
+            acks: answers,
+            has_limits_retention: config.is_some_and(|config| config.retention == RetentionPolicy::Limits),
+        }
     }
 }
 
@@ -116,7 +117,8 @@ impl Sender {
 
     /// The connection. It is replaced if it is closed, or its server is in lame duck mode.
     async fn exchange(&mut self) -> Result<&mut Exchange, AskError> {
-        let is_usable = |exchange: &Exchange| exchange.writer.why().is_none() && !exchange.writer.info().lame_duck;
+        let is_usable =
+            |exchange: &Exchange| exchange.writer.close_reason().is_none() && !exchange.writer.info().lame_duck;
         let exchange = match self.exchange.take().filter(is_usable) {
             Some(exchange) => exchange,
             None => self.reconnect().await?,
@@ -141,22 +143,22 @@ impl Sender {
     }
 
     /// The stream that captures a subject. `None` also if JetStream is disabled, or the user lacks the permission.
-    pub async fn captured_by(&mut self, subject: &str) -> Result<Option<Captor>, AskError> {
+    pub async fn captured_by(&mut self, subject: &str) -> Result<Option<CapturingStream>, AskError> {
         let api = self.api.clone();
         let name = RawRequests::new(&api, self.exchange().await?, REQUEST_TIMEOUT).stream_by_subject(subject).await;
         let Some(name) = if_available(name)?.flatten() else { return Ok(None) };
         let info = RawRequests::new(&api, self.exchange().await?, REQUEST_TIMEOUT).stream_info(&name).await;
-        Ok(Some(Captor::new(name, if_available(info)?.map(|info| info.config))))
+        Ok(Some(CapturingStream::new(name, if_available(info)?.map(|info| info.config))))
     }
 
     /// The last message of a stream under a subject.
-    pub async fn last(&mut self, stream: &str, subject: &str) -> Result<Option<Single>, ReadError> {
+    pub async fn last(&mut self, stream: &str, subject: &str) -> Result<Option<StoredMessage>, ReadError> {
         let api = self.api.clone();
         last_over(self.exchange().await?, &api, stream, subject).await
     }
 
     /// The first message of a stream under a filter, at or after a sequence.
-    pub async fn next(&mut self, stream: &str, filter: &str, seq: u64) -> Result<Option<Single>, ReadError> {
+    pub async fn next(&mut self, stream: &str, filter: &str, seq: u64) -> Result<Option<StoredMessage>, ReadError> {
         let api = self.api.clone();
         let request = GetRequest { seq, filter: Some(filter) };
         let mut found = get_over(self.exchange().await?, &api, stream, &[request]).await?;
@@ -181,7 +183,7 @@ impl Sender {
     async fn store_once(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, AnswerError>>, AskError> {
         let blocks: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message.headers[..]]).collect();
         let publish = messages.iter().zip(&blocks).map(|(message, block)| publish(message, block));
-        let responses = self.exchange().await?.ask_each(publish, REQUEST_TIMEOUT).await?;
+        let responses = self.exchange().await?.request_each(publish, REQUEST_TIMEOUT).await?;
         let kept = |stored: PubAck<'_>| Kept {
             stream: stored.stream.into_owned(),
             seq: stored.seq,
@@ -213,9 +215,9 @@ impl Sender {
 
     /// Sends a request to a service.
     pub async fn request(&mut self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
-        let response = self.exchange().await?.ask(subject, payload, timeout).await?;
-        if is_nobody(&response) {
-            return Err(RequestError::Nobody);
+        let response = self.exchange().await?.request(subject, payload, timeout).await?;
+        if is_no_responders(&response) {
+            return Err(RequestError::NoResponders);
         }
         if headers::get(response.headers(), "Nats-Service-Error").is_some() {
             return Err(RequestError::Refused(String::from_utf8_lossy(response.payload()).into_owned()));

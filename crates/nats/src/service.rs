@@ -20,10 +20,10 @@ use crate::connection::listener::shared::{Messages, SharedListener};
 use crate::connection::protocol::denied::Operation;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::is_nobody;
+use crate::connection::protocol::reply::is_no_responders;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::AskError;
-use crate::jetstream::wire::QUESTION;
+use crate::jetstream::wire::PROBE_HEADERS;
 
 /// The default queue group of the micro API.
 const GROUP: &str = "q";
@@ -50,14 +50,14 @@ pub enum CallError {
 
 /// Sends a request to a service. Unlike [`Client::request`], it reports a missing permission at once.
 pub async fn call(client: &Client, subject: &str, payload: Bytes, timeout: Duration) -> Result<Reply, CallError> {
-    let mut pooled = client.pool.lend().await.map_err(CallError::NotSent)?;
+    let mut pooled = client.pool.checkout().await.map_err(CallError::NotSent)?;
     let exchange = pooled.exchange().map_err(|lost| CallError::NotSent(lost.into()))?;
-    let reply = exchange.ask(subject, payload, timeout).await.map_err(|error| match &error {
+    let reply = exchange.request(subject, payload, timeout).await.map_err(|error| match &error {
         AskError::Denied(denied) if denied.operation != Operation::Subscribe => CallError::Denied(error),
         AskError::Write(_) | AskError::Connect(_) => CallError::NotSent(error),
         _ => CallError::NoReply(error),
     })?;
-    if is_nobody(&reply) {
+    if is_no_responders(&reply) {
         return Err(CallError::NoResponders);
     }
     let header = |name| headers::get(reply.headers(), name).map(|value| String::from_utf8_lossy(value).into_owned());
@@ -69,10 +69,10 @@ pub async fn call(client: &Client, subject: &str, payload: Bytes, timeout: Durat
 /// would log a permissions violation after every reconnect.
 pub async fn denied_subjects(client: &Client, subjects: &[&str]) -> Vec<String> {
     let probe = async {
-        let mut pooled = client.pool.lend().await?;
+        let mut pooled = client.pool.checkout().await?;
         let exchange = pooled.exchange()?;
         for (sid, subject) in (PROBE_SID..).zip(subjects) {
-            exchange.writer.join(subject.as_bytes(), GROUP.as_bytes(), sid).await?;
+            exchange.writer.queue_subscribe(subject.as_bytes(), GROUP.as_bytes(), sid).await?;
             exchange.writer.unsubscribe(sid, None).await?;
         }
         // The errors precede the first PONG, but have certainly reached the reader only by the second.
@@ -124,8 +124,7 @@ struct Stats {
 
 impl Service {
     /// Registers a service, with `public_key` in its metadata. Fails if the name is no valid subject.
-    // rename: register
-    pub async fn offer(
+    pub async fn register(
         client: &Client,
         name: &str,
         version: &str,
@@ -136,7 +135,7 @@ impl Service {
         let id: String = std::iter::repeat_with(fastrand::alphanumeric).take(22).collect();
         let subjects =
             |verb| [format!("$SRV.{verb}"), format!("$SRV.{verb}.{name}"), format!("$SRV.{verb}.{name}.{id}")];
-        let listener = Arc::clone(&client.inbound);
+        let listener = Arc::clone(&client.listener);
         let requests = listener.subscribe(["PING", "INFO", "STATS"].into_iter().flat_map(subjects).collect(), None);
         let registration = Arc::new(Registration {
             name: name.into(),
@@ -171,7 +170,7 @@ impl Service {
 async fn next_local(messages: &mut Messages) -> Option<Message> {
     loop {
         let message = messages.next().await?;
-        if headers::get(message.headers(), headers::PUBLIC_KEY).is_none() && message.headers() != QUESTION {
+        if headers::get(message.headers(), headers::PUBLIC_KEY).is_none() && message.headers() != PROBE_HEADERS {
             return Some(message);
         }
         debug!(subject = visible(message.subject()), "ignored a request that was replicated from a peer");
@@ -251,7 +250,8 @@ impl Requests {
     /// The next request that was not replicated; `None` when the listener has stopped. Cancel-safe.
     pub async fn next(&mut self) -> Option<Request> {
         let message = next_local(&mut self.messages).await?;
-        let (listener, endpoint) = (Arc::clone(&self.listener), Arc::clone(&self.endpoint));
+        let listener = Arc::clone(&self.listener);
+        let endpoint = Arc::clone(&self.endpoint);
         Some(Request { listener, endpoint, payload: message.shared_payload(), message, received: Instant::now() })
     }
 }
@@ -281,22 +281,19 @@ impl Request {
     }
 
     /// Sends a response. Fails if there is no connection, or it exceeds `max_payload`.
-    // rename: respond
-    pub async fn answer(&self, content_type: &str, content: Bytes) -> Result<(), ClientError> {
+    pub async fn respond(&self, content_type: &str, content: Bytes) -> Result<(), ClientError> {
         self.send(&format!("Content-Type: {content_type}"), content).await
     }
 
     /// Sends an error response: a code as in HTTP, and one sentence.
-    // rename: respond_error
-    pub async fn refuse(&self, code: u16, reason: String) -> Result<(), ClientError> {
+    pub async fn respond_error(&self, code: u16, reason: String) -> Result<(), ClientError> {
         // The reason may quote the request. A header is one line, and clients print the payload to a terminal.
         let reason = visible(reason.as_bytes());
         self.send_error(code, &reason, "text/plain", Bytes::from(reason.clone())).await
     }
 
     /// Like [`Self::respond_error`], with a JSON payload.
-    // rename: respond_error_json
-    pub async fn refuse_with_json(&self, code: u16, reason: &str, json: Bytes) -> Result<(), ClientError> {
+    pub async fn respond_error_json(&self, code: u16, reason: &str, json: Bytes) -> Result<(), ClientError> {
         self.send_error(code, &visible(reason.as_bytes()), "application/json", json).await
     }
 

@@ -24,7 +24,7 @@ use rhio_core::subject::Filter;
 use tokio::time::{Instant, timeout};
 
 use crate::client::Client;
-use crate::connection::raw::connect::Needs;
+use crate::connection::raw::connect::Requirements;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::jetstream::wire::batch;
 
@@ -53,8 +53,8 @@ use checks::mapping::MappingCheck;
 use claim::WriteClaim;
 use destination::Destination;
 pub use error::{Overlap, SinkError};
-pub use info::{Filling, Look};
-pub use read::{Presence, Renamed, can_be_asked_for};
+pub use info::{PolledState, StreamUsage};
+pub use read::{Presence, TransformedRecords, is_queryable};
 pub use remover::Remover;
 pub use tally::{Tally, Verdict};
 
@@ -81,7 +81,7 @@ impl Sink {
     /// Connects and opens the stream, which must be writable and capture subjects under `filter` unchanged.
     pub async fn open(client: &Client, name: &str, filter: &Filter, author: PublicKey) -> Result<Self, SinkError> {
         let purpose = format!("writes {name}");
-        let needs = Needs { room: client.pool.room(), small_buffers: true };
+        let needs = Requirements { max_payload: client.pool.required_max_payload(), small_buffers: true };
         let connecting = timeout(CONNECT_TIMEOUT, Exchange::open_with(client.pool.settings(), &purpose, needs));
         let mut exchange = connecting.await.map_err(|_| AskError::TimedOut(CONNECT_TIMEOUT))??;
         let destination = Destination::open(client, &mut exchange, name, filter, author).await?;
@@ -89,7 +89,7 @@ impl Sink {
         let capabilities = destination.capabilities;
         let allows_batches = destination.config().allow_batch_publish && capabilities.acks;
         if allows_batches {
-            exchange.expect_answer(&batch::replies(exchange.inbox()), BATCH_MARK).await?;
+            exchange.subscribe_reply(&batch::replies(exchange.inbox()), BATCH_MARK).await?;
         }
         let is_replicated = probe::is_replicated(destination.info_at_open());
         Ok(Self {
@@ -126,8 +126,7 @@ impl Sink {
 
     /// Waits until no connection holds the claim `name`, so that the server has read all of its writes. Returns whether it
     /// had to wait.
-    // rename: wait_for_release
-    pub async fn outlive(&mut self, name: &str) -> Result<bool, SinkError> {
+    pub async fn wait_for_release(&mut self, name: &str) -> Result<bool, SinkError> {
         self.claim.wait_for_release(&self.destination, &mut self.exchange, name).await
     }
 
@@ -138,8 +137,11 @@ impl Sink {
 
     /// Sets the stream that the records come from, and that writes must not reach. Fails if that is the destination itself,
     /// or if the overlap that stopped an `earlier` sink still exists. Stores nothing.
-    // rename: guard_against_loops
-    pub async fn guard(&mut self, source: Option<&Source>, earlier: Option<Overlap>) -> Result<(), SinkError> {
+    pub async fn guard_against_loops(
+        &mut self,
+        source: Option<&Source>,
+        earlier: Option<Overlap>,
+    ) -> Result<(), SinkError> {
         self.loops.start(&self.destination, &mut self.acks, source, earlier).await
     }
 

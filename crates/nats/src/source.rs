@@ -16,14 +16,14 @@ use thiserror::Error;
 use crate::client::{Ack, Client};
 use crate::fault::ServerFault;
 use crate::jetstream::facts::StreamFacts;
-use crate::jetstream::subjects::{changes, gaps_mean_loss, has_normal_gaps, is_limited, may_hold};
+use crate::jetstream::subjects::{gaps_mean_loss, has_normal_gaps, is_limited, may_hold, transform_destination};
 use crate::jetstream::types::{RetentionPolicy, StreamConfig, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::jetstream::{self, Stream};
 use crate::leader;
 use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::scan::{Scan, peek};
-use crate::read::single::{get, get_all, glance};
+use crate::read::single::{get, get_all, get_lossy};
 use crate::read::{ReadError, Scanned, Start, StreamReader, first_stored_after};
 
 mod consumer;
@@ -58,8 +58,7 @@ pub enum SourceError {
         "source stream '{stream}' rewrites '{filter}' to '{destination}' (subject_transform); use the rewritten \
          subject in the publication"
     )]
-    // rename: Transformed
-    Changes { stream: String, filter: Filter, destination: String },
+    Transformed { stream: String, filter: Filter, destination: String },
     /// Creating or updating the consumer failed.
     #[error("failed to create a consumer for '{filter}' on source stream '{stream}': {reason}")]
     Consumer { stream: String, filter: Filter, fault: ServerFault, reason: String },
@@ -124,16 +123,19 @@ impl SourceStream {
         let info = stream.cached_info();
         // Stored messages count even if their subject is no longer captured.
         let first_match = GetRequest { seq: 1, filter: Some(filter.as_str()) };
-        if !may_hold(&info.config, filter) && glance(client, name, first_match).await?.is_none() {
-            let (stream, filter) = (name.to_owned(), filter.clone());
-            return Err(match changes(&info.config, &filter) {
-                Some(destination) => SourceError::Changes { stream, filter, destination: destination.to_owned() },
+        if !may_hold(&info.config, filter) && get_lossy(client, name, first_match).await?.is_none() {
+            let stream = name.to_owned();
+            let filter = filter.clone();
+            return Err(match transform_destination(&info.config, &filter) {
+                Some(destination) => SourceError::Transformed { stream, filter, destination: destination.to_owned() },
                 None => SourceError::NotCaptured { stream, filter, subjects: info.config.subjects.join(", ") },
             });
         }
         let created = unix_nanos(info.created);
         let queue = is_queue(&info.config);
-        let (client, name, filter) = (client.clone(), name.to_owned(), filter.clone());
+        let client = client.clone();
+        let name = name.to_owned();
+        let filter = filter.clone();
         Ok(Self { client, stream, name, filter, created, id: created, queue })
     }
 
@@ -148,8 +150,7 @@ impl SourceStream {
     }
 
     /// The sequence at which it is configured to start.
-    // rename: configured_first_seq
-    pub fn first_ever(&self) -> SourceSeq {
+    pub fn configured_first_seq(&self) -> SourceSeq {
         SourceSeq(self.stream.cached_info().config.first_sequence.unwrap_or(1).max(1))
     }
 
@@ -169,7 +170,7 @@ impl SourceStream {
 
     /// Polls its current range, identity and retention.
     pub async fn bounds(&self) -> Result<Bounds, SourceError> {
-        self.client.look_home().await;
+        self.client.refresh_domain_server().await;
         let info = self.client.polls.poll(&self.stream).await.map_err(|e| self.failed(e))?;
         let created = unix_nanos(info.created);
         Ok(Bounds {
@@ -245,14 +246,15 @@ impl SourceStream {
     pub async fn follow(&self, node: PublicKey, from: SourceSeq, former: &[Filter]) -> Result<Follower, SourceError> {
         let filter = &self.filter;
         let gaps_are_losses = gaps_mean_loss(&self.stream.cached_info().config, filter);
-        let gaps = GapCounter::new(gaps_are_losses, self.queue, from.0, self.first_ever().0, self.created);
+        let gaps = GapCounter::new(gaps_are_losses, self.queue, from.0, self.configured_first_seq().0, self.created);
         if self.queue {
             return self.follow_queue(node, from, gaps, former).await;
         }
         let names = consumer::reader_names(node, Some(filter));
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &names);
         let reader = Box::pin(reader).await?;
-        let (pending, kind) = (reader.left(), Kind::Ordered(Box::new(reader)));
+        let pending = reader.pending();
+        let kind = Kind::Ordered(Box::new(reader));
         Ok(Follower { node, pending, kind, gaps, progress: Progress::new(from.0), consumer: None })
     }
 
@@ -281,7 +283,8 @@ impl SourceStream {
         let consumer = QueueConsumer { source: self.clone(), name: name.clone(), filter: filter.clone(), limit };
         let source = self.clone();
         let fetch: Fetch<SourceError> = Box::new(move |from, window| {
-            let (source, name) = (source.clone(), name.clone());
+            let source = source.clone();
+            let name = name.clone();
             Box::pin(async move { source.read_queued(&name, from, window).await })
         });
         let reader = QueueReader::new(puller, fetch, from.0, &info.delivered, pending);
@@ -375,7 +378,7 @@ impl Follower {
         }
         let Some(overdue) = self.progress.take_overdue(last.0, Instant::now()) else { return Ok(()) };
         let request = GetRequest { seq: *overdue.start(), filter: Some(source.filter.as_str()) };
-        match glance(&source.client, &source.name, request).await? {
+        match get_lossy(&source.client, &source.name, request).await? {
             Some(missed) if overdue.contains(&missed.seq) => Err(SourceError::Interrupted(format!(
                 "its server has not received message {} from the stream's leader",
                 missed.seq
@@ -388,11 +391,11 @@ impl Follower {
     pub async fn next(&mut self) -> Result<Delivered, SourceError> {
         match &mut self.kind {
             Kind::Ordered(reader) => {
-                let Some(scanned) = reader.next_unbroken().await? else {
+                let Some(scanned) = reader.next_contiguous().await? else {
                     return Err(SourceError::Interrupted(reader.interruption().to_owned()));
                 };
                 let gone = self.gaps.gone_before(scanned.position());
-                Ok(Delivered { gone, ..delivered(&scanned, reader.left(), None) })
+                Ok(Delivered { gone, ..delivered(&scanned, reader.pending(), None) })
             }
             Kind::Shared(member) => member.next().await,
             Kind::Queue(reader) => {
@@ -507,7 +510,8 @@ impl History {
                 if is_reopened {
                     return Ok(None);
                 }
-                let (client, stream) = (&self.source.client, &self.source.stream);
+                let client = &self.source.client;
+                let stream = &self.source.stream;
                 self.scan = Some(Box::pin(Scan::new(client, stream, self.filter.as_str(), seq.0, false)).await?);
                 is_reopened = true;
             }

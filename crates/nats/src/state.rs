@@ -37,11 +37,11 @@ pub mod subject;
 
 pub use error::StateError;
 use format1::Format1Logs;
+pub use ingest_limit::IngestLimit;
 use ingest_limit::IngestProbe;
-pub use ingest_limit::Intake;
 pub use inventory::Checkpoint;
-pub use logs::{LogSubject, StateReader, Stored};
-pub use records::{Note, RecordGuard, SharedRecord};
+pub use logs::{LogSubject, StateReader, StoredCommit};
+pub use records::{RecordGuard, RecordHandle, SharedRecord};
 use reserve::Reserve;
 pub use rhio_core::messages::subscriber::overlap::Scope;
 use stream::StateStream;
@@ -77,8 +77,7 @@ impl StateStore {
     }
 
     /// Checks that the stream exists and responds.
-    // rename: check_available
-    pub async fn look(&self) -> Result<(), StateError> {
+    pub async fn check_available(&self) -> Result<(), StateError> {
         self.stream.check_available().await
     }
 
@@ -93,14 +92,12 @@ impl StateStore {
     }
 
     /// Identifies what stores the acknowledged writes: `server`, the id of the current server, or the stream's replicas.
-    // rename: storage_id
-    pub fn keeper(&self, server: String) -> String {
+    pub fn storage_id(&self, server: String) -> String {
         storage_id(self.stream.replicas(), || server)
     }
 
     /// The limit of a standalone server's ingest queues, probed once per server start. `None` if the probe fails. Cancel-safe.
-    // rename: ingest_limit
-    pub async fn intake(&self) -> Option<Intake> {
+    pub async fn ingest_limit(&self) -> Option<IngestLimit> {
         self.ingest_probe.limit(self.stream.client(), self.node).await
     }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::congestion::flow::Flow;
 use crate::congestion::windows::{MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS};
-use crate::priority::{Place, Priority, StreamLimits};
+use crate::priority::{Priority, StreamLimits, StreamPermit};
 use crate::protocol::{Capabilities, Version};
 use crate::savings::Savings;
 
@@ -53,8 +53,7 @@ impl Lane {
     }
 
     /// Waits for send capacity and for the rate limits. Returns how many of `bytes` may be written.
-    // rename: acquire
-    pub async fn turn(&self, bytes: usize) -> usize {
+    pub async fn acquire(&self, bytes: usize) -> usize {
         let len = bytes.min(self.flow.max_write_len());
         self.flow.acquire_bulk(len, self.priority, self.is_expedited).await;
         len
@@ -63,42 +62,39 @@ impl Lane {
 
 /// Why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: CloseReason
-pub enum Ended {
+pub enum CloseReason {
     /// The peer closed it, with this code.
     ByPeer(CloseCode),
     /// The idle timeout expired.
-    // rename: TimedOut
-    Silent,
+    TimedOut,
     /// This node closed it.
     ByUs,
     /// Any other transport error, with the library's message.
-    // rename: Other
-    Broken(String),
+    Other(String),
 }
 
-impl fmt::Display for Ended {
+impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             // The library also sends this code when a connection is dropped.
             Self::ByPeer(CloseCode::Done) => f.write_str("the peer closed the connection"),
             Self::ByPeer(code) => write!(f, "closed by the peer: {}", code.reason()),
-            Self::Silent => f.write_str("connection timed out: the peer stopped responding"),
+            Self::TimedOut => f.write_str("connection timed out: the peer stopped responding"),
             Self::ByUs => f.write_str("closed by this node"),
-            Self::Broken(reason) => f.write_str(reason),
+            Self::Other(reason) => f.write_str(reason),
         }
     }
 }
 
-impl From<ConnectionError> for Ended {
+impl From<ConnectionError> for CloseReason {
     fn from(error: ConnectionError) -> Self {
         match error {
             ConnectionError::ApplicationClosed(closed) => {
                 Self::ByPeer(CloseCode::from_code(closed.error_code.into_inner()))
             }
-            ConnectionError::TimedOut => Self::Silent,
+            ConnectionError::TimedOut => Self::TimedOut,
             ConnectionError::LocallyClosed => Self::ByUs,
-            other => Self::Broken(other.to_string()),
+            other => Self::Other(other.to_string()),
         }
     }
 }
@@ -107,7 +103,8 @@ impl Connection {
     pub(crate) fn new(quic: iroh::endpoint::Connection, flow: Arc<Flow>, version: Version, ephemeral: bool) -> Self {
         let capabilities = Arc::new(SetOnce::new_with((version == Version::V1).then(Capabilities::default)));
         let content_streams = Arc::new(StreamLimits::new([MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS]));
-        let (established, savings) = (Instant::now(), Savings::default());
+        let established = Instant::now();
+        let savings = Savings::default();
         Self { quic, flow, content_streams, version, capabilities, established, ephemeral, savings }
     }
 
@@ -163,21 +160,18 @@ impl Connection {
     }
 
     /// The minimum RTT; zero while unknown.
-    // rename: min_rtt
-    pub fn round_trip(&self) -> Duration {
+    pub fn min_rtt(&self) -> Duration {
         self.flow.min_rtt()
     }
 
     /// The bandwidth-delay product in bytes; 0 while unknown.
-    // rename: bdp
-    pub fn path_bytes(&self) -> u64 {
-        (self.flow.rate().unwrap_or(0) as f64 * self.round_trip().as_secs_f64()) as u64
+    pub fn bdp(&self) -> u64 {
+        (self.flow.rate().unwrap_or(0) as f64 * self.min_rtt().as_secs_f64()) as u64
     }
 
     /// Waits for a permit to open a content stream; hold it as long as the stream. This leaves streams for logs,
     /// however many objects are requested.
-    // rename: content_permit
-    pub async fn place(&self, priority: Priority) -> Option<Place> {
+    pub async fn content_permit(&self, priority: Priority) -> Option<StreamPermit> {
         self.content_streams.acquire(priority).await
     }
 
@@ -210,30 +204,30 @@ impl Connection {
         self.quic.set_receive_window(VarInt::from_u32(bytes));
     }
 
-    pub async fn open_bi(&self) -> Result<(SendStream, RecvStream), Ended> {
-        self.quic.open_bi().await.map_err(Ended::from)
+    pub async fn open_bi(&self) -> Result<(SendStream, RecvStream), CloseReason> {
+        self.quic.open_bi().await.map_err(CloseReason::from)
     }
 
-    pub async fn accept_bi(&self) -> Result<(SendStream, RecvStream), Ended> {
-        self.quic.accept_bi().await.map_err(Ended::from)
+    pub async fn accept_bi(&self) -> Result<(SendStream, RecvStream), CloseReason> {
+        self.quic.accept_bi().await.map_err(CloseReason::from)
     }
 
-    pub async fn open_uni(&self) -> Result<SendStream, Ended> {
-        self.quic.open_uni().await.map_err(Ended::from)
+    pub async fn open_uni(&self) -> Result<SendStream, CloseReason> {
+        self.quic.open_uni().await.map_err(CloseReason::from)
     }
 
-    pub async fn accept_uni(&self) -> Result<RecvStream, Ended> {
-        self.quic.accept_uni().await.map_err(Ended::from)
+    pub async fn accept_uni(&self) -> Result<RecvStream, CloseReason> {
+        self.quic.accept_uni().await.map_err(CloseReason::from)
     }
 
     /// Waits until the connection is closed.
-    pub async fn closed(&self) -> Ended {
+    pub async fn closed(&self) -> CloseReason {
         self.quic.closed().await.into()
     }
 
     /// `None` while the connection is open.
-    pub fn close_reason(&self) -> Option<Ended> {
-        self.quic.close_reason().map(Ended::from)
+    pub fn close_reason(&self) -> Option<CloseReason> {
+        self.quic.close_reason().map(CloseReason::from)
     }
 
     pub fn close(&self, code: CloseCode) {

@@ -113,8 +113,16 @@ impl Network {
         let mut picks = 1..MAX_PORT_PICKS;
         let inner = loop {
             let opened = async {
-                open(key, &alpns, claim(transport.bind_address, port)?, &windows, &relays, proxy.as_ref(), transport)
-                    .await
+                open(
+                    key,
+                    &alpns,
+                    check_port(transport.bind_address, port)?,
+                    &windows,
+                    &relays,
+                    proxy.as_ref(),
+                    transport,
+                )
+                .await
             };
             match opened.await {
                 // It was free for IPv4; another pick may be free for both.
@@ -123,7 +131,8 @@ impl Network {
             }
         };
         let (connections, receiver) = mpsc::channel(BACKLOG);
-        let (stop, closed) = (CancellationToken::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let closed = CancellationToken::new();
         let registry = Arc::<Registry>::default();
         let shared = Shared {
             registry: Arc::clone(&registry),
@@ -270,8 +279,7 @@ async fn open(
 
 /// Checks that the port is free on `address`, or for IPv4 and IPv6, and picks one when it is 0. It is free again when
 /// this returns.
-// rename: check_port
-pub fn claim(address: Option<IpAddr>, port: u16) -> Result<u16, NetworkError> {
+pub fn check_port(address: Option<IpAddr>, port: u16) -> Result<u16, NetworkError> {
     let failed = |reason| NetworkError::bind(address, port, reason);
     if let Some(address) = address {
         return Ok(UdpSocket::bind((address, port)).and_then(|socket| socket.local_addr()).map_err(failed)?.port());

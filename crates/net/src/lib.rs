@@ -31,15 +31,4 @@ pub mod standby;
 pub mod stream;
 pub mod udp;
 
-pub use discovery::advertiser; // alias
-pub use discovery::gossip; // alias
-pub use discovery::introducer; // alias
-pub use discovery::mdns; // alias
-pub use discovery::own_addresses as place; // alias
 pub use endpoint::settings;
-pub use links::discovered; // alias
-pub use links::report as records; // alias
-pub use relay::address_discovery as observer; // alias
-pub use relay::login as relay_login; // alias
-pub use standby as forwarder; // alias
-pub use udp::buffers; // alias // alias

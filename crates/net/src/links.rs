@@ -32,11 +32,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use crate::connection::{Connection, Ended};
+use crate::connection::{CloseReason, Connection};
 use crate::endpoint::Network;
 use crate::stream::{FrameReader, FrameWriter, close};
 use discovered::{Discovered, Origin};
-use report::{Live, PeerReport, StatsTable, Unconnected, traffic};
+use report::{ConnectionFailure, ConnectionStats, PeerReport, StatsTable, traffic};
 
 pub use directory::Directory;
 pub use incoming::Incoming;
@@ -62,8 +62,7 @@ struct RecentRefusal {
 
 /// Who refused a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: Refused
-pub enum TurnedAway {
+pub enum Refused {
     ByUs,
     ByPeer,
 }
@@ -75,7 +74,7 @@ pub trait Guests: Send + Sync {
 
 /// Receives connection events for the metrics.
 pub trait Counters: Send + Sync {
-    fn refused(&self, by: TurnedAway);
+    fn refused(&self, by: Refused);
 }
 
 /// Why a connection is kept.
@@ -131,7 +130,7 @@ struct Inner {
     records: Mutex<StatsTable>,
     counters: Arc<dyn Counters>,
     /// Recent refusals in either direction.
-    refusals: Mutex<HashMap<(PublicKey, TurnedAway), RecentRefusal>>,
+    refusals: Mutex<HashMap<(PublicKey, Refused), RecentRefusal>>,
     losses: Mutex<HashMap<PublicKey, failover::Loss>>,
     changed: watch::Sender<u64>,
     streams: mpsc::Sender<Incoming>,
@@ -310,7 +309,7 @@ impl Links {
                 addresses: endpoints.iter().map(ToString::to_string).collect(),
                 discovered: self.inner.discovered.read().of(&peer),
                 wanted: directory.wanted.contains(&peer),
-                live: best.map(|link| Live::of(&link.connection, link.dialled, link.since)),
+                live: best.map(|link| ConnectionStats::of(&link.connection, link.dialled, link.since)),
                 record,
             }
         };
@@ -339,8 +338,7 @@ impl Links {
 
     /// Returns a live connection with a peer. If there is none, it dials once and otherwise waits for one. The caller
     /// sets the timeout.
-    // rename: connect
-    pub async fn reach(&self, peer: &PublicKey) -> Connection {
+    pub async fn connect(&self, peer: &PublicKey) -> Connection {
         let endpoints = self.endpoints(peer);
         if self.get(peer).is_none() && self.is_dialable(&endpoints) {
             tokio::select! {
@@ -363,11 +361,11 @@ impl Links {
     /// Whether the peer has refused this node within [`LOG_INTERVAL`].
     pub fn is_refused_by(&self, peer: &PublicKey) -> bool {
         let refusals = self.inner.refusals.lock();
-        refusals.get(&(*peer, TurnedAway::ByPeer)).is_some_and(|recent| recent.last.elapsed() < LOG_INTERVAL)
+        refusals.get(&(*peer, Refused::ByPeer)).is_some_and(|recent| recent.last.elapsed() < LOG_INTERVAL)
     }
 
     /// Records a refusal. Returns whether to log it.
-    fn record_refusal(&self, peer: PublicKey, refusal: TurnedAway) -> bool {
+    fn record_refusal(&self, peer: PublicKey, refusal: Refused) -> bool {
         self.inner.counters.refused(refusal);
         let mut refusals = self.inner.refusals.lock();
         refusals.retain(|_, recent| recent.last.elapsed() < LOG_INTERVAL);
@@ -383,7 +381,7 @@ impl Links {
     }
 
     /// Removes a closed connection from the table.
-    fn remove(&self, peer: PublicKey, connection: &Connection, reason: Option<Ended>) {
+    fn remove(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
         let mut live = self.inner.live.lock();
         let Some(links) = live.get_mut(&peer) else { return };
         let before = links.len();
@@ -406,13 +404,13 @@ impl Links {
     }
 
     /// Adds a closed connection's counters to its peer's statistics.
-    fn retire(&self, peer: PublicKey, connection: &Connection, reason: Option<Ended>) {
+    fn retire(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
         let (received, sent) = traffic(connection);
         self.inner.records.lock().update(peer, |record| {
             record.received += received;
             record.sent += sent;
             record.saved += connection.savings().get();
-            record.last_error = reason.map(Unconnected::Ended).or(record.last_error.take());
+            record.last_error = reason.map(ConnectionFailure::Closed).or(record.last_error.take());
         });
     }
 
@@ -421,7 +419,7 @@ impl Links {
         let directory = self.inner.directory.read().clone();
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
         let wanted = directory.wanted.iter().filter(others).map(|peer| (*peer, Purpose::Wanted));
-        let known = if directory.keeps_company { directory.known() } else { BTreeSet::new() };
+        let known = if directory.dials_known_peers { directory.known() } else { BTreeSet::new() };
         let unwanted = |peer: &&PublicKey| !directory.wanted.contains(peer) && others(peer);
         let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, Purpose::Named));
         let discovery =
@@ -437,7 +435,8 @@ impl Links {
         for (peer, purpose) in kept {
             dials.entry((peer, purpose)).or_insert_with(|| {
                 let stop = self.inner.stop.child_token();
-                let (links, token) = (self.clone(), stop.clone());
+                let links = self.clone();
+                let token = stop.clone();
                 self.inner.tasks.spawn(async move { links.keep_connected(peer, purpose, token).await });
                 stop
             });
@@ -458,7 +457,7 @@ impl Links {
     }
 
     fn refuse_unknown(&self, peer: PublicKey, connection: &Connection) {
-        if self.record_refusal(peer, TurnedAway::ByUs) {
+        if self.record_refusal(peer, Refused::ByUs) {
             warn!(
                 code = "peer_unknown",
                 peer = %peer,
@@ -486,7 +485,7 @@ impl Links {
             let count: usize = live.values().map(Vec::len).sum();
             let links = live.entry(peer).or_default();
             if count >= MAX_LINKS {
-                if self.record_refusal(peer, TurnedAway::ByUs) {
+                if self.record_refusal(peer, Refused::ByUs) {
                     warn!(
                         code = "peer_connection_limit",
                         peer = %peer,
@@ -546,7 +545,8 @@ impl Links {
                 accepted = connection.accept_bi() => accepted,
             };
             let Ok((send, recv)) = accepted else { break };
-            let (writer, reader) = (FrameWriter::on(&connection, send), FrameReader::on(&connection, recv));
+            let writer = FrameWriter::on(&connection, send);
+            let reader = FrameReader::on(&connection, recv);
             let incoming = Incoming { peer, writer, reader, connection: connection.clone() };
             if self.inner.streams.send(incoming).await.is_err() {
                 break;
@@ -554,8 +554,8 @@ impl Links {
         }
         if let Some(reason) = connection.close_reason() {
             match reason {
-                Ended::ByPeer(CloseCode::Refused) => {
-                    let is_due = self.record_refusal(peer, TurnedAway::ByPeer);
+                CloseReason::ByPeer(CloseCode::Refused) => {
+                    let is_due = self.record_refusal(peer, Refused::ByPeer);
                     if self.is_only_introduced(&peer) {
                         debug!(peer = %peer, "an introduced replica rejected the connection");
                     } else if is_due {
@@ -577,7 +577,7 @@ impl Links {
             debug!(peer = %peer, "stopped serving the connection");
         }
         let reason = connection.close_reason();
-        if matches!(reason, Some(Ended::Silent | Ended::ByPeer(CloseCode::Shutdown))) {
+        if matches!(reason, Some(CloseReason::TimedOut | CloseReason::ByPeer(CloseCode::Shutdown))) {
             self.record_loss(peer);
         }
         self.remove(peer, &connection, reason);

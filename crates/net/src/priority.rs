@@ -88,8 +88,7 @@ pub(crate) struct StreamLimits {
 
 /// The right to have one content stream open.
 #[derive(Debug)]
-// rename: StreamPermit
-pub struct Place {
+pub struct StreamPermit {
     _permit: OwnedSemaphorePermit,
     _in_use: Arc<()>,
 }
@@ -100,14 +99,14 @@ impl StreamLimits {
         Self { permits: limits.map(|max| Arc::new(Semaphore::new(max))), in_use: Default::default() }
     }
 
-    pub(crate) async fn acquire(&self, priority: Priority) -> Option<Place> {
+    pub(crate) async fn acquire(&self, priority: Priority) -> Option<StreamPermit> {
         let of = |priority: Priority| Arc::clone(&self.permits[priority as usize]).acquire_owned();
         let permit = tokio::select! {
             biased;
             permit = of(priority) => permit,
             permit = of(Priority::History), if priority == Priority::Live => permit,
         };
-        Some(Place { _permit: permit.ok()?, _in_use: Arc::clone(&self.in_use[priority as usize]) })
+        Some(StreamPermit { _permit: permit.ok()?, _in_use: Arc::clone(&self.in_use[priority as usize]) })
     }
 
     /// Whether a request with a higher priority is in flight.

@@ -44,7 +44,8 @@ pub(crate) fn parse_url(text: &str) -> Result<RelayUrl, RelayUrlParseError> {
 /// by itself probes the relays only every few minutes.
 pub(crate) async fn keep_connected(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: CancellationToken) {
     let monitor = async {
-        let (mut wait, mut has_warned) = (BACKOFF.min, false);
+        let mut wait = BACKOFF.min;
+        let mut has_warned = false;
         loop {
             if tokio::time::timeout(wait, endpoint.online()).await.is_ok() {
                 if std::mem::take(&mut has_warned) {

@@ -103,21 +103,19 @@ impl IdleTimeout {
         loop {
             match timeout(self.poll_interval, future.as_mut()).await {
                 Ok(output) => return Some(output),
-                Err(_) if self.is_over(connection) => return None,
+                Err(_) if self.is_expired(connection) => return None,
                 Err(_) => {}
             }
         }
     }
 
     /// Restarts the timeout: data arrived at this time, or none was expected until then.
-    // rename: restart
-    pub fn came(&mut self, at: Instant) {
+    pub fn restart(&mut self, at: Instant) {
         self.started = self.started.max(at);
     }
 
     /// Whether it has expired, for callers with a loop of their own. Poll at least once a second.
-    // rename: is_expired
-    pub fn is_over(&mut self, connection: &Connection) -> bool {
+    pub fn is_expired(&mut self, connection: &Connection) -> bool {
         let (received, _) = traffic(connection);
         self.is_expired_at(Instant::now(), received)
     }
@@ -250,7 +248,7 @@ mod tests {
         let mut timeout = IdleTimeout::default();
         let at = |second| timeout.started + Duration::from_secs(second);
         let [arrival, before, after] = [15, 34, 35].map(at);
-        timeout.came(arrival);
+        timeout.restart(arrival);
         assert!(!timeout.is_expired_at(before, 0));
         assert!(timeout.is_expired_at(after, 0));
     }

@@ -54,7 +54,9 @@ impl Forwarder {
         let listeners =
             Listener::bind_all(address, port).map_err(|reason| NetworkError::bind(address, port, reason))?;
         let sockets = listeners.iter().map(Listener::address).collect();
-        let (table, tasks, stop) = (Arc::<Mutex<Table>>::default(), TaskTracker::new(), CancellationToken::new());
+        let table = Arc::<Mutex<Table>>::default();
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         for listener in listeners {
             let proxy = Proxy {
                 local: address,
@@ -208,7 +210,8 @@ impl Proxy {
         let upstream = connect(self.local, leader)
             .inspect_err(|error| debug!(%error, "failed to open an upstream socket"))
             .ok()?;
-        let (upstream, stop) = (Arc::new(upstream), self.stop.child_token());
+        let upstream = Arc::new(upstream);
+        let stop = self.stop.child_token();
         let responses = return_responses(Arc::clone(&upstream), Arc::clone(&self.listener), source);
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(responses));
         let flow = Flow { upstream: Arc::clone(&upstream), last_packet: Instant::now(), _responses: stop.drop_guard() };
@@ -221,7 +224,7 @@ impl Proxy {
 fn connect(local: Option<IpAddr>, leader: SocketAddr) -> io::Result<UdpSocket> {
     let socket = udp::bind_for(local, leader)?;
     rustix::net::connect(&socket, &leader)?;
-    let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, buffers::ENOUGH);
+    let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, buffers::RECOMMENDED_SIZE);
     Ok(socket)
 }
 

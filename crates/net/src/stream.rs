@@ -51,8 +51,7 @@ pub enum StreamError {
     Lost(String),
     /// A frame failed to decode.
     #[error("rejected an invalid frame from the peer: {0}")]
-    // rename: Invalid
-    Bad(#[from] DecodeError),
+    Invalid(#[from] DecodeError),
     /// A read or write made no progress in time.
     #[error("timed out waiting for the peer to send or read a frame")]
     Timeout,
@@ -68,7 +67,7 @@ impl StreamError {
     /// The code with which to close the stream after this error.
     pub fn code(&self) -> CloseCode {
         match self {
-            Self::Bad(_) | Self::Truncated | Self::Unexpected => CloseCode::Protocol,
+            Self::Invalid(_) | Self::Truncated | Self::Unexpected => CloseCode::Protocol,
             Self::Timeout => CloseCode::Stalled,
             Self::Closed(_) | Self::Refused { .. } | Self::Lost(_) => CloseCode::Done,
         }
@@ -76,7 +75,7 @@ impl StreamError {
 
     /// Whether the peer broke the protocol.
     pub fn is_violation(&self) -> bool {
-        matches!(self, Self::Bad(_) | Self::Truncated | Self::Unexpected)
+        matches!(self, Self::Invalid(_) | Self::Truncated | Self::Unexpected)
     }
 }
 
@@ -435,8 +434,7 @@ pub(crate) fn reject_unsupported(writer: &mut FrameWriter, reader: &mut FrameRea
 }
 
 /// Resets both directions of a stream that was unwrapped for another protocol.
-// rename: abort
-pub fn abandon(send: &mut SendStream, recv: &mut RecvStream, code: CloseCode) {
+pub fn abort(send: &mut SendStream, recv: &mut RecvStream, code: CloseCode) {
     let code = VarInt::from_u32(code.code());
     let _ = recv.stop(code);
     let _ = send.reset(code);

@@ -21,16 +21,16 @@ use rhio_core::peers::advertisement::{Advertisement, SignedAdvertisement};
 use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::{CloseCode, Frame};
-use rhio_net::connection::{Connection, Ended};
+use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::discovery::Discovery;
-use rhio_net::discovery::advertiser::{AdvertisedLogs, Advertiser, Held};
+use rhio_net::discovery::advertiser::{AdvertisedLogs, Advertiser, StoredLog};
 use rhio_net::discovery::gossip::{Gossip, Topics};
 use rhio_net::discovery::introducer::Introducer;
 use rhio_net::discovery::mdns;
-use rhio_net::discovery::own_addresses::Place;
+use rhio_net::discovery::own_addresses::OwnAddresses;
 use rhio_net::endpoint::Network;
 use rhio_net::links::discovered::Origin;
-use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
+use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -44,7 +44,7 @@ const UNKNOWN: u8 = 200;
 struct Uncounted;
 
 impl Counters for Uncounted {
-    fn refused(&self, _by: TurnedAway) {}
+    fn refused(&self, _by: Refused) {}
 }
 
 fn key(n: u8) -> SigningKey {
@@ -75,9 +75,9 @@ fn log_of(n: u8) -> LogId {
 }
 
 impl AdvertisedLogs for OwnLog {
-    fn holds(&self) -> Vec<Held> {
+    fn holds(&self) -> Vec<StoredLog> {
         let head = Head { seq: OpSeq(0), hash: OpHash::from_bytes([self.0; 32]) };
-        vec![Held { author: public(self.0), log: log_of(self.0), head, total: Total { items: 1, bytes: 1 } }]
+        vec![StoredLog { author: public(self.0), log: log_of(self.0), head, total: Total { items: 1, bytes: 1 } }]
     }
 
     fn follows(&self, author: &PublicKey) -> bool {
@@ -119,7 +119,7 @@ async fn serve(gossip: Arc<Gossip>, mut streams: mpsc::Receiver<Incoming>) {
         tokio::spawn(async move {
             if let Ok(Some(Frame::Hello { seen_at })) = incoming.reader.next().await {
                 let connection = incoming.connection.clone();
-                if let Err(error) = gossip.answer(incoming, seen_at).await
+                if let Err(error) = gossip.serve(incoming, seen_at).await
                     && error.is_violation()
                 {
                     stream::close(&connection, error.code());
@@ -142,10 +142,10 @@ impl Node {
         links.set_directory(Directory {
             nodes: nodes.collect::<BTreeMap<_, _>>(),
             wanted: wants.iter().map(|n| public(*n)).collect(),
-            keeps_company: true,
+            dials_known_peers: true,
             ..Directory::default()
         });
-        let own_addresses = Arc::new(Place::new(links.clone(), Vec::new()));
+        let own_addresses = Arc::new(OwnAddresses::new(links.clone(), Vec::new()));
         let discovery = Arc::new(Discovery::new(key(n), links.clone(), Arc::clone(&own_addresses)));
         let advertiser = Arc::new(Advertiser::new(key(n), Arc::new(OwnLog(n))));
         let introducer =
@@ -208,7 +208,7 @@ async fn restored_records_reconnect_two_nodes_after_an_address_change() {
     let kept: Vec<_> = a.discovery.book().borrow().known_records().map(|signed| (**signed).clone()).collect();
     drop(a);
     let a = Node::new(1, &[(2, None)], &[]).await;
-    assert!(kept.into_iter().all(|signed| a.discovery.remember(signed)));
+    assert!(kept.into_iter().all(|signed| a.discovery.restore(signed)));
     eventually("b to be found by a, and a by b", || a.is_connected(2) && b.is_connected(1)).await;
 }
 
@@ -227,7 +227,7 @@ async fn connection_outlives_its_introduction() {
     let (a, b) = tokio::join!(Node::new(1, &[], &[]), Node::new(2, &[(1, None)], &[]));
     let at = ([127, 0, 0, 1], b.port).into();
     a.links.set_discovered(Origin::Introduction, BTreeMap::from([(public(2), vec![at])]));
-    let connection = tokio::time::timeout(SOON, a.links.reach(&public(2))).await.expect("it is found");
+    let connection = tokio::time::timeout(SOON, a.links.connect(&public(2))).await.expect("it is found");
     a.links.set_discovered(Origin::Introduction, BTreeMap::new());
     // Admission is checked every two seconds, so this sleep spans two checks.
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -278,7 +278,7 @@ async fn replayed_record_is_ignored_and_a_forged_one_closes_the_connection() {
     forged[1..33].copy_from_slice(public(1).as_bytes());
     writer.send(&Frame::Whereabouts(forged.into())).await.expect("it is sent");
     let ended = tokio::time::timeout(SOON, connection.closed()).await.expect("in time");
-    assert_eq!(ended, Ended::ByPeer(CloseCode::Protocol));
+    assert_eq!(ended, CloseReason::ByPeer(CloseCode::Protocol));
     let known = c.links.report().into_iter().find(|report| report.peer == public(1)).expect("it is known");
     assert!(known.discovered.iter().all(|(address, _)| address.port() == a.port), "{:?}", known.discovered);
 }

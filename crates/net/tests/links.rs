@@ -15,9 +15,9 @@ use std::time::Duration;
 use p2panda_core::SigningKey;
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::CloseCode;
-use rhio_net::connection::{Connection, Ended};
+use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
+use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
 use rhio_net::stream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ const NETWORK: &str = "network";
 struct Refusals(AtomicUsize);
 
 impl Counters for Refusals {
-    fn refused(&self, _by: TurnedAway) {
+    fn refused(&self, _by: Refused) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -120,7 +120,7 @@ async fn unknown_peers_are_refused_before_any_stream() {
         let _ = soon(send.write_all(b"let me in")).await;
     }
     let ended = soon(connection.closed()).await;
-    assert_eq!(ended, Ended::ByPeer(CloseCode::Refused));
+    assert_eq!(ended, CloseReason::ByPeer(CloseCode::Refused));
     assert_eq!(node.refusals.0.load(Ordering::Relaxed), 1);
     assert!(node.streams.try_recv().is_err(), "no stream of an unknown peer is passed on");
 

@@ -18,9 +18,9 @@ use p2panda_core::SigningKey;
 use rhio_core::codec::DecodeError;
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, VERSION};
-use rhio_net::connection::{Connection, Ended};
+use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
+use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
 use rhio_net::protocol::{Capabilities, Header, MAX_FIELDS_LEN, UNSUPPORTED, Version};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -49,7 +49,7 @@ fn decode(bytes: &Bytes, version: Version) -> Result<Frame, DecodeError> {
 struct Uncounted;
 
 impl Counters for Uncounted {
-    fn refused(&self, _by: TurnedAway) {}
+    fn refused(&self, _by: Refused) {}
 }
 
 /// A scripted peer that has dialled a node.
@@ -144,7 +144,7 @@ async fn a_malformed_or_oversized_list_closes_the_connection() {
     for bytes in [frame(17, b"\x09warp").to_vec(), vec![0; Capabilities::MAX_FRAME_LEN + 1]] {
         let pair = pair(Version::V2, Version::V2).await;
         advertise(&pair.peer, &bytes).await;
-        assert_eq!(soon(pair.peer.closed()).await, Ended::ByPeer(CloseCode::Protocol));
+        assert_eq!(soon(pair.peer.closed()).await, CloseReason::ByPeer(CloseCode::Protocol));
     }
 }
 

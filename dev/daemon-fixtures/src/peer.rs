@@ -12,7 +12,7 @@ use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull, Want, encode_batch};
-use rhio_net::connection::{Connection, Ended};
+use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::Network;
 use rhio_net::protocol::Version;
 use rhio_net::stream::{self, FrameReader, FrameWriter};
@@ -70,7 +70,7 @@ impl Peer {
 /// The code that the other side closed a connection with.
 pub async fn closed_with(connection: &Connection) -> CloseCode {
     match tokio::time::timeout(SOON, connection.closed()).await.expect("it is closed in time") {
-        Ended::ByPeer(code) => code,
+        CloseReason::ByPeer(code) => code,
         other => panic!("closed by something else: {other}"),
     }
 }

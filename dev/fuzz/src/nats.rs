@@ -1,12 +1,12 @@
 //! What a NATS server sends: read at once and in pieces it means the same, and nothing in it makes anything panic.
 
 use bytes::BytesMut;
-use rhio_nats::raw::connection::Denied;
-use rhio_nats::raw::headers;
-use rhio_nats::raw::info::ServerInfo;
-use rhio_nats::raw::js::batch::{self, BatchReply};
-use rhio_nats::raw::js::{PubAck, PubReply, Pulled, Single, Trace};
-use rhio_nats::raw::parse::{MAX_MESSAGE, Message, ParseError, Parser, ServerOp};
+use rhio_nats::connection::protocol::headers;
+use rhio_nats::connection::protocol::info::ServerInfo;
+use rhio_nats::connection::protocol::parse::{MAX_MESSAGE, Message, ParseError, Parser, ServerOp};
+use rhio_nats::connection::raw::Denied;
+use rhio_nats::jetstream::wire::batch::BatchReply;
+use rhio_nats::jetstream::wire::{PubAck, PubReply, Pulled, StoredMessage, Trace, batch};
 
 /// The first two bytes say how the rest is cut.
 pub fn run(input: &[u8]) {
@@ -51,11 +51,11 @@ fn look_into(message: &Message) {
     let lines: usize = headers::lines(message.headers()).map(|line| line.raw.len()).sum();
     assert!(lines <= message.headers().len());
     let _ = headers::status(message.headers());
-    let _ = (PubAck::read(message), Single::read(message), Single::read_direct(message));
+    let _ = (PubAck::read(message), StoredMessage::read(message), StoredMessage::read_direct(message));
     if let PubReply::Stored { stream, seq, .. } = PubReply::read(message) {
         assert_eq!(PubAck::read(message).map(|ack| (ack.stream, ack.seq)), Ok((stream, seq)));
     }
-    let _ = (batch::place(message.subject()), BatchReply::read(message));
+    let _ = (batch::parse_reply_subject(message.subject()), BatchReply::read(message));
     Trace::default().add(message.payload());
     if let Pulled::Delivered(delivery) = Pulled::read(message, b"_INBOX.x", b"S", b"c") {
         assert!(message.reply().is_some_and(|reply| reply.starts_with(b"$JS.ACK.")));

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use data_encoding::BASE64URL_NOPAD;
 use rhio_core::wire::relay::{CHALLENGE_LEN, MAX_MESSAGE, RelayFrame, gone, ping, read, verify_challenge};
-use rhio_net::relay_login::{verify_session, verify_url};
+use rhio_net::relay::login::{verify_session, verify_url};
 
 const FROM: [u8; 32] = [0xa5; 32];
 

@@ -53,7 +53,8 @@ impl<R: RecvStream> ChunkReader<R> {
         let mut header = [0; HEADER_LEN];
         self.recv.recv_exact(&mut header).await?;
         let header = u64::from_be_bytes(header);
-        let (len, compressed_len) = ((header >> 32) as usize, header as u32 as usize);
+        let len = (header >> 32) as usize;
+        let compressed_len = header as u32 as usize;
         if len > MAX_LEN || compressed_len >= len {
             return Err(io::Error::other(InvalidChunk));
         }

@@ -249,7 +249,8 @@ impl<R: RecvStream> Response<R> {
         if !ordered || end > size || size > MAX_SIZE || !aligned(start) || !(aligned(end) || end == size) {
             return Err(FetchError::Range { start, end, size });
         }
-        let (first, last) = (start / CHUNK as u64, end.div_ceil(CHUNK as u64));
+        let first = start / CHUNK as u64;
+        let last = end.div_ceil(CHUNK as u64);
         // The traversal needs an open range if it includes the last chunk. The request still has an end, so that a peer
         // with a longer blob sends no more. Only the empty blob is requested with an open range, which would otherwise
         // be empty.

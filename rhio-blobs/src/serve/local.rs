@@ -28,7 +28,8 @@ impl LocalRead {
     /// # Errors
     /// Unless the range has bytes, starts at a group, and ends at one or at the blob's end.
     pub fn new(source: &BlobLocation, range: Range<u64>) -> Result<Self, ServeError> {
-        let (outboard, Range { start, end }) = (source.outboard.clone(), range.clone());
+        let outboard = source.outboard.clone();
+        let Range { start, end } = range.clone();
         let is_aligned = |offset: u64| offset.is_multiple_of(GROUP as u64);
         let first = ChunkNum(start / CHUNK as u64);
         let chunks = match end {

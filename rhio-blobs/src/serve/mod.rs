@@ -180,7 +180,8 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
         content: 0,
     };
     let header_len = if matches!(encoding, Encoding::Plain) { 0 } else { chunks::HEADER_LEN };
-    let (mut items, mut encoder) = (ResponseIterRef::new(outboard.tree(), ranges).peekable(), Encoder::default());
+    let mut items = ResponseIterRef::new(outboard.tree(), ranges).peekable();
+    let mut encoder = Encoder::default();
     let mut total = 0;
     while total == 0 || items.peek().is_some() {
         response.out.reserve(header_len + WRITE_LEN + GROUP);
@@ -250,7 +251,8 @@ impl Response<'_> {
             }
             BaoChunk::Parent { node, is_root, left, right, .. } => {
                 let chunks = node.chunk_range();
-                let (start, mid) = (chunks.start.0, node.mid().0);
+                let start = chunks.start.0;
+                let mid = node.mid().0;
                 let data = self.part(start, (chunks.end.0 - start) as usize * CHUNK).await?;
                 let (first, second) = data.split_at_checked((mid - start) as usize * CHUNK).unwrap_or((data, &[]));
                 let pair = (tree::subtree(start, first, false), tree::subtree(mid, second, false));

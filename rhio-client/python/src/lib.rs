@@ -135,7 +135,10 @@ impl Verdict {
 
 impl Verdict {
     fn none(state: &'static str) -> Self {
-        let (signer, reason, claimed, number) = (None, None, None, None);
+        let signer = None;
+        let reason = None;
+        let claimed = None;
+        let number = None;
         Self { state, signer, signed_subject: None, reason, claimed, number, signed_at: None, place: None, missing: 0 }
     }
 

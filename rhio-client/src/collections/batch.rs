@@ -84,7 +84,8 @@ impl<T: Serialize> Collection<T> {
         &self,
         items: impl IntoIterator<Item = (I, P)>,
     ) -> Result<BatchReport, BatchError> {
-        let (mut batch, mut report) = (Batch::new(self), BatchReport::default());
+        let mut batch = Batch::new(self);
+        let mut report = BatchReport::default();
         let mut items = items.into_iter().fuse();
         loop {
             while !batch.is_full() {

@@ -76,7 +76,8 @@ impl Client {
     /// Like [`Self::send`]. If an earlier request of the operation has reached the node, a refused connection is
     /// retried too.
     pub(super) async fn send_with(&self, request: Request<Bytes>, was_reached: bool) -> Result<Response<Bytes>, Error> {
-        let (mut retry, mut may_have_run) = (Retry::default(), false);
+        let mut retry = Retry::default();
+        let mut may_have_run = false;
         let mut is_reached = false;
         loop {
             let error = match self.attempt(&request).await {

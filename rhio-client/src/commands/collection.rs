@@ -347,7 +347,8 @@ async fn list<T: Serialize>(
     mut listing: Listing<T>,
     line: fn(&T) -> String,
 ) -> Result<(), Failure> {
-    let (opening, mut is_empty) = (format!("{{\"{field}\":["), true);
+    let opening = format!("{{\"{field}\":[");
+    let mut is_empty = true;
     loop {
         let text = match listing.next().await {
             Ok(Some(item)) if console.json => format!("{}{}", if is_empty { &opening } else { "," }, to_json(&item)),

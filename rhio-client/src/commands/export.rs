@@ -47,7 +47,9 @@ impl Export {
             console.note("warning", "the node's release cannot check that each entity can be imported; upgrade it");
         }
         let is_terminal = io::stdout().is_terminal();
-        let (mut buffer, mut done, mut count) = (String::new(), 0, 0_u64);
+        let mut buffer = String::new();
+        let mut done = 0;
+        let mut count = 0_u64;
         let mut refused = 0_u64;
         let outcome = loop {
             let exported = match next {

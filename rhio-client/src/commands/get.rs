@@ -87,7 +87,8 @@ impl Get {
     }
 
     async fn get(&self, client: &Client, console: &Console) -> Result<(), Failure> {
-        let (slashes, is_single) = (self.address.matches('/').count(), self.range.is_some() || self.is_to_stdout());
+        let slashes = self.address.matches('/').count();
+        let is_single = self.range.is_some() || self.is_to_stdout();
         let missing = if slashes == 1 || self.address.ends_with('/') {
             if is_single {
                 return Err(Failure::usage("--range and -o - need one object, not a prefix"));

@@ -123,7 +123,9 @@ impl Importer<'_> {
         // The bar would overwrite the unfinished line of the JSON document.
         let shows_progress = !(self.console.json && io::stdout().is_terminal());
         let mut splitter = Splitter::new(MAX_LINE_LEN + LINE_ALLOWANCE);
-        let (mut buffer, mut done, mut deadline) = (Vec::with_capacity(CHUNK_LEN), 0, Instant::now());
+        let mut buffer = Vec::with_capacity(CHUNK_LEN);
+        let mut done = 0;
+        let mut deadline = Instant::now();
         loop {
             buffer.clear();
             let reading = reader.read_buf(&mut buffer);
@@ -183,7 +185,8 @@ impl Importer<'_> {
 
     /// Prints the counts, and returns why the import has failed, if it has.
     fn summarize(self, outcome: Result<(), String>) -> Option<String> {
-        let (BatchReport { written, unchanged, failed, .. }, lines) = (self.total, self.batch.done());
+        let BatchReport { written, unchanged, failed, .. } = self.total;
+        let lines = self.batch.done();
         let stored = match lines {
             0 => "no line is known to be stored".to_owned(),
             _ if failed > 0 => format!("the import is stored up to line {lines}, except for the bad lines"),

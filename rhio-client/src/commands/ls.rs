@@ -45,7 +45,8 @@ pub struct Ls {
 impl Ls {
     /// Runs the command and prints its result.
     pub async fn run(self, client: &Client, json: bool) -> ExitCode {
-        let (mut console, mut count) = (Console::new(json), 0);
+        let mut console = Console::new(json);
+        let mut count = 0;
         let suggestion = self.hint_if_empty();
         let outcome = self.list(client, &console, &mut count).await;
         let opening = if count == 0 { "{\"objects\":[" } else { "" };
@@ -86,7 +87,8 @@ impl Ls {
         let mut has_verdicts = false;
         loop {
             query.limit = Some(PAGE_LEN.min(limit - *count));
-            let (page, mut text) = (client.list(&query).await?, String::new());
+            let page = client.list(&query).await?;
+            let mut text = String::new();
             has_verdicts |= page.objects.iter().any(|object| object.verdict.is_some());
             for object in &page.objects {
                 if console.json {
@@ -127,7 +129,8 @@ fn line(
         None if has_verdicts => format!("{:<9}  ", "-"),
         None => String::new(),
     };
-    let (modified, node) = (whole_seconds(modified), short_name(node, author));
+    let modified = whole_seconds(modified);
+    let node = short_name(node, author);
     visible(format!("{modified}  {size:>12}  {place:<6}  {hash:<64}  {verdict}{node}/{bucket}/{key}").as_bytes()) + "\n"
 }
 

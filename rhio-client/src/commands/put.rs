@@ -83,7 +83,8 @@ impl Put {
             event => console.event(&event, "path"),
         };
         let summary = client.upload_folder(&self.path, bucket, prefix, events).await?;
-        let (skipped, total) = (skipped.into_inner(), summary.succeeded + summary.failed);
+        let skipped = skipped.into_inner();
+        let total = summary.succeeded + summary.failed;
         if skipped > 0 {
             console.note("note", format_args!("skipped {skipped} of {total} files as unchanged"));
         }

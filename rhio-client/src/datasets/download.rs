@@ -54,7 +54,8 @@ impl Client {
         path: impl AsRef<Path>,
         progress: impl Fn(Progress),
     ) -> Result<Downloaded, Error> {
-        let (path, mut refresh) = (path.as_ref(), Refresh::new(object));
+        let path = path.as_ref();
+        let mut refresh = Refresh::new(object);
         loop {
             match self.download_version(&refresh.object, path, &progress).await {
                 Ok(file) => return Ok(file),
@@ -89,7 +90,8 @@ impl Client {
         path: impl AsRef<Path>,
         progress: impl Fn(Progress),
     ) -> Result<Downloaded, Error> {
-        let (path, mut reader) = (path.as_ref(), self.read(object, range)?);
+        let path = path.as_ref();
+        let mut reader = self.read(object, range)?;
         let size = reader.remaining();
         blocking(path, |path| files::is_current(path, 0, None).map_err(Error::file(path))).await?;
         let (mut partial, _) = Partial::open(path, 0).await?;
@@ -107,7 +109,8 @@ impl Client {
         path: &Path,
         progress: &impl Fn(Progress),
     ) -> Result<Downloaded, Error> {
-        let (size, hash) = (object.size, object.hash);
+        let size = object.size;
+        let hash = object.hash;
         let mut done = Downloaded { path: path.to_owned(), size, hash, transferred: 0, skipped: false };
         if blocking(path, move |path| files::is_current(path, size, hash).map_err(Error::file(path))).await? {
             progress(Progress { done: size, size });
@@ -159,7 +162,8 @@ impl Partial {
 
     /// What arrived before an error stays in the file.
     async fn append(&mut self, reader: &mut Reader, size: u64, progress: &impl Fn(Progress)) -> Result<(), Error> {
-        let (failed, mut file) = (Error::file(&self.path), BufWriter::with_capacity(BUFFER_LEN, &mut self.file));
+        let failed = Error::file(&self.path);
+        let mut file = BufWriter::with_capacity(BUFFER_LEN, &mut self.file);
         let outcome = loop {
             progress(Progress { done: size - reader.remaining(), size });
             match reader.next().await {

@@ -66,7 +66,9 @@ impl Client {
         address::split_bucket(address)?;
         let mut query = Query::new(address);
         query.prefix = as_folder(&query.prefix);
-        let (prefix, mut pages, mut tally) = (query.prefix.clone(), self.pages(query), Tally::new(&[401]));
+        let prefix = query.prefix.clone();
+        let mut pages = self.pages(query);
+        let mut tally = Tally::new(&[401]);
         while let Some(page) = pages.next().await? {
             // Checked after the listing, so that a wrong address is reported first.
             if !page.objects.is_empty() && tokio::fs::metadata(&folder).await.is_ok_and(|metadata| !metadata.is_dir()) {
@@ -181,7 +183,8 @@ impl Tally {
         limit: usize,
         events: &impl Fn(Event<'_>),
     ) -> Result<(), Error> {
-        let (mut queued, mut in_flight) = (transfers.fuse(), FuturesUnordered::new());
+        let mut queued = transfers.fuse();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             in_flight.extend(queued.by_ref().take(limit - in_flight.len()));
             let Some(outcome) = in_flight.next().await else { return Ok(()) };
@@ -219,7 +222,8 @@ struct Found {
 }
 
 fn walk(folder: &Path, prefix: String) -> Found {
-    let (mut found, mut folders) = (Found::default(), vec![(folder.to_owned(), prefix)]);
+    let mut found = Found::default();
+    let mut folders = vec![(folder.to_owned(), prefix)];
     while let Some((folder, prefix)) = folders.pop() {
         let entries = fs::read_dir(&folder).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         for entry in entries.map_err(|error| found.unreadable.push((folder, error))).unwrap_or_default() {

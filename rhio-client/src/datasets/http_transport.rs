@@ -81,7 +81,9 @@ impl HttpTransport {
             sending = sending.body(reqwest::Body::wrap_stream(body));
         }
         let mut received = sending.send().await.map_err(|error| failure(&self.name, &error))?;
-        let (status, headers, name) = (received.status(), std::mem::take(received.headers_mut()), self.name.clone());
+        let status = received.status();
+        let headers = std::mem::take(received.headers_mut());
+        let name = self.name.clone();
         let mut response =
             Response::new(Body::from_stream(received.bytes_stream().map_err(move |error| failure(&name, &error))));
         (*response.status_mut(), *response.headers_mut()) = (status, headers);

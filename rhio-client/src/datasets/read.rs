@@ -76,7 +76,9 @@ impl Client {
 
     /// `hasher` has the bytes before a range that ends with the object.
     pub(super) fn reader(&self, object: &Stat, rest: Range<u64>, hasher: Option<Hasher>) -> Result<Reader, Error> {
-        let (client, uri, retry) = (self.clone(), content_uri(&object.address)?, Retry::default());
+        let client = self.clone();
+        let uri = content_uri(&object.address)?;
+        let retry = Retry::default();
         Ok(Reader { client, uri, size: object.size, hash: object.hash, rest, body: None, hasher, retry })
     }
 }

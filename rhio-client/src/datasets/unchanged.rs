@@ -36,7 +36,8 @@ impl Client {
     pub(super) async fn unchanged(&self, path: &Path, bucket: &str, key: &str) -> Option<Stored> {
         let address = format!("self/{bucket}/{key}");
         let listed = self.head(&address).await.ok()?;
-        let (size, hash) = (listed.size, listed.hash?);
+        let size = listed.size;
+        let hash = listed.hash?;
         let compare = move |path: &Path| files::is_current(path, size, Some(hash)).map_err(Error::file(path));
         if !blocking(path, compare).await.ok()? {
             return None;

@@ -71,7 +71,8 @@ impl Client {
         key: &str,
         progress: impl Fn(Progress),
     ) -> Result<Stored, Error> {
-        let (name, mut retry) = (path.as_ref(), Retry::default());
+        let name = path.as_ref();
+        let mut retry = Retry::default();
         loop {
             let reader = tokio::fs::File::open(name).await.map_err(Error::file(name))?;
             let metadata = reader.metadata().await.map_err(Error::file(name))?;

@@ -73,7 +73,8 @@ impl Chain {
     /// # Errors
     /// When the author, log, kind, sequence number, backlink or totals do not match.
     pub fn check(&self, operation: &Operation) -> Result<(), OperationError> {
-        let (expected, got) = (self.author, operation.author());
+        let expected = self.author;
+        let got = operation.author();
         if got != expected {
             return Err(OperationError::Author { expected, got });
         }
@@ -86,7 +87,8 @@ impl Chain {
         let in_order = match self.pruned_until {
             Some(first) if operation.seq() == first => operation.before().covers(self.total),
             _ => {
-                let (expected, got) = (self.next(), operation.seq());
+                let expected = self.next();
+                let got = operation.seq();
                 if got != expected {
                     return Err(OperationError::Sequence { expected, got });
                 }

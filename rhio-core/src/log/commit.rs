@@ -110,7 +110,8 @@ impl Commit {
         for _ in 0..count {
             let len = reader.u32("operation length")? as usize;
             if len > MAX_OPERATION_LEN {
-                let (got, max) = (len as u64, MAX_OPERATION_LEN as u64);
+                let got = len as u64;
+                let max = MAX_OPERATION_LEN as u64;
                 return Err(DecodeError::TooLarge { what: "operation", got, max });
             }
             operations.push(reader.take(len, "operation")?);

@@ -73,7 +73,8 @@ impl Fork {
     /// When the proof is invalid.
     pub fn read(raw: Bytes) -> Result<Self, ForkError> {
         if raw.len() > MAX_FORK_LEN {
-            let (got, max) = (raw.len() as u64, MAX_FORK_LEN as u64);
+            let got = raw.len() as u64;
+            let max = MAX_FORK_LEN as u64;
             return Err(DecodeError::TooLarge { what: "fork", got, max }.into());
         }
         let mut reader = Decoder::new(raw);
@@ -93,7 +94,8 @@ impl Fork {
 
     /// Encodes the proof for storage and transfer.
     pub fn encode(&self) -> Bytes {
-        let (first, second) = (self.first.raw(), self.second.raw());
+        let first = self.first.raw();
+        let second = self.second.raw();
         let mut out = BytesMut::with_capacity(5 + first.len() + second.len());
         out.put_u8(VERSION);
         out.put_u32(first.len() as u32);

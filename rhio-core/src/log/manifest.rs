@@ -156,7 +156,8 @@ impl Manifest {
             let digest = Digest::from_bytes(reader.array32("digest")?);
             entries.push(ManifestEntry { position, digest });
         }
-        let (gone, unreplicable) = (reader.varint("gone")?, reader.varint("unreplicable")?);
+        let gone = reader.varint("gone")?;
+        let unreplicable = reader.varint("unreplicable")?;
         let unclear = match reader.remaining() {
             0 => 0,
             // The canonical encoding omits a zero count.

@@ -179,7 +179,8 @@ impl Operation {
 
     fn parse(raw: Bytes) -> Result<(Header<Extensions>, Self), OperationError> {
         if raw.len() > MAX_OPERATION_LEN {
-            let (got, max) = (raw.len() as u64, MAX_OPERATION_LEN as u64);
+            let got = raw.len() as u64;
+            let max = MAX_OPERATION_LEN as u64;
             return Err(DecodeError::TooLarge { what: "length", got, max }.into());
         }
         let mut reader = Decoder::new(raw.clone());
@@ -189,7 +190,8 @@ impl Operation {
         }
         let header_len = usize::from(reader.u16("header length")?);
         if header_len > MAX_HEADER_LEN {
-            let (got, max) = (header_len as u64, MAX_HEADER_LEN as u64);
+            let got = header_len as u64;
+            let max = MAX_HEADER_LEN as u64;
             return Err(DecodeError::TooLarge { what: "header", got, max }.into());
         }
         let header_bytes = reader.take(header_len, "header")?;

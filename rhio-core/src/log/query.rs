@@ -114,7 +114,8 @@ pub fn encode_list(items: &[Bytes]) -> Bytes {
 /// # Errors
 /// When the list is truncated, or has more than [`MAX_OPERATIONS`] items.
 pub fn decode_list(bytes: Bytes) -> Result<Vec<Bytes>, DecodeError> {
-    let (mut reader, mut items) = (Decoder::new(bytes), Vec::new());
+    let mut reader = Decoder::new(bytes);
+    let mut items = Vec::new();
     while reader.remaining() > 0 && items.len() < MAX_OPERATIONS {
         let len = reader.u32("item length")? as usize;
         items.push(reader.take(len, "item")?);

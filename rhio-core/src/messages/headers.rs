@@ -88,7 +88,8 @@ pub struct HeaderFlags {
 impl HeaderFlags {
     /// Scans a block in one pass.
     pub fn of(block: &[u8]) -> Self {
-        let (mut marks, mut schedule) = (Self::default(), None);
+        let mut marks = Self::default();
+        let mut schedule = None;
         for line in lines(block) {
             let is = |name: &str| line.name.eq_ignore_ascii_case(name.as_bytes());
             marks.came_through_rhio |= is(PUBLIC_KEY);

@@ -89,7 +89,9 @@ impl ObjectVersion {
 
     /// Reconstructs the catalog entry.
     pub fn put(&self, key: ObjectKey) -> Put {
-        let (hash, size, modified) = (self.hash, self.size, self.modified);
+        let hash = self.hash;
+        let size = self.size;
+        let modified = self.modified;
         Put { key, hash, size, modified, etag: self.etag().into_owned(), attributes: self.attributes() }
     }
 }

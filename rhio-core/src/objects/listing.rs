@@ -42,7 +42,8 @@ impl<T> Page<T> {
     {
         let Filter { prefix, glob, delimiter, after } = self.filter.clone();
         let past_after = after.as_ref().map(|after| format!("{after}\0")).unwrap_or_default();
-        let (mut keys, mut room) = (seek(prefix.as_str().max(past_after.as_str())), self.limit);
+        let mut keys = seek(prefix.as_str().max(past_after.as_str()));
+        let mut room = self.limit;
         while room > 0 {
             let Some((key, value)) = keys.next().filter(|(key, _)| key.starts_with(&prefix)) else { break };
             if glob.as_ref().is_some_and(|glob| !glob.matches(key)) {

@@ -79,7 +79,8 @@ impl AddressBook {
 
     /// Handles a record that the peer `from` sent.
     pub fn receive(&mut self, from: PublicKey, signed: SignedPeerRecord, now: u64) -> RecordOutcome {
-        let (node, version) = (signed.by(), signed.statement().version);
+        let node = signed.by();
+        let version = signed.statement().version;
         if node == self.me {
             // A previous process may have signed it with a clock that was ahead.
             self.newest_own = self.newest_own.max(version);

@@ -194,7 +194,8 @@ impl Advertisements {
     ///
     /// A peer may send its own advertisements and the author's. Only the author may forward those of other replicas.
     pub fn receive(&mut self, from: PublicKey, signed: SignedAdvertisement, now: u64) -> bool {
-        let (by, Advertisement { author, log, version, .. }) = (signed.by(), *signed.statement());
+        let by = signed.by();
+        let Advertisement { author, log, version, .. } = *signed.statement();
         if from != by && from != author && by != author {
             return false;
         }

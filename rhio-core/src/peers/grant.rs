@@ -363,7 +363,8 @@ impl Statement for Grant {
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let offer = Offer::read(reader)?;
-        let (version, until) = (reader.u64("version")?, reader.u64("until")?);
+        let version = reader.u64("version")?;
+        let until = reader.u64("until")?;
         let admission = Admission::read(reader)?;
         let count = usize::from(reader.u8("log count")?);
         if count > MAX_LOGS {
@@ -384,7 +385,8 @@ impl Grant {
     pub fn descriptor(&self, author: PublicKey, terms: &LogTerms) -> LogDescriptor {
         match &self.offer {
             Offer::Messages { stream, filter } => {
-                let (stream, filter) = (stream.clone(), filter.clone());
+                let stream = stream.clone();
+                let filter = filter.clone();
                 LogDescriptor::messages(author, terms.epoch, Source { stream, created: terms.created, filter })
             }
             Offer::Bucket(bucket) => LogDescriptor::bucket(author, terms.epoch, bucket.clone()),

@@ -112,7 +112,8 @@ impl Introductions {
     ///
     /// An author accepts it only from the replica itself, and a subscriber only from the author.
     pub fn receive(&mut self, from: PublicKey, signed: SignedIntroduction, now: u64) -> bool {
-        let (by, author) = (signed.by(), signed.statement().author);
+        let by = signed.by();
+        let author = signed.statement().author;
         let expected_sender = if author == self.me { by } else { author };
         let until = signed.statement().until.min(now.saturating_add(INTRODUCTION_TTL_MS));
         if from != expected_sender || by == author || by == self.me || until <= now {

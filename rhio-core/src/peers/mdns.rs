@@ -83,7 +83,8 @@ pub fn question() -> Bytes {
 pub fn answer(node: &Neighbour) -> Option<Bytes> {
     let port = node.addresses.first()?.port();
     let short = node.key.short();
-    let (instance, host) = ([&short[..], SERVICE[0], SERVICE[1], SERVICE[2]], format!("rhio-{short}"));
+    let instance = [&short[..], SERVICE[0], SERVICE[1], SERVICE[2]];
+    let host = format!("rhio-{short}");
     let ips = node.addresses.iter().filter(|address| address.port() == port).map(SocketAddr::ip);
     let ips: Vec<IpAddr> = ips.take(MAX_ADDRESSES).collect();
     let mut out = header(RESPONSE_FLAGS, 0, 1, 2 + ips.len() as u16);
@@ -229,7 +230,9 @@ impl Response {
     }
 
     fn neighbour(self) -> Option<Neighbour> {
-        let (key, network, port) = (self.key?, self.network?, self.port?);
+        let key = self.key?;
+        let network = self.network?;
+        let port = self.port?;
         let addresses = self.ips.into_iter().map(|ip| SocketAddr::new(ip.to_canonical(), port)).filter(is_usable);
         let addresses: Vec<_> = addresses.take(MAX_ADDRESSES).collect();
         (!addresses.is_empty()).then_some(Neighbour { key, network, addresses })

@@ -129,7 +129,8 @@ pub(crate) fn put_address(out: &mut BytesMut, address: Option<SocketAddr>) {
 pub(crate) fn read_address(reader: &mut Decoder) -> Result<Option<SocketAddr>, DecodeError> {
     let bytes = reader.take(16, "address")?;
     let octets: [u8; 16] = bytes.as_ref().try_into().map_err(|_| DecodeError::Invalid("address"))?;
-    let (ip, port) = (Ipv6Addr::from(octets), reader.u16("port")?);
+    let ip = Ipv6Addr::from(octets);
+    let port = reader.u16("port")?;
     if ip.is_unspecified() && port == 0 {
         return Ok(None);
     }

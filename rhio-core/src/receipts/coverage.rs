@@ -178,7 +178,8 @@ impl Coverage {
 
     /// Moves to a checkpoint without knowing what the operations in between have stored.
     pub fn move_to(&mut self, head: Option<Head>) {
-        let (head, audit) = (mark(head), Audit { operation: next(self.head), local: self.local });
+        let head = mark(head);
+        let audit = Audit { operation: next(self.head), local: self.local };
         if next(head) > audit.operation {
             self.audit = Some(self.audit.map_or(audit, |due| due.min(audit)));
         } else if head != self.head {

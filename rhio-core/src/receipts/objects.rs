@@ -102,7 +102,8 @@ pub struct ObjectBarrier {
 impl ObjectBarrier {
     /// Adds a listed object.
     pub fn require(&mut self, key: ObjectKey, size: u64, modified: u64, etag: &str) {
-        let (listed, entries) = (Version::of(size, etag), Vec::new());
+        let listed = Version::of(size, etag);
+        let entries = Vec::new();
         let (other, latest, is_replaced, is_unreadable, deleted, seen) = Default::default();
         self.needs.insert(
             key,
@@ -201,7 +202,8 @@ impl ObjectBarrier {
     /// What is missing of the objects that fewer than `copies` nodes have signed for. `is_settled`: the author has had time to
     /// retry what it could not read.
     pub fn evaluate(&mut self, nodes: &[impl Signed], copies: usize, is_settled: bool) -> Tally {
-        let (mut tally, mut lacking) = (self.rejected.clone(), Vec::new());
+        let mut tally = self.rejected.clone();
+        let mut lacking = Vec::new();
         let spare = nodes.len().saturating_sub(copies);
         for (key, need) in &mut self.needs {
             let name = || Some(key.as_str().to_owned());

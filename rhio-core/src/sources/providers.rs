@@ -240,7 +240,8 @@ impl Providers {
 
 /// The XOR distance between two keys. Sorting by it gives each node a different order of peers.
 pub fn distance(one: &PublicKey, other: &PublicKey) -> [u8; 32] {
-    let (mut distance, other) = (*one.as_bytes(), other.as_bytes());
+    let mut distance = *one.as_bytes();
+    let other = other.as_bytes();
     distance.iter_mut().zip(other).for_each(|(byte, other)| *byte ^= other);
     distance
 }

@@ -58,7 +58,8 @@ impl LogState {
         let total = Total { items: reader.u64("items")?, bytes: reader.u64("bytes")? };
         let pending = if flags & PENDING_KNOWN != 0 { Some(reader.u64("pending")?) } else { None };
         let settled = if flags & HAS_PROGRESS != 0 { Some(Progress::read(reader, MAX_TOLD)?) } else { None };
-        let (closed, consumed) = (flags & CLOSED != 0, flags & CONSUMED != 0);
+        let closed = flags & CLOSED != 0;
+        let consumed = flags & CONSUMED != 0;
         Ok(Self { descriptor, closed, head, through, total, pending, consumed, settled })
     }
 }

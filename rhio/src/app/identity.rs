@@ -23,7 +23,8 @@ pub fn digest(config: &Config) -> String {
 /// Equal only for processes that cannot have their port at the same time. It lets a restarted process skip its predecessor's
 /// lease.
 fn socket_id(port: u16) -> Option<String> {
-    let (boot, namespace) = (read("/proc/sys/kernel/random/boot_id")?, fs::read_link("/proc/self/ns/net").ok()?);
+    let boot = read("/proc/sys/kernel/random/boot_id")?;
+    let namespace = fs::read_link("/proc/self/ns/net").ok()?;
     // Clones of one virtual machine's snapshot share the boot id.
     let host = read("/proc/sys/kernel/hostname")?;
     let hash = blake3::hash(format!("{boot} {host} {} {port}", namespace.display()).as_bytes());

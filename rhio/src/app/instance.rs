@@ -69,7 +69,8 @@ impl Instance {
         lease: Lease,
         addresses: Option<watch::Sender<Vec<SocketAddr>>>,
     ) -> Self {
-        let (overview, Connection { client, state }) = (&host.overview, clients.nats.clone());
+        let overview = &host.overview;
+        let Connection { client, state } = clients.nats.clone();
         let (accepted, connections) = mpsc::channel(1);
         let resources = Resources {
             key: host.key.clone(),
@@ -83,9 +84,12 @@ impl Instance {
             traces: clients.traces.clone(),
         };
         let settings = Settings { network_id: host.network_id.clone(), ..config.router_settings() };
-        let (me, stop, tasks) = (overview.public_key(), CancellationToken::new(), TaskTracker::new());
+        let me = overview.public_key();
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let router = Arc::new(Router::start(settings, resources, &collections::desired(config, me)));
-        let (peers, storage) = (CollectionPeers::new(&router), config.nats.state.clone());
+        let peers = CollectionPeers::new(&router);
+        let storage = config.nats.state.clone();
         let collections = Collections::start(
             host.key.clone(),
             client.clone(),

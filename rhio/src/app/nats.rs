@@ -8,10 +8,11 @@ use rhio_core::backoff::Delays;
 use rhio_core::id::PublicKey;
 use rhio_core::throttle::Throttle;
 use rhio_nats::client::Client;
-use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
+use rhio_nats::client::inspector::AccountInspector;
+use rhio_nats::connection::version;
+use rhio_nats::lease::fence;
 use rhio_nats::state::StateStore;
-use rhio_nats::survey::Survey;
-use rhio_nats::{fence, version};
 use rhio_router::Diagnostic;
 use tracing::{debug, error, info, warn};
 
@@ -74,7 +75,7 @@ impl Connection {
         let attempt = async {
             let client = open_client(config).await.map_err(|error| error.to_string())?;
             for name in required {
-                let found = Survey::new(&client, REQUEST_TIMEOUT).stream(name).await;
+                let found = AccountInspector::new(&client, REQUEST_TIMEOUT).stream(name).await;
                 found.map_err(|error| format!("stream '{name}': {}", Diagnostic::from(&error)))?;
             }
             let state = StateStore::open(&client, &config.state, me).await;
@@ -90,11 +91,13 @@ pub fn adopt(client: &Client, replica_id: Option<&str>) {
     if let Some(id) = replica_id {
         fence::register(client, id);
     }
-    client.prepare_to_listen();
+    client.start_listener();
     let server = client.server_info();
     info!(code = "nats_server_info", server = server.server_name, version = server.version, "using NATS server");
     if let Some(concern) = version::concern(&server.version) {
-        let (version, problem, remedy) = (&server.version, concern.problem, concern.remedy);
+        let version = &server.version;
+        let problem = concern.problem;
+        let remedy = concern.remedy;
         warn!(code = "nats_server_outdated", "nats-server {version} {problem}; {remedy}");
     }
 }

@@ -70,7 +70,8 @@ impl Node {
         let (traces, export) = export(&overview, &applied.config)
             .map_err(|reason| anyhow!("cannot export traces: {reason}; check the 'tracing' section"))?;
         let buckets = Buckets::open(applied.config.s3.as_ref())?;
-        let (me, checks) = (overview.public_key(), &overview.checks);
+        let me = overview.public_key();
+        let checks = &overview.checks;
         let nats = loop {
             let Update { revision, why } = updates.borrow_and_update().clone();
             if let Some(why) = why {
@@ -113,7 +114,8 @@ impl Node {
                     continue;
                 }
             };
-            let (is_starting, is_change) = (self.checks.is_none(), plan.revision != self.applied);
+            let is_starting = self.checks.is_none();
+            let is_change = plan.revision != self.applied;
             let pending = plan.pending.clone();
             if is_starting || is_change {
                 self.apply(replica, plan).await?;

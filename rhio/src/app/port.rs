@@ -9,8 +9,8 @@ use p2panda_core::SigningKey;
 use rhio_config::Config;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::{Network, NetworkError};
-use rhio_net::forwarder::Forwarder;
 use rhio_net::settings::Transport;
+use rhio_net::standby::Forwarder;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
 

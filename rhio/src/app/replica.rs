@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rhio_config::Config;
-use rhio_nats::lease::{Election, Lease, Record, Standing};
+use rhio_nats::lease::{Election, ElectionRole, Lease, Record};
 use tracing::warn;
 
 use super::instance::{Clients, Host, Instance};
@@ -52,7 +52,7 @@ impl Replica {
         let Some(election) = &mut self.election else { return std::future::pending().await };
         loop {
             tokio::select! {
-                Ok(()) = election.standing.changed() => return,
+                Ok(()) = election.role.changed() => return,
                 Some(upstreams) = election.departures.recv() => self.port.close_from(&upstreams),
                 else => std::future::pending().await,
             }
@@ -65,14 +65,16 @@ impl Replica {
     /// When the UDP port cannot be bound again.
     pub async fn sync(&mut self, config: &Config, clients: &Clients) -> Result<()> {
         let standing = match &self.identity {
-            None => Standing::Leader(Lease::default()),
+            None => ElectionRole::Leader(Lease::default()),
             Some(me) => {
-                let (nats, key) = (&clients.nats, self.host.key.as_bytes());
+                let nats = &clients.nats;
+                let key = self.host.key.as_bytes();
                 let start = || Election::start(&nats.client, Arc::clone(&nats.state), key, me.clone());
-                let (election, digest) = (self.election.get_or_insert_with(start), identity::digest(config));
-                let standing = election.standing.borrow_and_update().clone();
+                let election = self.election.get_or_insert_with(start);
+                let digest = identity::digest(config);
+                let standing = election.role.borrow_and_update().clone();
                 let differing = match &standing {
-                    Standing::Standby { leader: Some(leader), .. } if leader.differs_from(&digest) => Some(leader),
+                    ElectionRole::Standby { leader: Some(leader), .. } if leader.differs_from(&digest) => Some(leader),
                     _ => None,
                 };
                 self.host.overview.reload.differs_from(differing.map(|leader| leader.replica.as_str()));
@@ -81,8 +83,8 @@ impl Replica {
             }
         };
         let outcome = match standing {
-            Standing::Leader(lease) => self.lead(lease, config, clients).await,
-            Standing::Standby { leader, term } => self.stand_by(leader, term, clients).await,
+            ElectionRole::Leader(lease) => self.lead(lease, config, clients).await,
+            ElectionRole::Standby { leader, term } => self.stand_by(leader, term, clients).await,
         };
         outcome.context("failed to change roles")
     }
@@ -158,7 +160,8 @@ impl Replica {
                 "tasks did not stop within the shutdown timeout; exiting anyway, no data is lost"
             );
         }
-        let (election, upstreams) = (self.election.take(), self.port.drain());
+        let election = self.election.take();
+        let upstreams = self.port.drain();
         let grace = if upstreams.is_empty() { Duration::ZERO } else { FORWARD_GRACE };
         let leave = async {
             if let Some(election) = election {

@@ -50,7 +50,8 @@ impl Revision {
     }
 
     pub fn nats_change(&self, new: &Self) -> Change {
-        let (from, to) = (&self.config.nats, &new.config.nats);
+        let from = &self.config.nats;
+        let to = &new.config.nats;
         if (Nats { credentials: to.credentials.clone(), ..from.clone() }) != *to {
             Change::Server
         } else if from != to || self.creds_file != new.creds_file || self.nats_tls_files != new.nats_tls_files {

@@ -51,7 +51,8 @@ impl<'a> Source<'a> {
 
     /// Runs until a signal stops the process, and returns the signal's name.
     pub async fn run(mut self, mut signals: Signals) -> &'static str {
-        let (mut is_invalid, mut applied) = (false, self.started.clone());
+        let mut is_invalid = false;
+        let mut applied = self.started.clone();
         loop {
             let (why, is_retry) = tokio::select! {
                 event = next_event(&mut signals, &mut self.files) => match event {

@@ -81,7 +81,8 @@ pub fn expect(checks: &Checks, config: &Config) {
     let servers: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
     checks.name(Subject::Nats, servers.join(", "));
     checks.name(Subject::State, config.nats.state.stream.clone());
-    let (published, subscribed) = (config.publish.s3_buckets.iter(), config.subscribe.s3_buckets.iter());
+    let published = config.publish.s3_buckets.iter();
+    let subscribed = config.subscribe.s3_buckets.iter();
     let published = published.map(|entry| (entry.bucket.clone(), entry.filter.prefix.clone(), false));
     let subscribed = subscribed.filter_map(|entry| entry.destination()).map(|(name, prefix)| (name, prefix, true));
     let mut buckets: BTreeMap<String, Vec<BucketUse>> = BTreeMap::new();

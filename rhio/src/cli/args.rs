@@ -187,8 +187,8 @@ pub struct InviteArgs {
 impl InviteArgs {
     /// The request and where it goes.
     pub fn request(self) -> (Target, Request) {
-        let (ttl, endpoints) =
-            (self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs())), self.endpoint.iter().map(ToString::to_string));
+        let ttl = self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs()));
+        let endpoints = self.endpoint.iter().map(ToString::to_string);
         let body = InviteRequest { name: self.name, ttl, endpoints: endpoints.collect() };
         (self.target.into(), Request::json(Verb::Invite, &body))
     }

@@ -57,7 +57,8 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> ExitCode {
 async fn complete(node: &NodeClient, request: &Request) -> Result<Job, String> {
     let mut job = send(node, request).await?;
     let quiet = if io::stderr().is_terminal() { Duration::ZERO } else { QUIET_PERIOD };
-    let (mut shown, mut next_line) = (JobProgress::default(), Instant::now() + quiet);
+    let mut shown = JobProgress::default();
+    let mut next_line = Instant::now() + quiet;
     while job.state == JobState::Running {
         if job.progress != shown && !job.progress.phase.is_empty() && Instant::now() >= next_line {
             terminal::report("progress", describe(&job.progress));

@@ -20,8 +20,9 @@ pub fn print(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
     match identity {
         Ok(identity) => {
             identity.warnings().for_each(|warning| terminal::report("warning", warning));
-            let (key, path, source) =
-                (identity.public_key().to_string(), identity.source.path(), identity.source.kind());
+            let key = identity.public_key().to_string();
+            let path = identity.source.path();
+            let source = identity.source.kind();
             if json {
                 output::print_json(
                     &serde_json::json!({ "public_key": key, "private_key_path": path, "private_key_source": source }),

@@ -72,7 +72,8 @@ impl SecretApi {
             std::fs::read_to_string(&path)
                 .with_context(|| format!("cannot read {}; the pod needs a service account token", path.display()))
         };
-        let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let port = variable("KUBERNETES_SERVICE_PORT")?;
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let namespace = read("namespace")?;
         let url = format!("https://{host}:{port}/api/v1/namespaces/{}/secrets/{name}", namespace.trim());

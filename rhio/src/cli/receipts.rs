@@ -111,7 +111,8 @@ pub fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
 
 /// `rhio wait`.
 pub async fn wait(node: NodeClient, options: WaitOptions, json: bool) -> ExitCode {
-    let (deadline, mut last) = (Instant::now() + options.timeout, None);
+    let deadline = Instant::now() + options.timeout;
+    let mut last = None;
     let is_unsafe: fn(&Wait) -> bool =
         if options.strict { |wait| !strict::violations(wait).is_empty() } else { |_| false };
     let outcome = poll(&node, &options, deadline, is_unsafe, &mut last).await;

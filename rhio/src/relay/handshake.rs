@@ -13,7 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rhio_core::wire::relay::{MAX_MESSAGE, admitted, refused};
-use rhio_net::relay_login::{CLIENT_AUTH_HEADER, ProtocolVersion};
+use rhio_net::relay::login::{CLIENT_AUTH_HEADER, ProtocolVersion};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;

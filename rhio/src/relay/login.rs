@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{SinkExt as _, StreamExt as _};
 use rhio_core::id::PublicKey;
 use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError, challenge, verify_challenge};
-use rhio_net::relay_login::{ProtocolVersion, verify_session, verify_url};
+use rhio_net::relay::login::{ProtocolVersion, verify_session, verify_url};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio_util::either::Either;
 use tokio_websockets::Message;

@@ -21,8 +21,8 @@ use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use rhio_net::observer::Observer;
-use rhio_net::relay_login::signed_url;
+use rhio_net::relay::address_discovery::AddressDiscovery;
+use rhio_net::relay::login::signed_url;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -49,7 +49,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// If it cannot start. Later errors do not end it.
 pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> Result<()> {
     let Loaded { mut config, file, digest, .. } = loaded;
-    let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+    let stop = CancellationToken::new();
+    let tasks = TaskTracker::new();
     let state = start(&config, &stop, &tasks).await?;
     if config.nodes.is_empty() {
         warn!(code = "relay_no_nodes", "no node is allowed to use this relay; add public keys to 'nodes'");
@@ -151,8 +152,8 @@ async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationTok
 }
 
 /// Listens on `address`, or on IPv6 and IPv4 where the system has both.
-fn observe(address: Option<IpAddr>, port: u16, certificate: &Arc<Certificate>) -> Result<Observer> {
-    let bind = |ip: IpAddr| Observer::bind(SocketAddr::new(ip, port), Arc::<Certificate>::clone(certificate));
+fn observe(address: Option<IpAddr>, port: u16, certificate: &Arc<Certificate>) -> Result<AddressDiscovery> {
+    let bind = |ip: IpAddr| AddressDiscovery::bind(SocketAddr::new(ip, port), Arc::<Certificate>::clone(certificate));
     let opened = match address {
         Some(address) => bind(address),
         None => bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into())),

@@ -62,7 +62,8 @@ pub async fn execute(overview: &Overview, request: &Request, via: &'static str) 
     }
     let busy = |_| CommandError::unavailable(format!("{MAX_COMMANDS} commands are already running; try again later"));
     let permit = Arc::clone(&overview.commands).try_acquire_owned().map_err(busy)?;
-    let (verb, name) = (request.verb.name(), target(&command).to_owned());
+    let verb = request.verb.name();
+    let name = target(&command).to_owned();
     let task = tokio::spawn(async move {
         let _permit = permit;
         let timed_out = |_| {

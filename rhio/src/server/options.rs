@@ -38,7 +38,8 @@ impl Options {
         if self.0.keys().any(|key| key != "name" && !known.contains(&key.as_str())) {
             return Err(CommandError::invalid(format!("unknown option; {} takes {}", verb.name(), known.join(", "))));
         }
-        let (name, wait) = (self.name().trim().to_owned(), self.duration("wait")?);
+        let name = self.name().trim().to_owned();
+        let wait = self.duration("wait")?;
         let kind = match verb {
             Verb::Promote => JobKind::Promote {
                 consumer: self.consumer()?,

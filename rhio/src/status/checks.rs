@@ -14,11 +14,10 @@ use rhio_api::model::{Check, CheckState};
 use rhio_api::times::rfc3339;
 use rhio_core::objects::publisher::polling;
 use rhio_nats::client::Client;
-use rhio_nats::idle::idle_interval;
+use rhio_nats::client::inspector::AccountInspector;
+use rhio_nats::connection::idle::idle_interval;
 use rhio_nats::state::StateStore;
-use rhio_nats::survey::Survey;
-use rhio_router::LastError;
-use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode};
+use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode, LastError};
 
 use super::s3_retries::RetryTracker;
 
@@ -253,7 +252,7 @@ async fn probe(
         Subject::Nats => connected(dependencies),
         Subject::State => {
             connected(dependencies)?;
-            let result = dependencies.state.look().await;
+            let result = dependencies.state.check_available().await;
             if result.is_err() {
                 // On an idle node nothing else recreates a deleted stream. The next check reports what still fails.
                 let _ = Box::pin(dependencies.state.ensure()).await;
@@ -263,7 +262,7 @@ async fn probe(
         Subject::Network => Ok(()),
         Subject::Stream(name) => {
             connected(dependencies)?;
-            let found = Survey::new(&dependencies.client, TIMEOUT).check_stream(name, stream_max_age).await;
+            let found = AccountInspector::new(&dependencies.client, TIMEOUT).check_stream(name, stream_max_age).await;
             found.map_err(|error| (&error).into())
         }
         Subject::Bucket(name) => {
@@ -279,7 +278,7 @@ fn connected(dependencies: &Dependencies) -> Result<(), Diagnostic> {
     if dependencies.client.is_connected() {
         return Ok(());
     }
-    Err(match dependencies.client.refusal() {
+    Err(match dependencies.client.auth_error() {
         Some(message) => Diagnostic::new(ErrorCode::NatsCredentials, message),
         None => Diagnostic::new(ErrorCode::NatsLost, "not connected to NATS"),
     })

@@ -43,7 +43,9 @@ pub fn evaluate(inputs: &Inputs) -> Health {
     let all = |wanted: fn(&Subject) -> bool| {
         inputs.checks.iter().filter(|(subject, _)| wanted(subject)).map(|(_, check)| check.clone()).collect()
     };
-    let (nats, state, network) = (find(&Subject::Nats), find(&Subject::State), find(&Subject::Network));
+    let nats = find(&Subject::Nats);
+    let state = find(&Subject::State);
+    let network = find(&Subject::Network);
     let streams: Vec<Check> = all(|subject| matches!(subject, Subject::Stream(_)));
     let buckets: Vec<Check> = all(|subject| matches!(subject, Subject::Bucket(_)));
 
@@ -190,7 +192,8 @@ fn not_connected(peer: &Peer) -> Problem {
 fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
     let key = fork.first().author().to_string();
     let name = peers.iter().find(|peer| peer.public_key == key).and_then(|peer| peer.name.as_deref());
-    let (first, second) = (fork.first(), fork.second());
+    let first = fork.first();
+    let second = fork.second();
     let problem = match fork.contradiction() {
         Contradiction::SameNumber => {
             format!(

@@ -11,7 +11,8 @@ use super::collection_status::is_delta_stream;
 
 /// The entries of collections are left out, because no configuration of the original has them.
 pub fn translate(health: &Health, publications: &[Publication], subscriptions: &[Subscription]) -> OriginalHealth {
-    let (mut streams, mut stores) = (OriginalStreams::default(), OriginalStores::default());
+    let mut streams = OriginalStreams::default();
+    let mut stores = OriginalStores::default();
     for entry in publications {
         let local = entry.stream.as_ref().or(entry.bucket.as_ref()).cloned().unwrap_or_default();
         let state = state(entry.state, entry.blocker.waits_for.as_deref(), check(health, entry.kind, &local));
@@ -26,7 +27,8 @@ pub fn translate(health: &Health, publications: &[Publication], subscriptions: &
     for entry in subscriptions {
         let local = entry.stream.as_ref().or(entry.bucket.as_ref()).cloned().unwrap_or_default();
         let state = state(entry.state, entry.blocker.waits_for.as_deref(), check(health, entry.kind, &local));
-        let (source, name) = (entry.author.clone(), entry.name.clone());
+        let source = entry.author.clone();
+        let name = entry.name.clone();
         match entry.kind {
             Kind::Subject if is_delta_stream(&local) => {}
             Kind::Subject => {

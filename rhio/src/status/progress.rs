@@ -26,7 +26,8 @@ impl Progress {
                 backlog: entry.lag.messages?,
             });
         }
-        let (objects, bytes) = (entry.lag.objects?, entry.lag.bytes?);
+        let objects = entry.lag.objects?;
+        let bytes = entry.lag.bytes?;
         let stored =
             buckets.get(&entry.id).map_or(0, |bucket| bucket.objects.bytes.saturating_add(bucket.objects.messages));
         let scope = entry.local_scope();

@@ -6,8 +6,8 @@ use rhio_api::model::UnderReplicated;
 use rhio_collections::store::streams;
 use rhio_config::Config;
 use rhio_nats::client::Client;
-use rhio_nats::redundancy::{Shortfall, shortfalls};
-use rhio_nats::survey::Survey;
+use rhio_nats::client::inspector::AccountInspector;
+use rhio_nats::state::stream_replicas::{Shortfall, shortfalls};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -39,7 +39,7 @@ impl Redundancy {
         if let Some(client) = client.filter(Client::is_connected)
             && checked_at.is_none_or(|at| at.elapsed() >= MAX_AGE)
         {
-            let survey = Survey::new(&client, TIMEOUT);
+            let survey = AccountInspector::new(&client, TIMEOUT);
             let inspect = Box::pin(shortfalls(&survey, &self.nats.state, self.streams.clone()));
             if let Ok(Some(current)) = timeout(TIMEOUT, inspect).await {
                 *found = current;

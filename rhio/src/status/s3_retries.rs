@@ -36,7 +36,8 @@ impl RetryTracker {
             self.run.get_or_insert(Run { first: now, last: now, base }).last = now;
         }
         let run = self.run.as_ref().filter(|run| run.last - run.first >= WINDOW)?;
-        let (retries, throttled) = (counts.0 - run.base.0, counts.1 - run.base.1);
+        let retries = counts.0 - run.base.0;
+        let throttled = counts.1 - run.base.1;
         let mut message = format!("{retries} retries in the last {} s", (now - run.first).as_secs());
         if throttled > 0 {
             message += &format!("; throttled to {} concurrent requests", stats.concurrency_limit);

@@ -117,7 +117,8 @@ impl Queue {
 
     /// When [`Self::start`] has more, unless something is offered or finishes first.
     pub fn next_due(&self) -> Option<Instant> {
-        let (retry, outage) = (self.next_retry().map(|(due, _)| due), self.outage.as_ref().map(|outage| outage.due));
+        let retry = self.next_retry().map(|(due, _)| due);
+        let outage = self.outage.as_ref().map(|outage| outage.due);
         let due = if self.waiting.is_empty() { retry.and(retry.max(outage)) } else { outage };
         due.filter(|_| self.has_slot())
     }

@@ -56,7 +56,8 @@ pub async fn run(validator: &Validator<'_>, progress: &Progress) {
 
 async fn listen(validator: &Validator<'_>, progress: &Progress) {
     // The router and the source own the senders and outlast this loop, so an error is a lag.
-    let (mut objects, mut votes) = (validator.router.candidate_changes(), validator.verdicts.changes());
+    let mut objects = validator.router.candidate_changes();
+    let mut votes = validator.verdicts.changes();
     progress.update(Queue::request_scan);
     loop {
         tokio::select! {
@@ -112,10 +113,12 @@ async fn scan(validator: &Validator<'_>, progress: &Progress) -> Result<(), Stri
 }
 
 async fn dispatch(validator: &Validator<'_>, progress: &Progress) {
-    let (mut attempts, mut log) = (FuturesUnordered::new(), FailureLog::new());
+    let mut attempts = FuturesUnordered::new();
+    let mut log = FailureLog::new();
     loop {
         let due = {
-            let (queue, now) = (&mut progress.lock().queue, Instant::now());
+            let queue = &mut progress.lock().queue;
+            let now = Instant::now();
             while let Some(hash) = queue.start(now) {
                 attempts.push(async move { (hash, validator.attempt(hash).await) });
             }

@@ -3,7 +3,7 @@
 use common::ha::FAILOVER;
 use futures_util::future::join_all;
 use rhio_core::settings::nats::{Endpoint, Nats};
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::managed::{Layout, ManagedStream, Spec};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
@@ -35,7 +35,7 @@ async fn concurrent_writes_conflict_and_the_losers_read_the_winner() {
         let (note, _) = state.record::<usize>(&subject).await.unwrap();
         let write = async |value: usize| match state.write_record(note.clone(), &value).await {
             Ok(()) => value,
-            Err(StateError::Refused { .. }) => state.record::<usize>(&subject).await.unwrap().1.expect("the winner"),
+            Err(StateError::Conflict { .. }) => state.record::<usize>(&subject).await.unwrap().1.expect("the winner"),
             Err(error) => panic!("not reported as a conflict: {error}"),
         };
         let winners = join_all((0..16).map(|value| Box::pin(write(value)))).await;

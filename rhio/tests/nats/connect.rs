@@ -6,8 +6,8 @@ use common::SOON;
 use common::login::{Certificates, client_tls, creds, operator_mode};
 use nkeys::KeyPair;
 use rhio_config::{Credentials, Nats, Secret, Tls};
-use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
-use rhio_nats::raw::servers::Servers;
+use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
+use rhio_nats::connection::servers::Servers;
 use testkit::{NatsOptions, NatsServer, PortLease};
 
 /// The configuration for this server, with these credentials.
@@ -166,7 +166,7 @@ async fn tls_is_never_downgraded() {
 /// The errors of the async-nats connection and of a raw one.
 async fn refusals(config: &Nats) -> [ConnectError; 2] {
     let servers = Servers::new(config.clone());
-    let (library, raw) = tokio::join!(refusal(config), rhio_nats::raw::connect::connect(&servers, "test"));
+    let (library, raw) = tokio::join!(refusal(config), rhio_nats::connection::raw::connect::connect(&servers, "test"));
     [library, raw.expect_err("an error")]
 }
 
@@ -211,7 +211,9 @@ async fn raw_connections_follow_a_server_that_changes_the_order_of_its_handshake
     for first in ["handshake_first: true", ""] {
         server.configure(|_| options(first));
         server.restart().await;
-        rhio_nats::raw::connect::connect(&servers, "test").await.unwrap_or_else(|error| panic!("{first}: {error}"));
+        rhio_nats::connection::raw::connect::connect(&servers, "test")
+            .await
+            .unwrap_or_else(|error| panic!("{first}: {error}"));
     }
     // An explicit setting has no fallback.
     config.handshake_first();

@@ -7,12 +7,12 @@ use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::headers::restore;
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_core::subject::Filter;
-use rhio_nats::connect::{ConnectSettings, connect};
-use rhio_nats::raw::encode::Publish;
-use rhio_nats::raw::exchange::Exchange;
-use rhio_nats::raw::js::{Api, GetRequest, PubAck, Single};
-use rhio_nats::raw::servers::Servers;
-use rhio_nats::reader::single::get_over;
+use rhio_nats::client::connect::{ConnectSettings, connect};
+use rhio_nats::connection::protocol::encode::Publish;
+use rhio_nats::connection::raw::exchange::Exchange;
+use rhio_nats::connection::servers::Servers;
+use rhio_nats::jetstream::wire::{Api, GetRequest, PubAck, StoredMessage};
+use rhio_nats::read::single::get_over;
 use rhio_nats::source::{SourceError, SourceStream};
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually, link};
@@ -54,13 +54,13 @@ async fn send(cluster: &Cluster, messages: &[Sent]) -> Vec<bool> {
     let mut exchange = exchange(cluster).await;
     let mut stored = Vec::new();
     for (mark, (subject, headers, payload)) in (1000..).zip(messages) {
-        let reply = exchange.answer_subject(mark);
+        let reply = exchange.reply_subject(mark);
         let payload = Bytes::from_static(payload);
         let message = Publish { subject, reply: Some(reply.as_bytes()), headers: &[headers], payload: &payload };
         exchange.writer.publish(&message).await.expect("it is sent");
         let answer = loop {
             let next = tokio::time::timeout(SOON, exchange.reader.next()).await.expect("an answer").expect("an answer");
-            if let rhio_nats::raw::connection::Incoming::Message(message) = next {
+            if let rhio_nats::connection::raw::Incoming::Message(message) = next {
                 break message;
             }
         };
@@ -70,7 +70,7 @@ async fn send(cluster: &Cluster, messages: &[Sent]) -> Vec<bool> {
 }
 
 /// Everything that a stream holds, as bytes.
-async fn held(cluster: &Cluster, stream: &str) -> Vec<Single> {
+async fn held(cluster: &Cluster, stream: &str) -> Vec<StoredMessage> {
     let (mut exchange, api) = (exchange(cluster).await, Api::new(&Nats::default()));
     let mut found = Vec::new();
     let mut seq = 1;
@@ -84,7 +84,7 @@ async fn held(cluster: &Cluster, stream: &str) -> Vec<Single> {
 }
 
 /// Reconstructs the source message from its replica.
-fn restored(single: &Single) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
+fn restored(single: &StoredMessage) -> (Vec<u8>, Vec<u8>, Vec<u8>) {
     let (headers, _) = restore(&single.headers).expect("rhio's headers");
     (single.subject.clone().unwrap_or_default(), headers, single.payload.clone())
 }
@@ -101,7 +101,7 @@ async fn at_source(cluster: &Cluster) -> Vec<(Vec<u8>, Vec<u8>, Vec<u8>)> {
     all
 }
 
-async fn arrived(cluster: &Cluster, stream: &str, count: usize) -> Vec<Single> {
+async fn arrived(cluster: &Cluster, stream: &str, count: usize) -> Vec<StoredMessage> {
     eventually!(SOON, format!("{count} messages in {stream}"), {
         let held = held(cluster, stream).await;
         if held.len() == count { Ok(held) } else { Err(format!("there are {}", held.len())) }

@@ -5,7 +5,7 @@ use common::{
     wait_for_records,
 };
 use rhio_core::subject::Filter;
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::sink::Sink;
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, PortLease, eventually, link};
@@ -186,8 +186,8 @@ async fn the_ingest_queue_is_drained_without_a_probe() {
         app.publish("load", "".into()).await.unwrap();
     }
     app.request("nobody", "".into()).await.expect_err("no responders, once the server has read the messages");
-    eventually!(SOON, "the queue to drain", sink.settle(&filter).await.is_ok());
-    assert_eq!(sink.last().await.unwrap().0, 2000);
+    eventually!(SOON, "the queue to drain", sink.drain_ingest_queue(&filter).await.is_ok());
+    assert_eq!(sink.last_seq().await.unwrap().0, 2000);
     common::publish(&b, "s.x", &[], "end").await;
     subscriber.gets("end").await;
 }

@@ -10,7 +10,7 @@ use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 use testkit::{Cluster, LogEvent, eventually};
@@ -33,7 +33,7 @@ async fn sign_another(author: &Cluster) {
     let state = StateStore::open(&client, &settings.state, descriptor.author).await.expect("the state stream");
     state.put_descriptor(&descriptor).await.expect("it is stored");
     let mut log = Log { key, descriptor, tail: Tail::default() };
-    let (subject, mut last) = (state.own(log.descriptor.id()), 0);
+    let (subject, mut last) = (state.own_subject(log.descriptor.id()), 0);
     for seq in 1..=3 {
         let mut record = source.message(SourceSeq(seq)).await.expect("an answer").expect("a message");
         if seq == 2 {
@@ -44,7 +44,7 @@ async fn sign_another(author: &Cluster) {
         last = state.append(&subject, &Commit::own(operation.raw().clone()), last).await.expect("it is stored");
     }
     let server = client.server_info().server_id;
-    state.note_server(log.descriptor.id(), &server, log.tail.through).await.expect("it is stored");
+    state.put_log_storage(log.descriptor.id(), &server, log.tail.through).await.expect("it is stored");
 }
 
 #[tokio::test]

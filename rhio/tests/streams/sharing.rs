@@ -6,7 +6,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_core::subject::Filter;
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::source::{Follower, SharedReaders, SourceStream};
 use serde_json::json;
 use testkit::checker::subject_matches;

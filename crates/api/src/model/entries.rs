@@ -373,7 +373,8 @@ impl Subscription {
 
     /// The local bucket, followed by `/` and the [scope](Self::local_scope) if there is one.
     pub fn bucket_path(&self) -> Option<String> {
-        let (bucket, scope) = (self.bucket.as_ref()?, self.local_scope());
+        let bucket = self.bucket.as_ref()?;
+        let scope = self.local_scope();
         Some(if scope.is_empty() { bucket.clone() } else { format!("{bucket}/{scope}") })
     }
 

@@ -97,7 +97,8 @@ fn page(name: &str, item: Value) -> Value {
 /// The schemas that have no type in [`model`].
 pub fn schemas() -> impl Iterator<Item = (String, Value)> {
     let id = json!({ "type": "string", "minLength": 1, "maxLength": MAX_ENTITY_ID_LEN });
-    let (text, time) = (json!({ "type": "string" }), json!({ "type": "string", "format": "date-time" }));
+    let text = json!({ "type": "string" });
+    let time = json!({ "type": "string", "format": "date-time" });
     let node = json!({ "type": ["string", "null"], "description": "The author's name at this site." });
     let value = object(json!({
         "value": true, "op": { "enum": ["set", "add"] }, "author": text, "node": node, "time": time, "delta": text,
@@ -118,7 +119,8 @@ pub fn schemas() -> impl Iterator<Item = (String, Value)> {
     });
     let path =
         json!({ "type": "string", "description": "A JSON pointer to the invalid value, such as /properties/age." });
-    let (names, count) = (json!({ "type": "array", "items": text }), json!({ "type": "integer" }));
+    let names = json!({ "type": "array", "items": text });
+    let count = json!({ "type": "integer" });
     let bad_line = json!({
         "type": "object",
         "properties": { "line": count, "status": count, "error": text, "path": path },

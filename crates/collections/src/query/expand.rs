@@ -41,7 +41,8 @@ async fn load(
     properties: &Properties,
     budget: usize,
 ) -> Result<HashMap<Target, Option<Found>>, Error> {
-    let (mut loaded, mut bytes) = (HashMap::from([(root.clone(), None)]), 0);
+    let mut loaded = HashMap::from([(root.clone(), None)]);
+    let mut bytes = 0;
     let mut level: Vec<_> = references(properties).iter().map(|reference| target(reference, &root.0)).collect();
     for _ in 0..MAX_DEPTH {
         let mut wanted = BTreeMap::<String, Vec<String>>::new();

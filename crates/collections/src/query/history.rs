@@ -36,7 +36,8 @@ impl<'a> History<'a> {
         filter: Filter,
         range: RangeInclusive<u64>,
     ) -> Result<Self, Error> {
-        let (store, (next, last)) = (collection.store(), range.into_inner());
+        let store = collection.store();
+        let (next, last) = range.into_inner();
         let _permit = store.scan_permit().await;
         let scan = if next.max(1) <= last { Some(store.scan(entity, next).await?) } else { None };
         let is_all_admitted = collection.is_ready() && collection.status().rejected == 0;
@@ -65,7 +66,8 @@ impl<'a> History<'a> {
     }
 
     async fn read(&mut self, count: usize) -> Result<Vec<Record>, StoreError> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some(scan) = self.scan.as_mut().filter(|_| records.len() < count && bytes < BATCH_BYTES) {
             let record = scan.next().await?.filter(|record| record.seq <= self.last);
             if record.as_ref().is_none_or(|record| record.seq == self.last) {

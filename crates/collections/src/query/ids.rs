@@ -45,8 +45,10 @@ impl<'a> IdWalk<'a> {
         let cursor = query.cursor.as_deref().filter(|cursor| !cursor.is_empty());
         let cursor = cursor.map(|cursor| decode(cursor).ok_or_else(invalid_cursor)).transpose()?;
         let size = size(store).await?;
-        let ((is_sorted, done), depth) = (cursor.unwrap_or((size <= MAX_SORTED, Place::default())), depth(store, size));
-        let (prefix, resume) = (query.prefix.as_deref().unwrap_or_default(), Some(done.clone()));
+        let (is_sorted, done) = cursor.unwrap_or((size <= MAX_SORTED, Place::default()));
+        let depth = depth(store, size);
+        let prefix = query.prefix.as_deref().unwrap_or_default();
+        let resume = Some(done.clone());
         let unindexed = unindexed.iter().map(|id| (shard(id), id.clone())).collect();
         Ok(Self { store, unindexed, prefix, is_sorted, depth, done, queue: VecDeque::new(), resume })
     }

@@ -75,7 +75,8 @@ impl View {
 
     async fn fold(&self, collection: &Collection, id: &str, applied: u64) -> Result<Arc<EntityState>, Error> {
         let mut history = History::open(collection, Some(id), self.filter, 1..=applied).await?;
-        let (mut state, mut keys) = (EntityState::default(), HashSet::new());
+        let mut state = EntityState::default();
+        let mut keys = HashSet::new();
         while let Some(batch) = history.next(usize::MAX).await? {
             for (_, delta) in batch {
                 let is_twin = delta.key.is_some_and(|key| !keys.insert(key));

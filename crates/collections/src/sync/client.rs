@@ -90,7 +90,8 @@ struct Client<'a, L> {
 /// Runs until it is dropped.
 pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &str, peer: PublicKey) {
     let collection = local.definition().name.clone();
-    let (stream, started) = (deltas_stream(&collection), Instant::now());
+    let stream = deltas_stream(&collection);
+    let started = Instant::now();
     let mut client = Client {
         local,
         state,
@@ -107,7 +108,9 @@ pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &st
         failure: None,
         problem: None,
     };
-    let (mut compared, mut due, mut failing_since) = (None, started, None);
+    let mut compared = None;
+    let mut due = started;
+    let mut failing_since = None;
     let mut definition = local.definition();
     let mut digests = definition.digests();
     loop {
@@ -209,7 +212,8 @@ impl<L: Local> Client<'_, L> {
         if progress.is_recovering {
             self.track_recovery(if theirs.recovering { Source::Recovering } else { Source::Intact }, &wanted);
         }
-        let (local, peers) = (self.local, self.peers);
+        let local = self.local;
+        let peers = self.peers;
         let due = self.backlog.due(&wanted, |author| outlook(local, peers, author), Instant::now());
         if self.search.is_none() && !due.is_empty() {
             self.search = Some(Search::new(due, last_seq));

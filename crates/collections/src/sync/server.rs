@@ -69,8 +69,11 @@ async fn compare(local: &impl Local, state: &State, theirs: Summary) -> Result<B
 
 async fn page(store: &Store, collection: &str, wanted: &Seen, from: u64, to: u64) -> Result<Bytes, StoreError> {
     let mut scan = store.scan(None, from.max(1)).await?;
-    let (deadline, total) = (Instant::now() + MAX_SCAN_TIME, wanted.len());
-    let (mut found, mut lengths, mut data) = (Seen::default(), Vec::new(), Vec::new());
+    let deadline = Instant::now() + MAX_SCAN_TIME;
+    let total = wanted.len();
+    let mut found = Seen::default();
+    let mut lengths = Vec::new();
+    let mut data = Vec::new();
     let mut next = to.saturating_add(1);
     while let Some(record) = scan.next().await?.filter(|record| record.seq <= to) {
         // Verified here too, so that a forgery in the stream cannot hide the delta whose id it has.

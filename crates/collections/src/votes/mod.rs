@@ -42,7 +42,8 @@ impl Votes {
 
     /// Each configured voter once, including this node and names that are not resolved.
     pub fn voters(&self) -> Vec<Member> {
-        let (mut voters, mut seen) = (self.0.members(), BTreeSet::new());
+        let mut voters = self.0.members();
+        let mut seen = BTreeSet::new();
         voters.retain(|voter| seen.insert(voter.key.ok_or_else(|| voter.name.clone())));
         voters
     }

@@ -95,7 +95,9 @@ impl Session {
         let keys = self.keys_of(&batch, author).await?;
         self.writer.check_open()?;
 
-        let (mut in_flight, mut signer, mut deferred) = (Vec::new(), Signer::new(author.key()), Vec::new());
+        let mut in_flight = Vec::new();
+        let mut signer = Signer::new(author.key());
+        let mut deferred = Vec::new();
         let mut draft = Draft::new(&self.definition, author, now(), &ids);
         let mut unreissued = None;
         for (mut pending, key) in queue.drain(..keys.len()).zip(keys) {
@@ -141,7 +143,8 @@ impl Session {
     async fn keys_of(&self, batch: &[&Pending], author: &Author) -> Result<Vec<Option<(Key, KeyLookup)>>, Fault> {
         let key_of =
             |write: &Pending| write.queued.write.key(&author.public_key(), self.cache.state(write.id()).epoch());
-        let (keys, last_seq): (Vec<_>, _) = (batch.iter().copied().map(key_of).collect(), self.progress.anchor.seq);
+        let keys: Vec<_> = batch.iter().copied().map(key_of).collect();
+        let last_seq = self.progress.anchor.seq;
         let queries = batch
             .iter()
             .zip(&keys)
@@ -164,7 +167,8 @@ impl Session {
             Err(error) => return Err(abort(in_flight, queue, error.into())),
         };
 
-        let (mut stored, mut refused) = (Vec::new(), HashSet::new());
+        let mut stored = Vec::new();
+        let mut refused = HashSet::new();
         let appended = in_flight.iter_mut().filter(|write| write.stage == Stage::Appended);
         for ((write, signed), result) in appended.zip(deltas).zip(results) {
             let (delta, bytes) = signed.into_parts();

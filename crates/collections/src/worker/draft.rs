@@ -93,7 +93,8 @@ impl<'a> Draft<'a> {
         applied: Arc<EntityState>,
         key: Option<(Key, KeyLookup)>,
     ) -> Plan {
-        let (write, definition) = (&queued.write, self.definition);
+        let write = &queued.write;
+        let definition = self.definition;
         let written = |state: &EntityState, created, delta| match queued.is_brief {
             true => Written { created, delta, ..Written::default() },
             false => Written {

@@ -41,7 +41,7 @@ impl Session {
     /// The next message that is not applied yet. Cancel-safe.
     pub(super) async fn next_record(&mut self) -> Result<Record, Fault> {
         loop {
-            let Some(record) = self.follower.next_unbroken().await.map_err(Fault::store)? else {
+            let Some(record) = self.follower.next_contiguous().await.map_err(Fault::store)? else {
                 let message = format!("reading the delta stream was interrupted: {}", self.follower.interruption());
                 return Err(StoreError::new(ServerFault::Lost, message).into());
             };
@@ -53,7 +53,8 @@ impl Session {
 
     /// A batch of the messages that have arrived.
     pub(super) fn ready_records(&mut self, first: Option<Record>) -> Result<Vec<Record>, Fault> {
-        let (mut records, mut bytes) = (Vec::from_iter(first), 0);
+        let mut records = Vec::from_iter(first);
+        let mut bytes = 0;
         while records.len() < MAX_BATCH
             && bytes < MAX_BATCH_BYTES
             && let Some(record) = self.next_record().now_or_never().transpose()?
@@ -119,7 +120,9 @@ impl Session {
 
     /// The sequences of counter deltas whose idempotency key an earlier delta has.
     async fn find_twins(&self, deltas: &[(u64, &Delta)]) -> Result<HashSet<u64>, Fault> {
-        let (mut twins, mut in_batch, mut queries) = (HashSet::new(), HashSet::new(), Vec::new());
+        let mut twins = HashSet::new();
+        let mut in_batch = HashSet::new();
+        let mut queries = Vec::new();
         for &(seq, delta) in deltas {
             let Some(key) = delta.key else { continue };
             match in_batch.insert((&delta.entity, key)) {
@@ -199,12 +202,14 @@ impl Session {
         apply: impl FnOnce(&mut EntityState),
     ) -> Result<bool, Fault> {
         let unloaded = || Fault::Index(format!("the entity of message {seq} is not loaded"));
-        let (entry, progress) = (self.cache.change(&delta.entity, size).ok_or_else(unloaded)?, &mut self.progress);
+        let entry = self.cache.change(&delta.entity, size).ok_or_else(unloaded)?;
+        let progress = &mut self.progress;
         let is_new_epoch = delta.epoch > entry.state.epoch();
         // After an interrupted flush, the state may include this delta. The view was written before the state.
         if seq > entry.state.sequence {
             let state = Arc::make_mut(&mut entry.state);
-            let (existed, was_hidden) = (state.exists(), state.is_hidden());
+            let existed = state.exists();
+            let was_hidden = state.is_hidden();
             apply(state);
             state.sequence = seq;
             progress.entities = (progress.entities + u64::from(state.exists())).saturating_sub(u64::from(existed));
@@ -224,7 +229,8 @@ impl Session {
     fn reject(&mut self, seq: u64, rejected: &Rejected) {
         let reason = format!("message {seq}: {}", rejected.reason);
         if self.rejection_log.allow(Instant::now()) {
-            let (collection, reason) = (self.collection.name(), format!("{reason}{}", rejected.detail));
+            let collection = self.collection.name();
+            let reason = format!("{reason}{}", rejected.detail);
             warn!(code = "collection_delta_rejected", collection, "rejected a message of the delta stream: {reason}");
         }
         if let Some(id) = rejected.id.filter(|id| self.progress.track(id.author)) {

@@ -62,7 +62,9 @@ impl Session {
             return Ok(());
         }
         let scanning = async {
-            let (mut scan, mut filter, mut messages) = (self.store.scan_index().await?, Filter::new(), 0);
+            let mut scan = self.store.scan_index().await?;
+            let mut filter = Filter::new();
+            let mut messages = 0;
             while let Some(record) = scan.next().await? {
                 record_id(&record).inspect(|id| filter.insert(id));
                 messages += 1;
@@ -71,7 +73,8 @@ impl Session {
             Ok::<_, StoreError>((filter, messages))
         };
         // An entity that the filter lacks would lose its state with the next write. Without a filter, lookups go on.
-        let (scanned, index) = (scanning.await.ok(), self.check_index().await?);
+        let scanned = scanning.await.ok();
+        let index = self.check_index().await?;
         let complete = scanned.filter(|(_, messages)| *messages == index.messages);
         self.presence.end_scan(complete.map(|(filter, _)| filter));
         Ok(())
@@ -103,7 +106,9 @@ impl Session {
 
     /// Folds a state that is too large for the index from the entity's deltas.
     async fn refold(&self, id: &str, first: u64, last: u64) -> Result<EntityState, Fault> {
-        let (mut state, mut seen, mut keys) = (EntityState::default(), Seen::default(), HashSet::new());
+        let mut state = EntityState::default();
+        let mut seen = Seen::default();
+        let mut keys = HashSet::new();
         let mut scan = self.store.scan(Some(id), first).await?;
         while let Some(record) = scan.next().await.map_err(Fault::store)?.filter(|record| record.seq <= last) {
             match admit(&self.store, &self.definition, &record) {

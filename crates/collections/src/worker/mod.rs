@@ -157,7 +157,8 @@ impl Worker {
     fn report(&mut self, fault: &Fault, was_ready: bool) {
         let failure = Failure { message: fault.to_string(), fault: fault.server_fault() };
         if self.failure_log.allow(Instant::now()) {
-            let (collection, error) = (self.collection.name(), &failure.message);
+            let collection = self.collection.name();
+            let error = &failure.message;
             warn!(code = "collection_interrupted", collection, "collection interrupted: {error}; retrying");
         }
         self.collection.report(|status| {
@@ -181,7 +182,8 @@ impl Worker {
         session.is_live = true;
         self.collection.report(|status| (status.state, status.error) = (State::Ready, None));
         self.collection.notify(|| Change::Reset);
-        let (mut audit_at, mut is_behind) = (Instant::now() + AUDIT_INTERVAL, false);
+        let mut audit_at = Instant::now() + AUDIT_INTERVAL;
+        let mut is_behind = false;
         loop {
             let mut first = None;
             if self.reads.is_empty() && (is_behind || (self.writes.is_empty() && self.barriers.is_empty())) {
@@ -205,7 +207,7 @@ impl Worker {
             let records = session.ready_records(first)?;
             if !records.is_empty() {
                 session.fold_records(records, &mut Own::new()).await?;
-                is_behind = session.follower.left() > MAX_BACKLOG;
+                is_behind = session.follower.pending() > MAX_BACKLOG;
                 if is_behind {
                     audit_at = Instant::now() + AUDIT_INTERVAL;
                 }
@@ -238,7 +240,9 @@ impl Worker {
     /// so sites that recover at the same time do not wait for each other.
     async fn hold(&mut self, session: &mut Session) -> Result<(), Fault> {
         self.collection.report(|status| (status.state, status.error) = (State::Recovering, None));
-        let (mut refills, mut refilled_at, mut audit_at) = (0, Instant::now(), Instant::now() + AUDIT_INTERVAL);
+        let mut refills = 0;
+        let mut refilled_at = Instant::now();
+        let mut audit_at = Instant::now() + AUDIT_INTERVAL;
         loop {
             let mut first = None;
             tokio::select! {
@@ -282,7 +286,8 @@ impl Worker {
         let stage = session.progress.recovery?;
         let mut lacking = self.carryover.known.difference(&session.progress.seen);
         lacking.retain_authors(|author| session.definition.members.contains(author));
-        let (members, caught_up) = (self.spec.borrow().other_keys(), self.collection.status().caught_up);
+        let members = self.spec.borrow().other_keys();
+        let caught_up = self.collection.status().caught_up;
         advance(
             stage,
             &Evidence { members: &members, caught_up: &caught_up, has_known: lacking.is_empty(), is_stalled },
@@ -323,7 +328,8 @@ impl Worker {
 
     async fn serve_reads(&mut self, session: &mut Session) -> Result<(), Fault> {
         self.reads.retain(|read| !read.reply.is_closed());
-        let (mut ids, mut count) = (Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut count = 0;
         for read in &self.reads {
             if ids.len() >= MAX_READ_BATCH {
                 break;

@@ -126,7 +126,8 @@ impl Session {
             (Ok(progress), Some((stored, seq))) => (progress, stored.clone(), *seq, found.index.last_seq),
             (resumed, _) => {
                 if found.deltas.last_seq > 0 || found.index.last_seq > 0 {
-                    let (collection_name, reason) = (collection.name(), resumed.err().unwrap_or_default());
+                    let collection_name = collection.name();
+                    let reason = resumed.err().unwrap_or_default();
                     info!(code = "collection_rebuild", collection = collection_name, "rebuilding the index: {reason}");
                     collection
                         .report(|status| (status.state, status.rebuilds) = (State::Rebuilding, status.rebuilds + 1));

@@ -112,7 +112,9 @@ impl Session {
 
     /// The first deltas in a range of sequences, and the sequence after them. A forgery among them costs one needless search.
     async fn peek_deltas(&self, first: u64, last: u64) -> Result<(Vec<Delta>, u64), StoreError> {
-        let (mut scan, mut deltas, mut bytes) = (self.store.scan(None, first).await?, Vec::new(), 0);
+        let mut scan = self.store.scan(None, first).await?;
+        let mut deltas = Vec::new();
+        let mut bytes = 0;
         while let Some(record) = scan.next().await?.filter(|record| record.seq <= last) {
             deltas.extend(SignedDelta::peek(&record.payload));
             bytes += record.payload.len();

@@ -23,14 +23,16 @@ impl Signer {
     pub(super) fn push(&mut self, delta: Delta) {
         self.rest.push(delta);
         if self.rest.len() == CHUNK_LEN {
-            let (key, chunk) = (Arc::clone(&self.key), std::mem::take(&mut self.rest));
+            let key = Arc::clone(&self.key);
+            let chunk = std::mem::take(&mut self.rest);
             self.chunks.push(spawn_blocking(move || sign(&key, chunk)));
         }
     }
 
     /// The signed deltas, in order. It fails only while the runtime shuts down.
     pub(super) async fn finish(self) -> Result<Vec<SignedDelta>, JoinError> {
-        let (mut signed, last) = (Vec::new(), sign(&self.key, self.rest));
+        let mut signed = Vec::new();
+        let last = sign(&self.key, self.rest);
         for chunk in self.chunks {
             signed.extend(chunk.await?);
         }

@@ -85,7 +85,8 @@ impl Session {
 
     /// Corrects the keys of the bucket's messages in a range. Returns how many of them are entities that exist.
     async fn check_keys(&mut self, from: u64, last: u64) -> Result<u64, Fault> {
-        let (mut scan, mut shown) = (self.store.scan_view(from, false).await?, 0);
+        let mut scan = self.store.scan_view(from, false).await?;
+        let mut shown = 0;
         loop {
             let (records, is_last) = page(&mut scan, last).await?;
             let keys = records.iter().filter_map(|record| Some((record, view_key(record)?)));
@@ -183,7 +184,8 @@ fn shows(record: &Record, value: Option<&Bytes>) -> bool {
 
 /// The next messages up to a sequence, and whether they are the last.
 async fn page(scan: &mut Scan, last: u64) -> Result<(Vec<Record>, bool), Fault> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     while records.len() < MAX_PAGE && bytes < MAX_PAGE_BYTES {
         let Some(record) = scan.next().await.map_err(Fault::store)?.filter(|record| record.seq <= last) else {
             return Ok((records, true));

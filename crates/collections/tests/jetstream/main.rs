@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_nats::client::Client;
-use rhio_nats::connect::ConnectSettings;
+use rhio_nats::client::connect::ConnectSettings;
 use testkit::NatsServer;
 
 const SOON: Duration = Duration::from_secs(30);
@@ -27,5 +27,5 @@ fn settings(server: &NatsServer) -> Nats {
 }
 
 async fn connect(settings: &Nats) -> Client {
-    rhio_nats::connect::connect(settings, "test", ConnectSettings::default()).await.unwrap()
+    rhio_nats::client::connect::connect(settings, "test", ConnectSettings::default()).await.unwrap()
 }

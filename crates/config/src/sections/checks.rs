@@ -33,11 +33,14 @@ fn each_pair<T>(
     };
     let mut sorted: Vec<_> = entries.iter().enumerate().map(prefix).collect();
     sorted.sort_unstable();
-    let (mut compared, mut reported) = (0, vec![false; entries.len()]);
+    let mut compared = 0;
+    let mut reported = vec![false; entries.len()];
     for (place, (prefix, a, len)) in sorted.iter().enumerate() {
         for (_, b, other_len) in sorted[place + 1..].iter().take_while(|(other, ..)| other.starts_with(prefix)) {
-            let (earlier, later) = (*a.min(b), *a.max(b));
-            let ((before, other), (at, entry)) = (&entries[earlier], &entries[later]);
+            let earlier = *a.min(b);
+            let later = *a.max(b);
+            let (before, other) = &entries[earlier];
+            let (at, entry) = &entries[later];
             compared += COMPARISON + len.min(other_len);
             if compared > MAX_COMPARED {
                 let message = "too many entries share a prefix to check them for overlaps; combine them with wildcards";
@@ -63,7 +66,8 @@ fn values<T>(entries: Located<T>) -> Vec<T> {
 /// A node that is listed twice is one node with all the addresses.
 pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
-    let (mut places, mut names) = (HashMap::new(), HashMap::new());
+    let mut places = HashMap::new();
+    let mut names = HashMap::new();
     for (at, node) in entries {
         if let Some(name) = &node.name {
             let (key, before) = names.entry(name.clone()).or_insert_with(|| (node.public_key, at.clone()));
@@ -145,11 +149,13 @@ pub(super) fn published_subjects(notes: &Notes, entries: Located<PublishSubject>
         &entries,
         |entry| (entry.stream.clone(), entry.subject.as_str()),
         |entry, other, before| {
-            let (a, b) = (&entry.subject, &other.subject);
+            let a = &entry.subject;
+            let b = &other.subject;
             if entry.stream != other.stream || !a.overlaps(b) {
                 return None;
             }
-            let (stream, before) = (&entry.stream, before.describe());
+            let stream = &entry.stream;
+            let before = before.describe();
             if a == b {
                 return Some(format!(
                     "\"{a}\" of stream \"{stream}\" is already published by {before}, expected it once"
@@ -179,7 +185,8 @@ pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket
             let [a, b] = [entry, other].map(|entry| format!("{}{}", entry.local_prefix, entry.prefix));
             let overlaps = entry.local_bucket == other.local_bucket && (a.starts_with(&b) || b.starts_with(&a));
             overlaps.then(|| {
-                let (remote, before) = (&entry.remote_bucket, before.describe());
+                let remote = &entry.remote_bucket;
+                let before = before.describe();
                 let Some(bucket) = &entry.local_bucket else {
                     return format!("the catalog of \"{remote}\" is already followed by {before}, expected it once");
                 };
@@ -215,7 +222,8 @@ pub(super) fn backup_prefixes(notes: &Notes, entries: &Located<SubscribeBucket>)
 pub(super) fn exclusive_streams(notes: &Notes, entries: &Located<SubscribeSubject>) {
     let mut first = HashMap::new();
     for (at, entry) in entries {
-        let (stream, exclusive) = (&entry.stream, entry.writes.exclusive);
+        let stream = &entry.stream;
+        let exclusive = entry.writes.exclusive;
         let (before, expected) = *first.entry(stream).or_insert((at, exclusive));
         if exclusive != expected {
             let message = format!(
@@ -261,7 +269,9 @@ pub(super) fn subscribed_subjects(
         &entries,
         |entry| (group(entry), entry.subject.as_str()),
         |entry, other, before| {
-            let (ours, theirs, stream) = (&entry.subject, &other.subject, &entry.stream);
+            let ours = &entry.subject;
+            let theirs = &other.subject;
+            let stream = &entry.stream;
             match entry.conflict(other)? {
                 Conflict::Identical => Some(format!(
                     "\"{ours}\" is already subscribed from the same author into the same stream \"{stream}\" ({}), \

@@ -15,7 +15,8 @@ pub struct TlsFiles {
 }
 
 pub fn decode(table: Table, cert: &Key<PathBuf>, key: &Key<PathBuf>) -> Option<TlsFiles> {
-    let (cert, key) = (cert.get(&table), key.get(&table));
+    let cert = cert.get(&table);
+    let key = key.get(&table);
     table.done();
     Some(TlsFiles { cert: cert?, key: key? })
 }

@@ -29,7 +29,7 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         jetstream,
         reconnecting,
         pool,
-        inbound: listener,
+        listener,
         domain_server: Arc::default(),
         polls: Arc::default(),
         gate: Arc::default(),

@@ -55,7 +55,7 @@ impl DomainServer {
             state.requested_at = Some(Instant::now());
             state.server.clone()
         };
-        let Ok(mut pooled) = pool.lend().await else { return };
+        let Ok(mut pooled) = pool.checkout().await else { return };
         let Ok(exchange) = pooled.exchange() else { return };
         // Every server of a cluster may respond, in any order. The previous id wins, or else the lowest.
         let mut chosen: Option<String> = None;
@@ -67,7 +67,7 @@ impl DomainServer {
             }
             is_previous
         };
-        exchange.ask_all_round(USER_INFO, REQUEST_TIMEOUT, on_response).await;
+        exchange.scatter_gather(USER_INFO, REQUEST_TIMEOUT, on_response).await;
         if chosen.is_some() {
             self.0.lock().server = chosen;
         }

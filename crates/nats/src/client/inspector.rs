@@ -13,9 +13,6 @@ use crate::jetstream::account::AccountFacts;
 use crate::jetstream::types::ErrorCode;
 use crate::jetstream::{JetStream, facts};
 
-pub use crate::jetstream::facts::Retention; // alias
-pub use crate::jetstream::facts::StreamFacts; // alias
-
 /// Why the account's limits are unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AccountError {
@@ -46,14 +43,13 @@ pub enum StreamError {
 
 /// Sends read-only JetStream requests, each with the same timeout.
 #[derive(Clone, Debug)]
-// rename: AccountInspector
-pub struct Survey {
+pub struct AccountInspector {
     client: Client,
     jetstream: JetStream,
     timeout: Duration,
 }
 
-impl Survey {
+impl AccountInspector {
     pub fn new(client: &Client, timeout: Duration) -> Self {
         Self { client: client.clone(), jetstream: client.jetstream.with_timeout(timeout), timeout }
     }
@@ -72,12 +68,11 @@ impl Survey {
 
     /// Whether the streams' cluster advertises exactly two servers. A client has no other way to count them.
     pub(crate) fn has_two_servers(&self) -> bool {
-        !self.client.is_far() && self.client.reconnecting.server_info().connect_urls.len() == 2
+        !self.client.is_remote_domain() && self.client.reconnecting.server_info().connect_urls.len() == 2
     }
 
     /// The denial or connection error that a request such as `STREAM.CREATE.S` would meet. Changes nothing.
-    // rename: find_denial
-    pub async fn refusal(&self, request: String) -> Option<AskError> {
+    pub async fn find_denial(&self, request: String) -> Option<AskError> {
         self.jetstream.find_denial(&[request]).await
     }
 

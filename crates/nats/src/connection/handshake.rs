@@ -27,7 +27,8 @@ pub(crate) async fn either<T, E: Failure>(
     info_first: impl Future<Output = Result<T, E>>,
     tls_first: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    let (mut info_first, mut tls_first) = (pin!(info_first), pin!(tls_first));
+    let mut info_first = pin!(info_first);
+    let mut tls_first = pin!(tls_first);
     let counts = |outcome: &Result<T, E>| outcome.as_ref().err().is_none_or(E::is_from_tls_server);
     let usual = match timeout(HEAD_START, &mut info_first).await {
         Ok(usual) => usual,

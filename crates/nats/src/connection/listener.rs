@@ -12,7 +12,7 @@ use rhio_core::settings::nats::Nats;
 use tokio::time::sleep;
 
 use super::protocol::parse::Message;
-use super::raw::connect::{ConnectError, Needs, connect_with};
+use super::raw::connect::{ConnectError, Requirements, connect_with};
 use super::raw::exchange::AskError;
 use super::raw::{Incoming, Lost, ReadHalf, WriteError, WriteHalf};
 use super::servers::Servers;
@@ -23,8 +23,7 @@ pub(crate) mod shared;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 #[derive(Debug)]
-// rename: ListenerEvent
-pub enum Heard {
+pub enum ListenerEvent {
     Message(Message),
     /// The connection was lost for this reason, and messages may have been missed. The next call reconnects.
     Interrupted(String),
@@ -47,7 +46,7 @@ struct Interest {
 impl Interest {
     async fn subscribe(&self, writer: &WriteHalf, sid: u64) -> Result<(), WriteError> {
         match self.group {
-            Some(group) => writer.join(self.subject.as_bytes(), group.as_bytes(), sid).await,
+            Some(group) => writer.queue_subscribe(self.subject.as_bytes(), group.as_bytes(), sid).await,
             None => writer.subscribe(self.subject.as_bytes(), sid).await,
         }
     }
@@ -79,7 +78,7 @@ impl Listener {
     /// Waits for the next event, and reconnects without limit. Cancelling it loses only a connection attempt.
     ///
     /// Fails when the server denies the subscription or rejects the connection.
-    pub async fn next(&mut self) -> Result<Heard, AskError> {
+    pub async fn next(&mut self) -> Result<ListenerEvent, AskError> {
         let mut backoff = BACKOFF.start();
         while self.connection.is_none() {
             match self.connect().await {
@@ -91,8 +90,8 @@ impl Listener {
             }
         }
         match self.receive().await {
-            Err(AskError::Lost(lost)) => Ok(Heard::Interrupted(lost.to_string())),
-            received => received.map(Heard::Message),
+            Err(AskError::Lost(lost)) => Ok(ListenerEvent::Interrupted(lost.to_string())),
+            received => received.map(ListenerEvent::Message),
         }
     }
 
@@ -100,7 +99,7 @@ impl Listener {
     async fn connect(&mut self) -> Result<WriteHalf, AskError> {
         let is_service = self.role == Role::Service;
         let purpose = if is_service { "service" } else { "client" };
-        let needs = Needs { small_buffers: is_service, ..Needs::default() };
+        let needs = Requirements { small_buffers: is_service, ..Requirements::default() };
         let (writer, reader) = connect_with(&self.servers, purpose, needs).await?;
         if is_service {
             // A dead member of a queue group would swallow requests.

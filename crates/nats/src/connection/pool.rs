@@ -47,32 +47,27 @@ impl Pool {
     }
 
     /// Records that a message exceeded a server's `max_payload`. The servers of a cluster may have different limits.
-    // rename: record_oversized
-    pub fn refused(&self, len: usize) {
+    pub fn record_oversized(&self, len: usize) {
         self.max_oversized.fetch_max(len as u64, Ordering::Relaxed);
     }
 
     /// The `max_payload` that a new writing connection should look for, in bytes.
-    // rename: required_max_payload
-    pub fn room(&self) -> u64 {
+    pub fn required_max_payload(&self) -> u64 {
         self.max_oversized.load(Ordering::Relaxed)
     }
 
     /// Whether a request for the user's permissions is due. A denied one appears in the server's log.
-    // rename: may_request_permissions
-    pub fn may_ask_for_rights(&self) -> bool {
+    pub fn may_request_permissions(&self) -> bool {
         let permissions_failed_at = self.permissions_failed_at.lock();
         permissions_failed_at.is_none_or(|at| at.elapsed() > PERMISSIONS_RETRY)
     }
 
-    // rename: record_permissions_unavailable
-    pub fn note_silence_about_rights(&self) {
+    pub fn record_permissions_unavailable(&self) {
         *self.permissions_failed_at.lock() = Some(Instant::now());
     }
 
     /// Checks out an idle connection, or opens a new one.
-    // rename: checkout
-    pub async fn lend(self: &Arc<Self>) -> Result<Lent, AskError> {
+    pub async fn checkout(self: &Arc<Self>) -> Result<PooledConnection, AskError> {
         let reusable = {
             let mut idle = self.idle.lock();
             idle.retain_mut(Exchange::is_reusable);
@@ -82,20 +77,19 @@ impl Pool {
             Some(exchange) => exchange,
             None => Exchange::open(&self.servers, "reads", 0).await?,
         };
-        Ok(Lent { exchange: Some(exchange), pool: Arc::clone(self) })
+        Ok(PooledConnection { exchange: Some(exchange), pool: Arc::clone(self) })
     }
 }
 
 /// A connection that returns to its [`Pool`] when it is dropped.
 #[derive(Debug)]
-// rename: PooledConnection
-pub struct Lent {
+pub struct PooledConnection {
     /// `None` only during the drop.
     exchange: Option<Exchange>,
     pool: Arc<Pool>,
 }
 
-impl Lent {
+impl PooledConnection {
     /// Never fails.
     pub fn exchange(&mut self) -> Result<&mut Exchange, Lost> {
         self.exchange.as_mut().ok_or(Lost::GivenUp)
@@ -107,7 +101,7 @@ impl Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledConnection {
     fn drop(&mut self) {
         let Some(mut exchange) = self.exchange.take() else { return };
         exchange.unsubscribe_all();

@@ -20,7 +20,7 @@ use super::protocol::encode::{EncodeError, Outbox, Publish};
 use super::protocol::info::ServerInfo;
 use super::protocol::parse::{Message, ParseError, Parser};
 use super::servers::Servers;
-use crate::fault::{is_crowded, is_long_line, is_refusal};
+use crate::fault::{is_auth_error, is_connection_limit, is_control_line_error};
 
 pub mod connect;
 pub mod exchange;
@@ -30,22 +30,12 @@ mod write;
 
 pub use super::protocol::denied::{Denied, Operation};
 
-pub use crate::connection::protocol::encode; // alias
-pub use crate::connection::protocol::headers; // alias
-pub use crate::connection::protocol::info; // alias
-pub use crate::connection::protocol::parse; // alias
-pub use crate::connection::raw as connection; // alias
-pub use crate::connection::servers; // alias
-pub use crate::jetstream::wire as js; // alias
-
 /// The idle time before a `PING`, and the timeout for any data after it.
-// rename: KEEPALIVE
-pub const SILENCE: Duration = Duration::from_secs(4);
+pub const KEEPALIVE: Duration = Duration::from_secs(4);
 /// The timeout for any progress of a write.
 pub const WRITE_DEADLINE: Duration = Duration::from_secs(8);
 /// The timeout of [`WriteHalf::round_trip`].
-// rename: ROUND_TRIP_TIMEOUT
-pub const ROUND_TRIP: Duration = Duration::from_secs(8);
+pub const ROUND_TRIP_TIMEOUT: Duration = Duration::from_secs(8);
 /// The queued bytes at which [`WriteHalf::publish`] waits.
 const MAX_QUEUED: usize = 1024 * 1024;
 /// The most `PONG`s that may be queued.
@@ -71,7 +61,7 @@ pub enum Lost {
     #[error("I/O error: {0}")]
     Io(String),
     /// The server did not respond to a `PING`.
-    #[error("read timed out: no data from the server for {} s", (SILENCE * 2).as_secs())]
+    #[error("read timed out: no data from the server for {} s", (KEEPALIVE * 2).as_secs())]
     Silent,
     /// The server stopped reading.
     #[error("write timed out: the server accepted no data for {} s", WRITE_DEADLINE.as_secs())]
@@ -90,17 +80,17 @@ pub enum Lost {
 impl Lost {
     /// Whether a control line exceeded the server's `max_control_line`.
     pub fn is_long_line(&self) -> bool {
-        matches!(self, Self::Server(text) if is_long_line(text))
+        matches!(self, Self::Server(text) if is_control_line_error(text))
     }
 
     /// Whether a limit of connections or subscriptions is reached.
     pub fn is_crowded(&self) -> bool {
-        matches!(self, Self::Server(text) if is_crowded(text))
+        matches!(self, Self::Server(text) if is_connection_limit(text))
     }
 
     /// Whether the server has rejected the credentials, for example because they expired.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Server(text) if is_refusal(text))
+        matches!(self, Self::Server(text) if is_auth_error(text))
     }
 }
 
@@ -274,7 +264,8 @@ impl WriteHalf {
     /// Queues a message after all earlier ones, and waits while the queue is full. Nothing is sent if it fails or is
     /// cancelled.
     pub async fn publish(&self, message: &Publish<'_>) -> Result<(), WriteError> {
-        let (len, max) = (message.len(), self.shared.info.borrow().max_payload);
+        let len = message.len();
+        let max = self.shared.info.borrow().max_payload;
         if max > 0 && len as u64 > max {
             return Err(WriteError::TooLarge { len, max });
         }
@@ -287,9 +278,8 @@ impl WriteHalf {
     }
 
     /// Subscribes in a queue group.
-    // rename: queue_subscribe
-    pub async fn join(&self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), WriteError> {
-        self.enqueue(|outbox| outbox.join(subject, group, sid)).await
+    pub async fn queue_subscribe(&self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), WriteError> {
+        self.enqueue(|outbox| outbox.queue_subscribe(subject, group, sid)).await
     }
 
     /// Lets other replicas [evict](super::eviction) this connection. Does nothing without high availability.
@@ -297,15 +287,15 @@ impl WriteHalf {
         let Some(replica) = self.shared.servers.replica.get() else { return Ok(()) };
         let (flood, slot) = replica.flood_filter();
         self.shared.set_flood_slot(slot);
-        self.join(replica.presence().as_bytes(), GROUP, PRESENCE_SID).await?;
+        self.queue_subscribe(replica.presence().as_bytes(), GROUP, PRESENCE_SID).await?;
         self.subscribe(flood.as_bytes(), FLOOD_SID).await
     }
 
     /// Undoes [`allow_eviction`](Self::allow_eviction).
     pub(crate) fn end_eviction(&self) {
         if self.shared.servers.replica.get().is_some() {
-            self.forget(PRESENCE_SID);
-            self.forget(FLOOD_SID);
+            self.unsubscribe_now(PRESENCE_SID);
+            self.unsubscribe_now(FLOOD_SID);
             self.shared.set_flood_slot(None);
         }
     }
@@ -320,8 +310,7 @@ impl WriteHalf {
     }
 
     /// Queues a message on a best-effort basis, without waiting.
-    // rename: try_publish
-    pub fn mention(&self, message: &Publish<'_>) {
+    pub fn try_publish(&self, message: &Publish<'_>) {
         let mut queue = self.shared.queue.lock();
         if queue.outbox.len() < MAX_QUEUED {
             let _ = self.shared.add(&mut queue.outbox, |outbox| outbox.publish(message));
@@ -329,8 +318,7 @@ impl WriteHalf {
     }
 
     /// Unsubscribes without waiting, even if the queue is full.
-    // rename: unsubscribe_now
-    pub fn forget(&self, sid: u64) {
+    pub fn unsubscribe_now(&self, sid: u64) {
         let mut queue = self.shared.queue.lock();
         let Ok(()) = self.shared.add(&mut queue.outbox, |outbox| {
             outbox.unsubscribe(sid, None);
@@ -343,7 +331,7 @@ impl WriteHalf {
     pub async fn round_trip(&self) -> Result<(), Lost> {
         let mut pongs = self.shared.pongs.subscribe();
         let number = self.shared.ping();
-        let pong = tokio::time::timeout(ROUND_TRIP, pongs.wait_for(|pongs| *pongs >= number));
+        let pong = tokio::time::timeout(ROUND_TRIP_TIMEOUT, pongs.wait_for(|pongs| *pongs >= number));
         tokio::select! {
             pong = pong => pong.map(|_| ()).map_err(|_| Lost::Silent),
             () = self.shared.lost.cancelled() => Err(self.shared.reason()),
@@ -351,8 +339,7 @@ impl WriteHalf {
     }
 
     /// Whether the server accepts a control line with `len` bytes after its verb. If not, it has closed the connection.
-    // rename: accepts_control_line
-    pub async fn takes_line(&self, len: usize) -> Result<bool, WriteError> {
+    pub async fn accepts_control_line(&self, len: usize) -> Result<bool, WriteError> {
         self.enqueue(|outbox| {
             outbox.noop_line(len);
             Ok(())
@@ -376,8 +363,7 @@ impl WriteHalf {
     }
 
     /// Why the connection has closed, if it has.
-    // rename: close_reason
-    pub fn why(&self) -> Option<Lost> {
+    pub fn close_reason(&self) -> Option<Lost> {
         self.shared.lost.is_cancelled().then(|| self.shared.reason())
     }
 

@@ -123,7 +123,7 @@ impl Servers {
 
     /// Logs a server error, throttled. Not every such error fails a request that would report it.
     pub fn log_error(&self, error: &str) {
-        if let Some(again) = self.due(error) {
+        if let Some(again) = self.throttle(error) {
             tracing::warn!(
                 code = "nats_server_error",
                 error,
@@ -134,8 +134,7 @@ impl Servers {
     }
 
     /// Counts an error. If it is to be logged, returns how often it was suppressed since it last was.
-    // rename: throttle
-    pub fn due(&self, error: &str) -> Option<u64> {
+    pub fn throttle(&self, error: &str) -> Option<u64> {
         // Subjects may differ only in their numbers, as those of acknowledgements do.
         let kind = without_digits(error);
         let mut throttles = self.throttles.lock();
@@ -191,6 +190,6 @@ mod tests {
     #[test]
     fn errors_that_differ_only_in_digits_share_a_throttle() {
         let servers = Servers::new(Nats::default());
-        assert_eq!(["a 1", "a 2", "b"].map(|error| servers.due(error)), [Some(0), None, Some(0)]);
+        assert_eq!(["a 1", "a 2", "b"].map(|error| servers.throttle(error)), [Some(0), None, Some(0)]);
     }
 }

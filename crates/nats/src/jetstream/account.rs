@@ -20,8 +20,7 @@ pub struct AccountFacts {
     /// The bytes that streams have reserved with `max_bytes`.
     pub reserved_storage: u64,
     /// Every stream must have a `max_bytes`.
-    // rename: requires_max_bytes
-    pub wants_max_bytes: bool,
+    pub requires_max_bytes: bool,
     /// The largest `max_bytes` of one stream.
     pub max_stream_bytes: Option<u64>,
     /// The account is tiered, and has no tier for this number of replicas.
@@ -57,7 +56,7 @@ impl AccountFacts {
             max_storage: max(total),
             // Older servers add -1 for each stream without a limit, so the sum may have wrapped around.
             reserved_storage: if i64::try_from(reserved).is_ok() { reserved } else { 0 },
-            wants_max_bytes: limits.max_bytes_required,
+            requires_max_bytes: limits.max_bytes_required,
             max_stream_bytes: max(per_stream),
             lacks_replicas: tier.is_none() && !account.tiers.is_empty(),
             is_tiered: tier.is_some(),

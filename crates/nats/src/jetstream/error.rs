@@ -48,7 +48,7 @@ impl Error {
     }
 
     pub(super) fn rejected(error: ApiError, message: String) -> Self {
-        let fault = ServerFault::answered(error.error_code().0, &error.to_string());
+        let fault = ServerFault::from_api_error(error.error_code().0, &error.to_string());
         Kind::Request { fault, api: Some(error), message }.into()
     }
 
@@ -63,7 +63,7 @@ impl Error {
             Kind::Transport(AskError::TimedOut(_)) | Kind::Response(AnswerError::Nobody) => ServerFault::Silent,
             Kind::Transport(AskError::Write(_)) | Kind::Response(AnswerError::Unreadable) => ServerFault::Other,
             Kind::Response(AnswerError::Server { err_code, description, .. }) => {
-                ServerFault::answered((*err_code).into(), description)
+                ServerFault::from_api_error((*err_code).into(), description)
             }
         }
     }

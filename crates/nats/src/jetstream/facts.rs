@@ -30,23 +30,19 @@ pub struct StreamFacts {
     pub subjects: Vec<String>,
     pub retention: Retention,
     /// `discard: new`: when it is full, it rejects messages instead of removing the oldest.
-    // rename: discards_new
-    pub refuses_when_full: bool,
+    pub discards_new: bool,
     pub in_memory: bool,
     pub max_messages: Option<u64>,
     pub max_bytes: Option<u64>,
     pub max_messages_per_subject: Option<u64>,
     /// The same for the limit of one subject.
-    // rename: discards_new_per_subject
-    pub refuses_when_subject_full: bool,
+    pub discards_new_per_subject: bool,
     /// The limit for one message with its headers, in bytes.
-    // rename: max_message_size
-    pub max_message: Option<u64>,
+    pub max_message_size: Option<u64>,
     pub max_consumers: Option<u64>,
     pub max_age: Option<Duration>,
     /// How long a consumer may be inactive before the server deletes it.
-    // rename: consumer_inactive_threshold
-    pub forgets_consumers_after: Option<Duration>,
+    pub consumer_inactive_threshold: Option<Duration>,
     /// Messages leave it because newer ones replace them, or because their schedule has fired.
     pub replaces: bool,
     /// At least 1.
@@ -93,16 +89,16 @@ impl From<&StreamInfo> for StreamFacts {
                 RetentionPolicy::WorkQueue => Retention::WorkQueue,
                 RetentionPolicy::Interest => Retention::Interest,
             },
-            refuses_when_full: config.discard == DiscardPolicy::New,
+            discards_new: config.discard == DiscardPolicy::New,
             in_memory: config.storage == StorageType::Memory,
             max_messages: limit(config.max_messages),
             max_bytes: limit(config.max_bytes),
             max_messages_per_subject: limit(config.max_messages_per_subject),
-            refuses_when_subject_full: config.discard_new_per_subject,
-            max_message: limit(config.max_message_size.into()),
+            discards_new_per_subject: config.discard_new_per_subject,
+            max_message_size: limit(config.max_message_size.into()),
             max_consumers: limit(config.max_consumers.into()),
             max_age: Some(config.max_age).filter(|age| !age.is_zero()),
-            forgets_consumers_after: config
+            consumer_inactive_threshold: config
                 .consumer_limits
                 .as_ref()
                 .map(|limits| limits.inactive_threshold)
@@ -141,8 +137,7 @@ impl StreamFacts {
 
     /// How long a reader with a durable consumer may be down without missing messages; `None` is unlimited. An interest
     /// stream keeps messages only for its existing consumers.
-    // rename: max_reader_downtime
-    pub fn waits_for(&self) -> Option<Duration> {
-        self.forgets_consumers_after.filter(|_| self.retention == Retention::Interest)
+    pub fn max_reader_downtime(&self) -> Option<Duration> {
+        self.consumer_inactive_threshold.filter(|_| self.retention == Retention::Interest)
     }
 }

@@ -43,9 +43,9 @@ impl StreamFacts {
     /// The limits that remove stored messages.
     pub fn evictions(&self) -> Vec<Eviction> {
         let evictions = [
-            self.max_messages.filter(|_| !self.refuses_when_full).map(Eviction::Messages),
-            self.max_bytes.filter(|_| !self.refuses_when_full).map(Eviction::Bytes),
-            self.max_messages_per_subject.filter(|_| !self.refuses_when_subject_full).map(Eviction::PerSubject),
+            self.max_messages.filter(|_| !self.discards_new).map(Eviction::Messages),
+            self.max_bytes.filter(|_| !self.discards_new).map(Eviction::Bytes),
+            self.max_messages_per_subject.filter(|_| !self.discards_new_per_subject).map(Eviction::PerSubject),
             self.max_age.map(Eviction::Age),
         ];
         evictions.into_iter().flatten().collect()
@@ -54,7 +54,7 @@ impl StreamFacts {
     /// Whether it is at least 90 % full, and evicts its oldest messages at the limit.
     pub fn is_evicting(&self) -> bool {
         let is_near = |used: u64, max: Option<u64>| max.is_some_and(|max| used >= max - max / 10);
-        !self.refuses_when_full && (is_near(self.messages, self.max_messages) || is_near(self.bytes, self.max_bytes))
+        !self.discards_new && (is_near(self.messages, self.max_messages) || is_near(self.bytes, self.max_bytes))
     }
 
     /// Whether it acknowledges every message and stores none.
@@ -64,8 +64,8 @@ impl StreamFacts {
 
     /// Whether a message that it rejects at a limit stays a duplicate until the duplicate window has passed.
     pub fn remembers_rejected_ids(&self) -> bool {
-        let has_limit = self.max_messages.is_some() || self.max_bytes.is_some() || self.refuses_when_subject_full;
-        self.refuses_when_full && has_limit && self.replicas > 1 && self.api_level < LIMITS_BEFORE_IDS_LEVEL
+        let has_limit = self.max_messages.is_some() || self.max_bytes.is_some() || self.discards_new_per_subject;
+        self.discards_new && has_limit && self.replicas > 1 && self.api_level < LIMITS_BEFORE_IDS_LEVEL
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     fn discard_new_alone_does_not_cover_the_limit_per_subject_or_the_age() {
         let age = Duration::from_secs(1);
         let stream = StreamFacts {
-            refuses_when_full: true,
+            discards_new: true,
             max_messages: Some(9),
             max_bytes: Some(900),
             max_messages_per_subject: Some(1),
@@ -85,7 +85,7 @@ mod tests {
             ..StreamFacts::default()
         };
         assert_eq!(stream.evictions(), [Eviction::PerSubject(1), Eviction::Age(age)]);
-        assert_eq!(StreamFacts { refuses_when_subject_full: true, ..stream.clone() }.evictions(), [Eviction::Age(age)]);
-        assert_eq!(StreamFacts { refuses_when_full: false, ..stream }.evictions().len(), 4);
+        assert_eq!(StreamFacts { discards_new_per_subject: true, ..stream.clone() }.evictions(), [Eviction::Age(age)]);
+        assert_eq!(StreamFacts { discards_new: false, ..stream }.evictions().len(), 4);
     }
 }

@@ -11,7 +11,7 @@ use super::Error;
 use super::consumer::ConsumerPage;
 use super::stream_info::StreamSummary;
 use super::types::Account;
-use super::wire::{self, Api, GetRequest, PurgeRequest, Single, StreamNames};
+use super::wire::{self, Api, GetRequest, PurgeRequest, StoredMessage, StreamNames};
 use crate::connection::protocol::parse::Message;
 use crate::connection::raw::exchange::{AskError, Exchange};
 
@@ -82,9 +82,9 @@ impl<'a> RawRequests<'a> {
         &mut self,
         stream: &str,
         request: &(impl Serialize + Sync),
-    ) -> Result<Option<Single>, Error> {
-        let response = self.exchange.ask(&self.api.get(stream), encode(request), self.timeout).await?;
-        Ok(Single::read(&response)?)
+    ) -> Result<Option<StoredMessage>, Error> {
+        let response = self.exchange.request(&self.api.get(stream), encode(request), self.timeout).await?;
+        Ok(StoredMessage::read(&response)?)
     }
 
     /// Reads messages, pipelined. The results are in the order of the requests.
@@ -92,10 +92,10 @@ impl<'a> RawRequests<'a> {
         &mut self,
         stream: &str,
         requests: &[impl Serialize + Sync],
-    ) -> Result<Vec<Option<Single>>, Error> {
+    ) -> Result<Vec<Option<StoredMessage>>, Error> {
         let bodies = requests.iter().map(encode).collect();
         let responses = self.pipeline(&self.api.get(stream), bodies).await?;
-        Ok(responses.iter().map(Single::read).collect::<Result<_, _>>()?)
+        Ok(responses.iter().map(StoredMessage::read).collect::<Result<_, _>>()?)
     }
 
     /// Like [`Self::get_messages`] by direct get, which needs `allow_direct`, and which any replica may serve.
@@ -103,16 +103,16 @@ impl<'a> RawRequests<'a> {
         &mut self,
         stream: &str,
         requests: &[impl Serialize + Sync],
-    ) -> Result<Vec<Option<Single>>, Error> {
+    ) -> Result<Vec<Option<StoredMessage>>, Error> {
         let bodies = requests.iter().map(encode).collect();
         let responses = self.pipeline(&self.api.direct_get(stream), bodies).await?;
-        Ok(responses.iter().map(Single::read_direct).collect::<Result<_, _>>()?)
+        Ok(responses.iter().map(StoredMessage::read_direct).collect::<Result<_, _>>()?)
     }
 
     /// A message's exact subject, by direct get. `None` if the stream or the user's permissions do not allow that.
     pub async fn exact_subject(&mut self, stream: &str, seq: u64) -> Result<Option<Vec<u8>>, Error> {
         let body = encode(&GetRequest { seq, filter: None });
-        match self.exchange.ask(&self.api.direct_get(stream), body, self.timeout).await {
+        match self.exchange.request(&self.api.direct_get(stream), body, self.timeout).await {
             Ok(response) => Ok(wire::subject_of_direct(&response, seq)),
             Err(AskError::Denied(_)) => Ok(None),
             Err(error) => Err(error.into()),
@@ -127,16 +127,16 @@ impl<'a> RawRequests<'a> {
     /// Makes a round trip to a pull consumer with a malformed pull request. Returns whether the consumer itself rejected it.
     pub async fn ping_consumer(&mut self, stream: &str, consumer: &str) -> Result<bool, Error> {
         let response =
-            self.exchange.ask(&self.api.next(stream, consumer), Bytes::from_static(b"{"), self.timeout).await?;
+            self.exchange.request(&self.api.next(stream, consumer), Bytes::from_static(b"{"), self.timeout).await?;
         Ok(response.headers().starts_with(b"NATS/1.0 400"))
     }
 
     async fn request<T: DeserializeOwned>(&mut self, request: &str, body: Bytes) -> Result<T, Error> {
-        Ok(wire::read(&self.exchange.ask(&self.api.subject(request), body, self.timeout).await?)?)
+        Ok(wire::read(&self.exchange.request(&self.api.subject(request), body, self.timeout).await?)?)
     }
 
     async fn pipeline(&mut self, subject: &str, bodies: Vec<Bytes>) -> Result<Vec<Message>, AskError> {
-        self.exchange.ask_all(subject, bodies.into_iter(), self.timeout).await
+        self.exchange.request_all(subject, bodies.into_iter(), self.timeout).await
     }
 }
 

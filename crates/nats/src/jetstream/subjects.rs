@@ -57,8 +57,7 @@ pub(crate) fn is_limited(config: &StreamConfig) -> bool {
 }
 
 /// The destination of the stream's subject transform, if it rewrites any captured subject under a filter.
-// rename: transform_destination
-pub(crate) fn changes<'a>(config: &'a StreamConfig, filter: &Filter) -> Option<&'a str> {
+pub(crate) fn transform_destination<'a>(config: &'a StreamConfig, filter: &Filter) -> Option<&'a str> {
     let transform = config.subject_transform.as_ref()?;
     let changed = source(transform)?;
     let applies = captured(config, filter).any(|captured| changed.overlaps(&captured));
@@ -153,10 +152,10 @@ mod tests {
 
     #[test]
     fn a_transform_counts_only_for_the_subjects_that_it_rewrites() {
-        assert_eq!(changes(&config("raw.>", "s.>"), &filter("raw.a")), Some("s.>"));
-        assert_eq!(changes(&config("", "s.>"), &filter("raw.a")), Some("s.>"));
-        assert_eq!(changes(&config("raw.b.>", "s.>"), &filter("raw.a")), None);
-        assert_eq!(changes(&config("", "s.>"), &filter("other")), None, "it is not captured");
-        assert_eq!(changes(&config("raw.>", "raw.>"), &filter("raw.a")), None);
+        assert_eq!(transform_destination(&config("raw.>", "s.>"), &filter("raw.a")), Some("s.>"));
+        assert_eq!(transform_destination(&config("", "s.>"), &filter("raw.a")), Some("s.>"));
+        assert_eq!(transform_destination(&config("raw.b.>", "s.>"), &filter("raw.a")), None);
+        assert_eq!(transform_destination(&config("", "s.>"), &filter("other")), None, "it is not captured");
+        assert_eq!(transform_destination(&config("raw.>", "raw.>"), &filter("raw.a")), None);
     }
 }

@@ -20,15 +20,14 @@ mod tests;
 mod trace;
 
 pub(super) use message::parse_time;
-pub use message::{GetRequest, LastRequest, Single, subject_of_direct};
-pub use trace::{Reached, Trace};
+pub use message::{GetRequest, LastRequest, StoredMessage, subject_of_direct};
+pub use trace::{Trace, TracedStream};
 
 /// The payload that acknowledges a delivery.
 pub const ACK: &[u8] = b"+ACK";
 /// The headers of a probe. It expects a last sequence that no stream has, so every stream rejects it and reports its
 /// real one. `Nmqtt-Pub` keeps the message from MQTT subscribers with QoS 1 or 2.
-// rename: PROBE_HEADERS
-pub(crate) const QUESTION: &[u8] =
+pub(crate) const PROBE_HEADERS: &[u8] =
     b"NATS/1.0\r\nNmqtt-Pub:1\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
 /// Subjects of the JetStream API.
@@ -339,16 +338,15 @@ pub enum PubReply<'a> {
     /// A stream has rejected it. This reply does not name the domain.
     Refused { stream: Cow<'a, str>, error: AnswerError },
     /// The server has found no stream and no subscriber for it.
-    // rename: NoResponders
-    Nobody,
+    NoResponders,
     /// An application's reply.
     Other,
 }
 
 impl<'a> PubReply<'a> {
     pub fn read(message: &'a Message) -> Self {
-        if reply::is_nobody(message) {
-            return Self::Nobody;
+        if reply::is_no_responders(message) {
+            return Self::NoResponders;
         }
         match serde_json::from_slice::<PubResponse<'_>>(message.payload()) {
             Ok(PubResponse { stream, .. }) if stream.is_empty() => Self::Other,
@@ -384,5 +382,5 @@ pub(super) fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, AnswerErro
 }
 
 fn check_responders(message: &Message) -> Result<(), AnswerError> {
-    if reply::is_nobody(message) { Err(AnswerError::Nobody) } else { Ok(()) }
+    if reply::is_no_responders(message) { Err(AnswerError::Nobody) } else { Ok(()) }
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::quorum::Leadership;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::is_nobody;
+use crate::connection::protocol::reply::is_no_responders;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::reconnecting::ScatterGather;
@@ -176,7 +176,7 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
     }
 
     async fn request(&mut self, subject: &str) -> Result<(), AskError> {
-        let reply = self.exchange.answer_subject(self.mark);
+        let reply = self.exchange.reply_subject(self.mark);
         let payload = Bytes::new();
         let request =
             Publish { subject: subject.as_bytes(), reply: Some(reply.as_bytes()), headers: &[], payload: &payload };
@@ -186,9 +186,9 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
     async fn response(&mut self) -> Result<Option<Bytes>, AskError> {
         loop {
             match self.exchange.reader.next().await? {
-                Incoming::Message(message) => match Exchange::answered(&message) {
+                Incoming::Message(message) => match Exchange::reply_mark(&message) {
                     Some(mark) if mark == self.mark => {
-                        return Ok((!is_nobody(&message)).then(|| message.shared_payload()));
+                        return Ok((!is_no_responders(&message)).then(|| message.shared_payload()));
                     }
                     Some(mark) => (self.on_other_reply)(mark, &message),
                     None => {}

@@ -43,8 +43,7 @@ const MAX_DEPARTURES: usize = 16;
 
 /// This process's role in the election.
 #[derive(Clone, Debug)]
-// rename: ElectionRole
-pub enum Standing {
+pub enum ElectionRole {
     Standby {
         /// The replica that holds an unexpired lease.
         leader: Option<Record>,
@@ -58,8 +57,7 @@ pub enum Standing {
 /// A running election. Dropping it lets the lease expire.
 pub struct Election {
     /// Changes with the role, the leader and its addresses.
-    // rename: role
-    pub standing: watch::Receiver<Standing>,
+    pub role: watch::Receiver<ElectionRole>,
     /// The forwarding addresses of each standby that is shutting down.
     pub departures: mpsc::Receiver<Vec<SocketAddr>>,
     /// Takes the addresses under which standbys reach this process while it leads.
@@ -79,7 +77,7 @@ struct Leave {
 impl Election {
     /// Joins the election as a standby. `me` identifies the process.
     pub fn start(client: &Client, state: Arc<StateStore>, private_key: &[u8; 32], me: Record) -> Self {
-        let (role_sender, role_receiver) = watch::channel(Standing::Standby { leader: None, term: 0 });
+        let (role_sender, role_receiver) = watch::channel(ElectionRole::Standby { leader: None, term: 0 });
         let (departure_sender, departures) = mpsc::channel(MAX_DEPARTURES);
         let (addresses, address_receiver) = watch::channel(Vec::new());
         let (config_digest, digest_receiver) = watch::channel(String::new());
@@ -110,14 +108,7 @@ impl Election {
                 never = candidate.run() => match never {},
             }
         });
-        Self {
-            standing: role_receiver,
-            departures,
-            addresses,
-            config_digest,
-            leave,
-            task: AbortOnDropHandle::new(task),
-        }
+        Self { role: role_receiver, departures, addresses, config_digest, leave, task: AbortOnDropHandle::new(task) }
     }
 
     /// Releases the lease, if this process holds it; `drained` means that it has no request in flight. A standby names the
@@ -163,7 +154,7 @@ struct Candidate {
     /// Whether the last renewal was stored, and not only broadcast.
     is_recorded: bool,
     started: Instant,
-    role: watch::Sender<Standing>,
+    role: watch::Sender<ElectionRole>,
     departures: mpsc::Sender<Vec<SocketAddr>>,
     addresses: watch::Receiver<Vec<SocketAddr>>,
     config_digest: watch::Receiver<String>,
@@ -182,14 +173,14 @@ impl Candidate {
             self.lease = Some(lease.clone());
             self.last_term = term;
             info!(code = "leader_elected", term, after_failure, "acquired the lease; this replica is the leader");
-            self.role.send_replace(Standing::Leader(lease.clone()));
+            self.role.send_replace(ElectionRole::Leader(lease.clone()));
 
             let reason = self.lead(&lease, acquired).await;
             lease.set_deadline(Instant::now());
             self.lease = None;
             warn!(code = "leadership_lost", term, %reason, "lost the lease; stopping replication on this replica");
             self.standby = Standby::after_term(self.record.clone());
-            self.role.send_replace(Standing::Standby { leader: None, term });
+            self.role.send_replace(ElectionRole::Standby { leader: None, term });
         }
     }
 
@@ -278,8 +269,8 @@ impl Candidate {
         let current = self.standby.leader(self.started.elapsed());
         let term = self.standby.term();
         self.role.send_if_modified(|role| {
-            let is_same = matches!(role, Standing::Standby { leader, term: known } if leader.as_ref() == current && *known == term);
-            *role = Standing::Standby { leader: current.cloned(), term };
+            let is_same = matches!(role, ElectionRole::Standby { leader, term: known } if leader.as_ref() == current && *known == term);
+            *role = ElectionRole::Standby { leader: current.cloned(), term };
             !is_same
         });
     }

@@ -45,7 +45,7 @@ pub async fn evict(client: &Client, replica_id: &str) {
 }
 
 async fn attempt(client: &Client, subjects: &ReplicaSubjects, flooded: &mut Option<Instant>) -> Result<(), AskError> {
-    let mut pooled = client.pool.lend().await?;
+    let mut pooled = client.pool.checkout().await?;
     let exchange = pooled.exchange()?;
     while !claim::is_vacant(exchange, subjects.presence()).await? {
         match *flooded {

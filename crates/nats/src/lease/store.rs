@@ -47,7 +47,7 @@ impl LeaseStore {
         let json = serde_json::to_vec(record).map_err(|error| stream.unencodable(error))?;
         match stream.compare_and_set(&self.subject(), expected, None, json.into(), || {}).await {
             Ok(seq) => Ok(LeaseWrite::Stored(seq)),
-            Err(StateError::Refused { .. }) => Ok(LeaseWrite::Conflict),
+            Err(StateError::Conflict { .. }) => Ok(LeaseWrite::Conflict),
             Err(StateError::Nats { source, .. }) if matches!(source.fault(), ServerFault::Full(_)) => {
                 Ok(LeaseWrite::Full)
             }

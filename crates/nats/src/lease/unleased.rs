@@ -35,12 +35,12 @@ pub async fn responds(client: &Client, node: PublicKey) -> Option<bool> {
             Err(CallError::Denied(_)) => break,
         }
     }
-    let mut pooled = client.pool.lend().await.ok()?;
+    let mut pooled = client.pool.checkout().await.ok()?;
     let mut found = false;
     let is_found = |reply: &[u8]| {
         found = has_key(reply, "/metadata/public_key");
         found
     };
-    pooled.exchange().ok()?.ask_all_round("$SRV.PING.rhio", DISCOVERY_WINDOW, is_found).await;
+    pooled.exchange().ok()?.scatter_gather("$SRV.PING.rhio", DISCOVERY_WINDOW, is_found).await;
     Some(found)
 }

@@ -11,7 +11,7 @@ use tracing::info;
 use super::error::Error;
 use super::spec::{Layout, Spec};
 use crate::client::Client;
-use crate::connection::pool::Lent;
+use crate::connection::pool::PooledConnection;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::{ServerFault, Setting};
 use crate::jetstream::account::AccountFacts;
@@ -74,7 +74,7 @@ pub struct StreamInfo {
 /// A pooled connection, which counts against a stream's [`MAX_CONNECTIONS`].
 struct Checkout<'a> {
     jetstream: &'a JetStream,
-    pooled: Lent,
+    pooled: PooledConnection,
     _permit: Result<SemaphorePermit<'a>, AcquireError>,
 }
 
@@ -106,7 +106,7 @@ impl ManagedStream {
     /// foreign or would lose data.
     pub async fn open(client: &Client, state: &nats::State, spec: &Spec) -> Result<Self, Error> {
         let name = &spec.name;
-        client.hear_again().await;
+        client.reconnect_if_denied().await;
         // On the reconnecting connection, a denied request would only time out.
         if let Some(error) = client.jetstream.find_denial(&[format!("STREAM.INFO.{name}")]).await {
             return Err(Error::from(error).on(name));
@@ -120,7 +120,7 @@ impl ManagedStream {
         let prefix = spec.verify(config).map_err(|problem| {
             Error::new(ServerFault::Unsuited(Setting::Subjects), format!("stream {name} {problem}"))
         })?;
-        let is_remote_bucket = spec.layout == Layout::Bucket && client.is_far();
+        let is_remote_bucket = spec.layout == Layout::Bucket && client.is_remote_domain();
         let mut opened = Self {
             client: client.clone(),
             publish_prefix: if is_remote_bucket { client.jetstream.api().subject(&prefix) } else { prefix.clone() },
@@ -201,7 +201,8 @@ impl ManagedStream {
 
     /// Reads messages, pipelined. The results are in the order of the lookups.
     pub async fn get(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Scanned>>, Error> {
-        let (mut found, mut window) = (Vec::with_capacity(lookups.len()), WINDOW);
+        let mut found = Vec::with_capacity(lookups.len());
+        let mut window = WINDOW;
         while let Some(rest @ [_, ..]) = lookups.get(found.len()..) {
             let chunk = rest.get(..window).unwrap_or(rest);
             let is_direct = self.is_direct.load(Ordering::Relaxed);

@@ -11,7 +11,7 @@ use super::error::Error;
 use super::stream::ManagedStream;
 use crate::client::Client;
 use crate::connection::protocol::encode::Publish;
-use crate::connection::raw::connect::Needs;
+use crate::connection::raw::connect::Requirements;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::raw::{Incoming, WriteError};
 use crate::fault::{Limit, ServerFault};
@@ -88,7 +88,8 @@ impl Writer {
     /// connection keeps the claim.
     pub async fn open(client: &Client, lease: &Lease, stream: &ManagedStream) -> Result<Self, Error> {
         check(lease)?;
-        let (name, needs) = (stream.name(), Needs { room: client.pool.room(), small_buffers: true });
+        let name = stream.name();
+        let needs = Requirements { max_payload: client.pool.required_max_payload(), small_buffers: true };
         let mut exchange = Exchange::open_with(client.pool.settings(), &format!("writes {name}"), needs).await?;
         exchange.allow_eviction().await.map_err(AskError::from)?;
         let subject = claim::write_subject(client.inbox_prefix(), &format!("{name} {}", stream.prefix()));
@@ -103,7 +104,7 @@ impl Writer {
 
     /// Fails if the connection is known to be closed, in which case nothing more will be sent.
     pub fn check_open(&self) -> Result<(), Error> {
-        self.exchange.writer.why().map_or(Ok(()), |lost| Err(AskError::from(lost).into()))
+        self.exchange.writer.close_reason().map_or(Ok(()), |lost| Err(AskError::from(lost).into()))
     }
 
     /// Publishes a batch, and returns each message's stream sequence. Messages are stored in order, except those that
@@ -117,7 +118,8 @@ impl Writer {
 
 /// Like [`Writer::publish`] without a claim, for messages that do no harm when they arrive late or twice.
 pub async fn publish(client: &Client, lease: &Lease, puts: &[Put<'_>]) -> Result<Vec<Result<u64, Rejection>>, Error> {
-    let (mut pooled, mut window) = (client.pool.lend().await?, WINDOW);
+    let mut pooled = client.pool.checkout().await?;
+    let mut window = WINDOW;
     pipeline(pooled.exchange().map_err(AskError::from)?, lease, &mut window, puts).await
 }
 
@@ -178,13 +180,16 @@ struct Round<'r, 'a> {
 
 impl<'r, 'a> Round<'r, 'a> {
     fn new(exchange: &'r mut Exchange, items: Vec<&'r mut Item<'a>>) -> Self {
-        let (sent, first_mark) = (Vec::with_capacity(items.len()), exchange.next_mark() + 1);
+        let sent = Vec::with_capacity(items.len());
+        let first_mark = exchange.next_mark() + 1;
         Self { exchange, items, sent, first_mark, in_flight: 0, bytes: 0, dropped: None }
     }
 
     /// Returns why the server dropped a message, if it did.
     async fn run(mut self, window: usize) -> Result<Option<Error>, Error> {
-        let (mut subject, mut headers, empty) = (Vec::new(), Vec::new(), Bytes::new());
+        let mut subject = Vec::new();
+        let mut headers = Vec::new();
+        let empty = Bytes::new();
         loop {
             let has_capacity = self.in_flight < window && self.bytes < WINDOW_BYTES && self.dropped.is_none();
             let Some(item) = self.items.get_mut(self.sent.len()).filter(|_| has_capacity) else {
@@ -196,7 +201,8 @@ impl<'r, 'a> Round<'r, 'a> {
             };
             encode(item.put, &mut subject, &mut headers);
             let mark = self.exchange.next_mark();
-            let (reply, block) = (self.exchange.answer_subject(mark), [headers.as_slice()]);
+            let reply = self.exchange.reply_subject(mark);
+            let block = [headers.as_slice()];
             let message = Publish {
                 subject: &subject,
                 reply: Some(reply.as_bytes()),
@@ -226,7 +232,7 @@ impl<'r, 'a> Round<'r, 'a> {
             None => match timeout(ACK_TIMEOUT, self.exchange.reader.next()).await {
                 Ok(incoming) => incoming.map_err(AskError::from)?,
                 Err(_) => {
-                    self.exchange.doubt();
+                    self.exchange.record_timeout();
                     return Err(AskError::TimedOut(ACK_TIMEOUT).into());
                 }
             },
@@ -237,7 +243,7 @@ impl<'r, 'a> Round<'r, 'a> {
             Incoming::Info(_) => return Ok(()),
         };
         let index =
-            Exchange::answered(&message).and_then(|mark| usize::try_from(mark.checked_sub(self.first_mark)?).ok());
+            Exchange::reply_mark(&message).and_then(|mark| usize::try_from(mark.checked_sub(self.first_mark)?).ok());
         let found = index.and_then(|index| self.items.get_mut(index).zip(self.sent.get_mut(index)));
         let Some((item, sent @ Some(_))) = found else { return Ok(()) };
         let own = item.put.stream;
@@ -258,7 +264,7 @@ impl<'r, 'a> Round<'r, 'a> {
                     _ => Some(Err(Rejection::Refused(error))),
                 }
             }
-            PubReply::Nobody => {
+            PubReply::NoResponders => {
                 self.dropped = Some(Error::new(ServerFault::Missing, "it is missing or has no leader").on(own.name()));
                 None
             }

@@ -124,7 +124,9 @@ impl StreamReader {
     ) -> Result<Self, ReadError> {
         let (puller, pending) = consume(client, stream, filter, start, purpose).await?;
         let headers_only = purpose.is_headers_only();
-        let (client, stream, filter) = (client.clone(), stream.clone(), filter.to_owned());
+        let client = client.clone();
+        let stream = stream.clone();
+        let filter = filter.to_owned();
         let interruption = String::new();
         Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, next: start, pending, interruption })
     }
@@ -140,13 +142,13 @@ impl StreamReader {
 
     /// Whether the server confirms that its consumer exists. A restore of the stream removes it.
     pub(crate) fn has_consumer(&self) -> impl Future<Output = bool> + Send + use<> {
-        let (stream, name) = (self.stream.clone(), self.puller.consumer());
+        let stream = self.stream.clone();
+        let name = self.puller.consumer();
         async move { matches!(tokio::time::timeout(CONFIRMATION_TIMEOUT, stream.consumer_info(&name)).await, Ok(Ok(_))) }
     }
 
     /// The consumer's pending messages, as last reported.
-    // rename: pending
-    pub fn left(&self) -> u64 {
+    pub fn pending(&self) -> u64 {
         self.pending
     }
 
@@ -156,8 +158,7 @@ impl StreamReader {
     }
 
     /// Where a new consumer would start: after the last message.
-    // rename: resume_point
-    pub fn place(&self) -> Start {
+    pub fn resume_point(&self) -> Start {
         self.next
     }
 
@@ -165,8 +166,7 @@ impl StreamReader {
     /// lost messages then, so a follower must check its end before it continues. Cancel-safe.
     ///
     /// Fails on a denial, an error that closes the connection, or a delivery that cannot be parsed.
-    // rename: next_contiguous
-    pub async fn next_unbroken(&mut self) -> Result<Option<Scanned>, ReadError> {
+    pub async fn next_contiguous(&mut self) -> Result<Option<Scanned>, ReadError> {
         match self.read().await {
             Ok(Some(scanned)) => Ok(Some(scanned)),
             Ok(None) => {
@@ -197,7 +197,7 @@ impl StreamReader {
             if failures > MAX_RESTARTS {
                 return Err(failure);
             }
-            self.again().await?;
+            self.restart().await?;
         }
     }
 
@@ -214,8 +214,7 @@ impl StreamReader {
     }
 
     /// Replaces the consumer with one that starts after the last message.
-    // rename: restart
-    pub async fn again(&mut self) -> Result<(), ReadError> {
+    pub async fn restart(&mut self) -> Result<(), ReadError> {
         let purpose = Purpose::Scan { headers_only: self.headers_only };
         let consuming = consume(&self.client, &self.stream, &self.filter, self.next, purpose);
         (self.puller, self.pending) = Box::pin(consuming).await?;
@@ -292,7 +291,7 @@ pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u
         Err(error) if error.lacks_consumers() => return Ok(None),
         opened => opened?,
     };
-    if reader.left() == 0 {
+    if reader.pending() == 0 {
         return Ok(None);
     }
     let first = tokio::time::timeout(puller::IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)??;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{ReadError, Scanned, limits};
 use crate::client::Client;
-use crate::connection::pool::Lent;
+use crate::connection::pool::PooledConnection;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::{inbox, mark};
@@ -57,7 +57,7 @@ struct OpenPull {
 
 /// Reads one consumer.
 pub(crate) struct Puller {
-    pooled: Lent,
+    pooled: PooledConnection,
     sid: u64,
     inbox: String,
     next_subject: String,
@@ -88,9 +88,9 @@ impl Drop for Puller {
     /// Deletes a temporary consumer, which would count against `max_consumers` until it expires.
     fn drop(&mut self) {
         if let (Some(subject), Ok(exchange)) = (&self.delete_subject, self.pooled.exchange()) {
-            let reply = exchange.answer_subject(0);
+            let reply = exchange.reply_subject(0);
             let reply = Some(reply.as_bytes());
-            exchange.writer.mention(&Publish {
+            exchange.writer.try_publish(&Publish {
                 subject: subject.as_bytes(),
                 reply,
                 headers: &[],
@@ -104,10 +104,11 @@ impl Puller {
     /// Starts reading an existing consumer.
     pub async fn open(client: &Client, stream: &str, consumer: &str) -> Result<Self, ReadError> {
         let settings = client.pool.settings();
-        let mut pooled = client.pool.lend().await?;
+        let mut pooled = client.pool.checkout().await?;
         let inbox = inbox(settings);
         let sid = pooled.exchange()?.subscribe(format!("{inbox}.*").as_bytes()).await?;
-        let (bytes, memory) = (pooled.pull_size().bytes(), pooled.pull_size().join());
+        let bytes = pooled.pull_size().bytes();
+        let memory = pooled.pull_size().join();
         Ok(Self {
             pooled,
             sid,
@@ -202,7 +203,8 @@ impl Puller {
         let idle_heartbeat = HEARTBEAT.min(self.expires * 2 / 5);
         let payload = PullRequest { batch, max_bytes, expires: self.expires, idle_heartbeat }.json().into();
         let reply = format!("{}.{mark}", self.inbox);
-        let (subject, reply) = (self.next_subject.as_bytes(), Some(reply.as_bytes()));
+        let subject = self.next_subject.as_bytes();
+        let reply = Some(reply.as_bytes());
         let writer = &self.pooled.exchange()?.writer;
         writer.publish(&Publish { subject, reply, headers: &[], payload: &payload }).await?;
         // Nothing is awaited after the publish, so a cancelled call records either both or neither.

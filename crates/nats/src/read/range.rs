@@ -4,7 +4,7 @@
 use std::ops::RangeInclusive;
 
 use super::scan::Scan;
-use super::single::{get, glance};
+use super::single::{get, get_lossy};
 use super::{ReadError, Scanned};
 use crate::client::Client;
 use crate::jetstream::Stream;
@@ -48,8 +48,7 @@ impl Range {
 }
 
 /// Reads a [`Range`].
-// rename: RangeReader
-pub struct Walk {
+pub struct RangeReader {
     client: Client,
     stream: String,
     range: Range,
@@ -65,7 +64,7 @@ enum Source {
     Singly,
 }
 
-impl Walk {
+impl RangeReader {
     /// Includes the messages that are stored while it reads. It creates its consumer at the first read, and reads a work queue
     /// singly.
     pub(crate) fn growing(client: &Client, stream: &Stream, range: Range) -> Self {
@@ -134,7 +133,7 @@ impl Walk {
             let request = GetRequest { seq: range.next, filter: Some(&range.filter) };
             let read = match range.binary_subjects {
                 BinarySubjects::Skip | BinarySubjects::Fail => get(&self.client, &self.stream, request).await,
-                BinarySubjects::Empty => glance(&self.client, &self.stream, request).await,
+                BinarySubjects::Empty => get_lossy(&self.client, &self.stream, request).await,
             };
             match read {
                 Err(ReadError::Untold(seq)) if range.binary_subjects == BinarySubjects::Skip => range.next = seq + 1,

@@ -8,15 +8,13 @@
 
 use std::time::Duration;
 
-use super::single::glance;
+use super::single::get_lossy;
 use super::{ReadError, Scanned, Start, StreamReader};
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::types::RetentionPolicy;
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
-
-pub use super::range as walk; // alias
 
 /// How long a scan waits for a pending message before it replaces the consumer.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -37,7 +35,7 @@ pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<O
             scan => return Ok(scan?.next().await?.filter(|message| message.seq == seq)),
         }
     }
-    Ok(glance(client, &config.name, GetRequest { seq, filter: None }).await?.map(Scanned::from))
+    Ok(get_lossy(client, &config.name, GetRequest { seq, filter: None }).await?.map(Scanned::from))
 }
 
 /// Reads the messages under a filter.
@@ -68,7 +66,9 @@ impl Scan {
         let opened = stream.cached_info();
         let leader = if leader::is_clustered(opened) || opened.config.num_replicas > 1 {
             let info = Box::pin(leader::info(stream)).await?;
-            let (client, name, filter) = (client.clone(), info.config.name, filter.to_owned());
+            let client = client.clone();
+            let name = info.config.name;
+            let filter = filter.to_owned();
             (info.config.num_replicas > 1).then_some(Leader { client, name, filter, last: info.state.last_sequence })
         } else {
             None
@@ -91,34 +91,36 @@ impl Scan {
 
     /// The next message; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
-        let (mut idle, mut lags) = (0, 0);
+        let mut idle = 0;
+        let mut lags = 0;
         while idle < MAX_IDLE_RESTARTS && lags < MAX_LAG_RESTARTS {
-            if self.reader.left() == 0 {
+            if self.reader.pending() == 0 {
                 if !Box::pin(self.leader_has_more()).await? {
                     return Ok(None);
                 }
                 lags += 1;
                 tokio::time::sleep(LAG_DELAY).await;
-                self.reader.again().await?;
+                self.reader.restart().await?;
                 continue;
             }
             idle += 1;
             match tokio::time::timeout(IDLE_TIMEOUT, self.reader.next()).await {
                 Ok(scanned) => return scanned.map(Some),
-                Err(_) => self.reader.again().await?,
+                Err(_) => self.reader.restart().await?,
             }
         }
         Err(ReadError::Stalled)
     }
 
     async fn leader_has_more(&self) -> Result<bool, ReadError> {
-        let (Some(Leader { client, name, filter, last }), Start::At(next)) = (&self.leader, self.reader.place()) else {
+        let (Some(Leader { client, name, filter, last }), Start::At(next)) = (&self.leader, self.reader.resume_point())
+        else {
             return Ok(false);
         };
         if next > *last {
             return Ok(false);
         }
-        let found = glance(client, name, GetRequest { seq: next, filter: Some(filter) }).await?;
+        let found = get_lossy(client, name, GetRequest { seq: next, filter: Some(filter) }).await?;
         Ok(found.is_some_and(|found| found.seq <= *last))
     }
 }

@@ -9,18 +9,18 @@ use serde::Serialize;
 
 use super::ReadError;
 use crate::client::Client;
-use crate::connection::pool::Lent;
+use crate::connection::pool::PooledConnection;
 use crate::connection::raw::exchange::Exchange;
 use crate::jetstream::RawRequests;
-use crate::jetstream::wire::{Api, GetRequest, LastRequest, Single};
+use crate::jetstream::wire::{Api, GetRequest, LastRequest, StoredMessage};
 use crate::leader::gate::Raw;
 
 /// The timeout of one request, or of several that are pipelined.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pooled connection on which only the stream's current leader responds.
-pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<Lent, ReadError> {
-    let mut pooled = client.pool.lend().await?;
+pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<PooledConnection, ReadError> {
+    let mut pooled = client.pool.checkout().await?;
     await_leader(client, pooled.exchange()?, stream).await?;
     Ok(pooled)
 }
@@ -28,23 +28,26 @@ pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<Lent, Read
 /// Waits until only the stream's current leader responds on a connection that has nothing in flight.
 pub(crate) async fn await_leader(client: &Client, exchange: &mut Exchange, stream: &str) -> Result<(), ReadError> {
     let wait = client.await_leader(Raw::new(exchange, |_, _| {}), stream).await;
-    let wait = wait.inspect_err(|_| exchange.doubt())?;
+    let wait = wait.inspect_err(|_| exchange.record_timeout())?;
     wait.into_result().map_err(|error| ReadError::Nats(error.into()))
 }
 
 /// Reads a message, whose subject is `Err` if it is not UTF-8.
-// rename: get_lossy
-pub(crate) async fn glance(
+pub(crate) async fn get_lossy(
     client: &Client,
     stream: &str,
     request: GetRequest<'_>,
-) -> Result<Option<Single>, ReadError> {
+) -> Result<Option<StoredMessage>, ReadError> {
     let mut pooled = checkout(client, stream).await?;
     Ok(client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT).get_message(stream, &request).await?)
 }
 
 /// Reads a message. Fails with [`ReadError::Untold`] if its exact subject is unavailable.
-pub(crate) async fn get(client: &Client, stream: &str, request: GetRequest<'_>) -> Result<Option<Single>, ReadError> {
+pub(crate) async fn get(
+    client: &Client,
+    stream: &str,
+    request: GetRequest<'_>,
+) -> Result<Option<StoredMessage>, ReadError> {
     require_subject(get_all(client, stream, &[request]).await?.pop().flatten())
 }
 
@@ -54,7 +57,7 @@ pub(crate) async fn get_all(
     client: &Client,
     stream: &str,
     requests: &[GetRequest<'_>],
-) -> Result<Vec<Option<Single>>, ReadError> {
+) -> Result<Vec<Option<StoredMessage>>, ReadError> {
     let mut pooled = checkout(client, stream).await?;
     get_with_subjects(pooled.exchange()?, client.jetstream.api(), stream, requests).await
 }
@@ -65,7 +68,7 @@ pub async fn get_over(
     api: &Api,
     stream: &str,
     requests: &[GetRequest<'_>],
-) -> Result<Vec<Option<Single>>, ReadError> {
+) -> Result<Vec<Option<StoredMessage>>, ReadError> {
     get_with_subjects(exchange, api, stream, requests).await?.into_iter().map(require_subject).collect()
 }
 
@@ -75,7 +78,7 @@ pub async fn last_over(
     api: &Api,
     stream: &str,
     filter: &str,
-) -> Result<Option<Single>, ReadError> {
+) -> Result<Option<StoredMessage>, ReadError> {
     require_subject(get_with_subjects(exchange, api, stream, &[LastRequest { filter }]).await?.pop().flatten())
 }
 
@@ -84,11 +87,11 @@ async fn get_with_subjects(
     api: &Api,
     stream: &str,
     requests: &[impl Serialize + Sync],
-) -> Result<Vec<Option<Single>>, ReadError> {
+) -> Result<Vec<Option<StoredMessage>>, ReadError> {
     let mut jetstream = RawRequests::new(api, exchange, REQUEST_TIMEOUT);
     let mut messages = jetstream.get_messages(stream, requests).await?;
     for message in &mut messages {
-        if let Some(message @ Single { subject: Err(_), .. }) = message
+        if let Some(message @ StoredMessage { subject: Err(_), .. }) = message
             && let Some(subject) = jetstream.exact_subject(stream, message.seq).await?
         {
             message.subject = Ok(subject);
@@ -97,9 +100,9 @@ async fn get_with_subjects(
     Ok(messages)
 }
 
-fn require_subject(message: Option<Single>) -> Result<Option<Single>, ReadError> {
+fn require_subject(message: Option<StoredMessage>) -> Result<Option<StoredMessage>, ReadError> {
     match message {
-        Some(Single { seq, subject: Err(_), .. }) => Err(ReadError::Untold(seq)),
+        Some(StoredMessage { seq, subject: Err(_), .. }) => Err(ReadError::Untold(seq)),
         message => Ok(message),
     }
 }

@@ -153,10 +153,10 @@ impl Acks {
                     self.resolve(mark, Outcome::Failed(error.clone()));
                 }
             }
-            PubReply::Nobody if self.awaited.contains(&mark) => {
+            PubReply::NoResponders if self.awaited.contains(&mark) => {
                 self.resolve(mark, Outcome::Failed(AnswerError::Nobody));
             }
-            PubReply::Refused { .. } | PubReply::Nobody | PubReply::Other => {}
+            PubReply::Refused { .. } | PubReply::NoResponders | PubReply::Other => {}
         }
         false
     }

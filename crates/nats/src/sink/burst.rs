@@ -70,7 +70,7 @@ impl Burst {
                     self.tally.ack(index, LocalSeq(*seq), is_duplicate);
                 }
                 PubReply::Refused { stream, error } if *stream == own.name => self.tally.reject(index, error),
-                PubReply::Nobody => self.tally.reject(index, &AnswerError::Nobody),
+                PubReply::NoResponders => self.tally.reject(index, &AnswerError::Nobody),
                 PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => {}
             }
         }
@@ -78,7 +78,7 @@ impl Burst {
     }
 
     fn on_batch_reply<'a>(&mut self, acks: &mut Acks, message: &'a Message) -> Option<PubReply<'a>> {
-        let (id, index) = batch::place(message.subject())?;
+        let (id, index) = batch::parse_reply_subject(message.subject())?;
         let own = acks.own();
         match BatchReply::read(message) {
             BatchReply::Ended { stream, domain, seq, .. } if !own.is(&stream, &domain) => {

@@ -82,7 +82,7 @@ impl WriteClaim {
 /// Takes a claim that is named after the connection's inbox, and returns that name.
 pub(super) async fn acquire_unique(destination: &Destination, exchange: &mut Exchange) -> Result<String, SinkError> {
     let name = exchange.inbox().to_owned();
-    exchange.occupy(&claim_subject(destination, &name)).await?;
+    exchange.join_group(&claim_subject(destination, &name)).await?;
     Ok(name)
 }
 

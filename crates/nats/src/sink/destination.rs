@@ -19,13 +19,13 @@ use crate::connection::raw::Denied;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::ServerFault;
 use crate::jetstream::facts::StreamFacts;
-use crate::jetstream::subjects::changes;
+use crate::jetstream::subjects::transform_destination;
 use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig, StreamInfo};
-use crate::jetstream::wire::{AnswerError, GetRequest, Single};
+use crate::jetstream::wire::{AnswerError, GetRequest, StoredMessage};
 use crate::jetstream::{self, ErrorKind, Stream};
 use crate::leader;
 use crate::read::ReadError;
-use crate::read::single::glance;
+use crate::read::single::get_lossy;
 use permissions::PublishPermissions;
 
 mod permissions;
@@ -60,7 +60,7 @@ impl Destination {
         filter: &Filter,
         author: PublicKey,
     ) -> Result<Self, SinkError> {
-        client.look_home().await;
+        client.refresh_domain_server().await;
         let mut stream =
             client.jetstream.get_stream(name).await.map_err(|error| SinkError::from_lookup(name, error))?;
         let confirmed = Box::pin(leader::confirm(&mut stream)).await;
@@ -69,7 +69,7 @@ impl Destination {
         let subjects: Vec<Filter> = captured_subjects(&info.config).collect();
         check_writable(name, &info.config, &subjects, filter)?;
 
-        let remote_prefix = client.is_far().then(|| client.jetstream.api().subject(""));
+        let remote_prefix = client.is_remote_domain().then(|| client.jetstream.api().subject(""));
         // A prefixed subject is outside the filter.
         let everything = remote_prefix.as_ref().and_then(|_| Filter::parse(">").ok());
         let permissions = PublishPermissions::request(client, everything.as_ref().unwrap_or(filter)).await;
@@ -164,8 +164,8 @@ impl Destination {
     }
 
     /// Gets the message with this sequence.
-    pub async fn message(&self, seq: LocalSeq) -> Result<Option<Single>, ReadError> {
-        glance(&self.client, self.name(), GetRequest { seq: seq.0, filter: None }).await
+    pub async fn message(&self, seq: LocalSeq) -> Result<Option<StoredMessage>, ReadError> {
+        get_lossy(&self.client, self.name(), GetRequest { seq: seq.0, filter: None }).await
     }
 
     /// The error for a failed JetStream request.
@@ -211,8 +211,8 @@ fn check_writable(name: &str, config: &StreamConfig, captured: &[Filter], filter
             subjects: config.subjects.join(", "),
         });
     }
-    if let Some(destination) = changes(config, filter) {
-        return Err(SinkError::Changes { stream, filter: filter.clone(), destination: destination.to_owned() });
+    if let Some(destination) = transform_destination(config, filter) {
+        return Err(SinkError::Transformed { stream, filter: filter.clone(), destination: destination.to_owned() });
     }
     let reason = if config.sealed {
         "the stream is sealed"
@@ -235,7 +235,7 @@ fn capabilities(client: &Client, info: &StreamInfo) -> StreamCapabilities {
         is_queue: config.retention != RetentionPolicy::Limits,
         is_short_lived: config.max_messages_per_subject > 0 || StreamFacts::from(info).has_short_retention(),
         // Even a stream with one replica can be scaled or moved at any time.
-        may_drop: cluster.is_some_and(|name| !name.is_empty()) || client.is_far(),
+        may_drop: cluster.is_some_and(|name| !name.is_empty()) || client.is_remote_domain(),
         may_reject: config.discard != DiscardPolicy::Old || config.max_message_size > 0,
     }
 }

@@ -34,8 +34,7 @@ pub enum SinkError {
         "destination stream '{stream}' rewrites '{filter}' to '{destination}' (subject_transform), so rhio cannot \
          identify replicated messages after a restart; remove the transform or use another stream"
     )]
-    // rename: Transformed
-    Changes { stream: String, filter: Filter, destination: String },
+    Transformed { stream: String, filter: Filter, destination: String },
     #[error(
         "the account's subject mappings rewrite '{subject}' to {other}, so rhio cannot identify replicated messages \
          in destination stream '{stream}' after a restart; remove the mapping"
@@ -64,8 +63,7 @@ pub enum SinkError {
     Denied(Denied),
     /// The record cannot be encoded in the NATS protocol.
     #[error("cannot publish to the destination NATS server: {0}")]
-    // rename: Encode
-    Unsayable(WriteError),
+    Encode(WriteError),
     #[error("lost the connection to the destination NATS server: {0}")]
     Lost(#[from] Lost),
     /// Another connection holds the write claim.
@@ -107,7 +105,7 @@ impl From<AskError> for SinkError {
             AskError::Connect(error) => Self::Connect(error),
             AskError::Lost(lost) => Self::Lost(lost),
             AskError::Denied(denied) => Self::Denied(denied),
-            AskError::Write(error) => Self::Unsayable(error),
+            AskError::Write(error) => Self::Encode(error),
             error @ AskError::TimedOut(_) => Self::Read(error.into()),
         }
     }
@@ -120,7 +118,7 @@ impl From<WriteError> for SinkError {
             WriteError::TooLarge { len, max } => {
                 Self::TooLarge { len, max: usize::try_from(max).unwrap_or(usize::MAX) }
             }
-            error @ WriteError::Encode(_) => Self::Unsayable(error),
+            error @ WriteError::Encode(_) => Self::Encode(error),
         }
     }
 }

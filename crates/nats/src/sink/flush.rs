@@ -41,8 +41,7 @@ impl Sink {
 
     /// Probes for the stream's last sequence. When it returns, every earlier record is either stored or dropped. Replies that
     /// arrive meanwhile only reach the [tally](Self::tally). `None` if the stream has no leader.
-    // rename: probe_end
-    pub async fn end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, SinkError> {
+    pub async fn probe_end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, SinkError> {
         let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, mark).await?;
         let subject = self.destination.publish_subject(subject);
         let has_namesake = self.acks.has_namesake();
@@ -68,7 +67,7 @@ impl Sink {
             Flushed::Unreachable | Flushed::TimedOut => return Ok(None),
         };
         // The server that responded may have lost the leadership since.
-        let Ok(stored) = self.last().await else { return Ok(None) };
+        let Ok(stored) = self.last_seq().await else { return Ok(None) };
         Ok(Some(StreamEnd { given: if is_exact { assigned } else { assigned.max(stored) }, stored }))
     }
 
@@ -89,8 +88,7 @@ impl Sink {
     /// Waits until the stream has stored what its server has read from any connection. A standalone server queues up to
     /// 100,000 messages, and may store only a few hundred per second. Does not wait if the user may not publish a probe
     /// under `filter`.
-    // rename: drain_ingest_queue
-    pub async fn settle(&self, filter: &Filter) -> Result<(), SinkError> {
+    pub async fn drain_ingest_queue(&self, filter: &Filter) -> Result<(), SinkError> {
         let destination = &self.destination;
         if Box::pin(mqtt::is_used(&destination.client)).await
             && Box::pin(mqtt::flush(destination, BACKLOG_TIMEOUT)).await?
@@ -119,13 +117,12 @@ impl Sink {
     }
 
     /// Polls a `no_ack` stream for up to a second, until it has assigned `wanted`. Returns its last sequence.
-    // rename: wait_for_seq
-    pub async fn grown(&mut self, wanted: LocalSeq) -> Result<LocalSeq, SinkError> {
+    pub async fn wait_for_seq(&mut self, wanted: LocalSeq) -> Result<LocalSeq, SinkError> {
         // After this, the server has read every record.
         self.exchange.writer.round_trip().await?;
         let deadline = Instant::now() + NO_ACK_TIMEOUT;
         loop {
-            let last = self.last().await?;
+            let last = self.last_seq().await?;
             if last >= wanted || Instant::now() > deadline {
                 return Ok(last);
             }

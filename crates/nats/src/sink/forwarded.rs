@@ -22,7 +22,7 @@ use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::wire::GetRequest;
 use crate::read::Scanned;
-use crate::read::range::{BinarySubjects, Range, Walk};
+use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_all;
 use crate::source::{CONCURRENT_READS, SourceError};
 use index::PositionIndex;
@@ -36,8 +36,7 @@ const SEEK_DISTANCE: u64 = 1024;
 
 /// The records of one log in a destination stream.
 #[derive(Clone, Debug)]
-// rename: ForwardedRecords
-pub struct Replicas {
+pub struct ForwardedRecords {
     client: Client,
     stream: Stream,
     filter: Filter,
@@ -54,17 +53,16 @@ pub struct Replicas {
 }
 
 /// Reads the log's records, one operation after the other.
-// rename: ForwardedReader
-pub struct ReplicaReader {
-    log: Replicas,
-    messages: Walk,
+pub struct ForwardedReader {
+    log: ForwardedRecords,
+    messages: RangeReader,
     /// A record that was read, but belongs to a later operation.
     ahead: Option<SourceRecord>,
     /// Whether an indexing scan has reached the stream's end since this reader was created.
     is_indexed: bool,
 }
 
-impl Replicas {
+impl ForwardedRecords {
     /// Opens the destination stream of a subscription with this `filter`. `incarnation` is that of the source stream, and
     /// `covered` is the log's filter.
     pub async fn open(
@@ -105,8 +103,8 @@ impl Replicas {
     }
 
     /// A reader that starts after the destination's sequence `after`.
-    pub fn read(&self, after: LocalSeq) -> ReplicaReader {
-        ReplicaReader {
+    pub fn read(&self, after: LocalSeq) -> ForwardedReader {
+        ForwardedReader {
             log: self.clone(),
             messages: self.reader_from(after.next().0, false),
             ahead: None,
@@ -115,7 +113,7 @@ impl Replicas {
     }
 
     /// A reader that starts shortly before the record with this source sequence, found by binary search.
-    pub async fn seek(&self, wanted: SourceSeq) -> Result<ReplicaReader, SourceError> {
+    pub async fn seek(&self, wanted: SourceSeq) -> Result<ForwardedReader, SourceError> {
         let (mut low, mut high) = self.range;
         while high.saturating_sub(low) > SEEK_DISTANCE {
             let middle = low + (high - low) / 2;
@@ -134,13 +132,13 @@ impl Replicas {
         Ok(self.read(LocalSeq(low.saturating_sub(1))))
     }
 
-    fn reader_from(&self, next: u64, headers_only: bool) -> Walk {
+    fn reader_from(&self, next: u64, headers_only: bool) -> RangeReader {
         self.reader(next.max(self.range.0)..=self.range.1, headers_only)
     }
 
-    fn reader(&self, seqs: RangeInclusive<u64>, headers_only: bool) -> Walk {
+    fn reader(&self, seqs: RangeInclusive<u64>, headers_only: bool) -> RangeReader {
         let range = Range::new(self.filter.as_str(), seqs, BinarySubjects::Skip);
-        Walk::growing(&self.client, &self.stream, range.headers_only(headers_only))
+        RangeReader::growing(&self.client, &self.stream, range.headers_only(headers_only))
     }
 
     /// The source position of a message, if it came from this incarnation of the source stream and the log covers it.
@@ -179,7 +177,7 @@ pub fn restore(message: &Scanned, subject: &[u8], incarnation: &str) -> Option<S
     Some(SourceRecord { position: origin.position, record })
 }
 
-impl ReplicaReader {
+impl ForwardedReader {
     /// The listed records that the stream holds, in source order. Call it for consecutive operations, and only with records
     /// that should be stored: a missing one causes a scan of the whole stream.
     pub async fn records(&mut self, entries: &[ManifestEntry]) -> Result<Vec<SourceRecord>, SourceError> {

@@ -12,25 +12,21 @@ use crate::state::storage_id;
 
 /// The stream's state at one poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: PolledState
-pub struct Look {
+pub struct PolledState {
     /// The first sequence that is still stored.
     pub first: LocalSeq,
     /// The last sequence that was assigned.
     pub last: LocalSeq,
     pub messages: u64,
     /// The message count, if the stream has `max_msgs_per_subject`. Its first sequence may then never advance.
-    // rename: compacted_messages
-    pub newest: Option<u64>,
+    pub compacted_messages: Option<u64>,
     /// Whether the configuration and the `Created` time are the same as when the sink was opened.
-    // rename: is_unchanged
-    pub alike: bool,
+    pub is_unchanged: bool,
 }
 
 /// Everything that determines a stream's free capacity. While it stays equal, a full stream is still full.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StreamUsage
-pub struct Filling {
+pub struct StreamUsage {
     config: StreamConfig,
     created: u64,
     messages: u64,
@@ -52,8 +48,7 @@ impl Sink {
         self.destination.stream.created()
     }
 
-    // rename: last_seq_at_open
-    pub fn end_when_opened(&self) -> LocalSeq {
+    pub fn last_seq_at_open(&self) -> LocalSeq {
         LocalSeq(self.destination.info_at_open().state.last_sequence)
     }
 
@@ -63,15 +58,13 @@ impl Sink {
         (state.messages > 0).then_some((LocalSeq(state.first_sequence), unix_nanos(state.first_timestamp)))
     }
 
-    // rename: configured_first_seq
-    pub fn first_ever(&self) -> LocalSeq {
+    pub fn configured_first_seq(&self) -> LocalSeq {
         LocalSeq(self.destination.config().first_sequence.unwrap_or(1).max(1))
     }
 
-    // rename: usage_at_open
-    pub fn filling(&self) -> Filling {
+    pub fn usage_at_open(&self) -> StreamUsage {
         let info = self.destination.info_at_open();
-        Filling {
+        StreamUsage {
             config: info.config.clone(),
             created: self.destination.stream.created(),
             messages: info.state.messages,
@@ -81,11 +74,11 @@ impl Sink {
 
     /// Identifies what stores the acknowledged writes: a single server, whose id changes at every restart, or the stream's
     /// replicas. When it changes, acknowledged writes may be lost.
-    // rename: storage_id
-    pub fn keeper(&self) -> String {
+    pub fn storage_id(&self) -> String {
         let client = &self.destination.client;
-        let server =
-            || if client.is_far() { client.server_id() } else { self.exchange.writer.info().server_id.clone() };
+        let server = || {
+            if client.is_remote_domain() { client.server_id() } else { self.exchange.writer.info().server_id.clone() }
+        };
         storage_id(self.destination.config().num_replicas, server)
     }
 
@@ -124,39 +117,35 @@ impl Sink {
 /// These request the stream's current info.
 impl Sink {
     /// Polls the stream, sharing the request with its other pollers. The future does not borrow the sink.
-    // rename: poll_state
-    pub fn look(&self) -> impl Future<Output = Result<Look, SinkError>> + Send + 'static {
+    pub fn poll_state(&self) -> impl Future<Output = Result<PolledState, SinkError>> + Send + 'static {
         let stream = self.destination.stream.clone();
         let client = self.destination.client.clone();
         async move {
             let opened = stream.cached_info();
             let current =
                 client.polls.poll(&stream).await.map_err(|error| SinkError::from_lookup(stream.name(), error))?;
-            Ok(Look {
+            Ok(PolledState {
                 first: LocalSeq(current.state.first_sequence),
                 last: LocalSeq(current.state.last_sequence),
                 messages: current.state.messages,
-                newest: (current.config.max_messages_per_subject > 0).then_some(current.state.messages),
-                alike: opened.config == current.config && opened.created == current.created,
+                compacted_messages: (current.config.max_messages_per_subject > 0).then_some(current.state.messages),
+                is_unchanged: opened.config == current.config && opened.created == current.created,
             })
         }
     }
 
     /// The first sequence that is still stored.
-    // rename: first_seq
-    pub async fn first(&self) -> Result<LocalSeq, SinkError> {
+    pub async fn first_seq(&self) -> Result<LocalSeq, SinkError> {
         Ok(LocalSeq(self.destination.current_info().await?.state.first_sequence))
     }
 
     /// The last sequence that the stream has assigned.
-    // rename: last_seq
-    pub async fn last(&self) -> Result<LocalSeq, SinkError> {
+    pub async fn last_seq(&self) -> Result<LocalSeq, SinkError> {
         self.destination.last_seq().await
     }
 
     /// Whether no message was ever removed from the stream.
-    // rename: has_all_messages
-    pub async fn is_whole(&self) -> Result<bool, SinkError> {
+    pub async fn has_all_messages(&self) -> Result<bool, SinkError> {
         let state = self.destination.current_info().await?.state;
         Ok(state.messages == state.last_sequence)
     }
@@ -174,8 +163,7 @@ impl Sink {
 
     /// Checks that the stream still exists and captures a subject. Any other failure of the request is ignored, because the
     /// stream may be electing a leader.
-    // rename: check_captures
-    pub async fn check(&self, subject: &[u8]) -> Result<(), SinkError> {
+    pub async fn check_captures(&self, subject: &[u8]) -> Result<(), SinkError> {
         let destination = &self.destination;
         let stream = match destination.client.jetstream.get_stream(destination.name()).await {
             Ok(stream) => stream,

@@ -19,9 +19,9 @@ use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::inbox;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::{AskError, Exchange};
-use crate::fault::last_given;
+use crate::fault::parse_last_sequence;
 use crate::jetstream::types::{ErrorCode, StreamConfig, StreamInfo};
-use crate::jetstream::wire::{AnswerError, PubReply, QUESTION, Trace};
+use crate::jetstream::wire::{AnswerError, PROBE_HEADERS, PubReply, Trace};
 use crate::jetstream::{self, ErrorKind};
 use crate::leader::is_clustered;
 
@@ -83,7 +83,7 @@ impl<'a> Probe<'a> {
     /// A probe on a connection with nothing else in flight.
     pub fn on_idle(exchange: &'a mut Exchange, subject: &'a [u8], timeout: Duration) -> Self {
         let mark = exchange.next_mark();
-        let reply = exchange.answer_subject(mark);
+        let reply = exchange.reply_subject(mark);
         Self { exchange, subject, mark, reply, timeout, on_other_reply: None }
     }
 
@@ -98,7 +98,7 @@ impl<'a> Probe<'a> {
         }
         let rejections = self.rejections(destination.name(), 1 + usize::from(has_namesake)).await?;
         let last_seq = rejections.iter().filter_map(|rejection| match rejection {
-            AnswerError::Server { description, .. } => last_given(description),
+            AnswerError::Server { description, .. } => parse_last_sequence(description),
             AnswerError::Nobody | AnswerError::Unreadable => None,
         });
         Ok(match (last_seq.min(), rejections.into_iter().next()) {
@@ -168,13 +168,13 @@ impl<'a> Probe<'a> {
                 rejections.push(error);
                 rejections.len() >= count
             }
-            PubReply::Nobody => {
+            PubReply::NoResponders => {
                 rejections.push(AnswerError::Nobody);
                 true
             }
             PubReply::Refused { .. } | PubReply::Stored { .. } | PubReply::Other => false,
         };
-        self.send(QUESTION, true, on_reply).await?;
+        self.send(PROBE_HEADERS, true, on_reply).await?;
         Ok(rejections)
     }
 
@@ -194,7 +194,7 @@ impl<'a> Probe<'a> {
         while let Ok(incoming) = timeout_at(deadline, self.exchange.reader.next()).await {
             match incoming? {
                 Incoming::Message(message) => {
-                    let Some(mark) = Exchange::answered(&message) else { continue };
+                    let Some(mark) = Exchange::reply_mark(&message) else { continue };
                     if mark != self.mark {
                         self.on_other_reply.iter_mut().for_each(|handle| handle(mark, &message));
                     } else if is_enough(&message) {
@@ -205,7 +205,7 @@ impl<'a> Probe<'a> {
                 Incoming::Info(_) => {}
             }
         }
-        self.exchange.doubt();
+        self.exchange.record_timeout();
         Ok(())
     }
 }
@@ -214,7 +214,7 @@ impl<'a> Probe<'a> {
 async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> Result<Barrier, AskError> {
     let allowed = [(!config.deny_delete).then_some(NoOp::Delete), (!config.deny_purge).then_some(NoOp::Purge)];
     for request in allowed.into_iter().flatten() {
-        let mut pooled = client.pool.lend().await?;
+        let mut pooled = client.pool.checkout().await?;
         let mut jetstream = client.jetstream.over(pooled.exchange()?, timeout);
         let response = match request {
             // No message has sequence 0. A sequence beyond the last would make old servers reset the stream's replicas.

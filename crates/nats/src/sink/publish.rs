@@ -35,22 +35,25 @@ impl Sink {
     }
 
     /// Whether a record's headers, with those that rhio adds, are within NATS's limit.
-    // rename: headers_fit
-    pub fn has_room_for_headers(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool) -> bool {
+    pub fn headers_fit(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool) -> bool {
         record.parts.headers.len() <= MAX_HEADERS_LEN / 4
             || self.max_headers_len(stamp, record, is_conditional) <= MAX_HEADERS_LEN
     }
 
     /// The lower of the server's `max_payload` and the stream's `max_msg_size`. Both count headers and payload.
-    // rename: max_message_size
-    pub fn largest(&self) -> usize {
+    pub fn max_message_size(&self) -> usize {
         let server = usize::try_from(self.exchange.writer.info().max_payload).ok().filter(|max| *max > 0);
         server.into_iter().chain(self.destination.max_message_size).min().unwrap_or(usize::MAX)
     }
 
     /// A record's size with the headers that rhio adds, if that exceeds `max_size`.
-    // rename: oversized_len
-    pub fn excess(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool, max_size: usize) -> Option<usize> {
+    pub fn oversized_len(
+        &self,
+        stamp: &Stamp,
+        record: &Outgoing,
+        is_conditional: bool,
+        max_size: usize,
+    ) -> Option<usize> {
         let payload = record.parts.payload.len();
         // An upper bound on the block with rhio's headers and name prefixes, which avoids building it.
         if 3 * record.parts.headers.len() + 320 + payload <= max_size {
@@ -64,14 +67,12 @@ impl Sink {
     }
 
     /// Tests whether the server accepts the control lines of these records. Call it before checking or sending them.
-    // rename: probe_control_lines
-    pub async fn try_lines(&mut self, stamp: &Stamp, records: &[Outgoing]) -> Result<(), SinkError> {
+    pub async fn probe_control_lines(&mut self, stamp: &Stamp, records: &[Outgoing]) -> Result<(), SinkError> {
         self.control_lines.probe(&self.destination, stamp, records).await
     }
 
     /// The length of a record's shortest possible control line, if the server rejects even that.
-    // rename: oversized_control_line
-    pub fn long_line(&self, stamp: &Stamp, record: &Outgoing) -> Option<usize> {
+    pub fn oversized_control_line(&self, stamp: &Stamp, record: &Outgoing) -> Option<usize> {
         self.control_lines.oversized(&self.destination, stamp, record)
     }
 
@@ -82,8 +83,7 @@ impl Sink {
     }
 
     /// Lowers `limit` so that a burst cannot fill a stream that rejects messages when it is full.
-    // rename: burst_capacity
-    pub async fn room(&self, limit: BurstLimit) -> Result<BurstLimit, SinkError> {
+    pub async fn burst_capacity(&self, limit: BurstLimit) -> Result<BurstLimit, SinkError> {
         capacity::limit_burst(&self.destination, limit).await
     }
 
@@ -92,12 +92,11 @@ impl Sink {
         let subject = &record.parts.subject;
         subject.len() <= SHORT_SUBJECT_LEN
             && self.destination.check_subject(subject).is_ok()
-            && self.excess(stamp, record, true, max_size).is_none()
+            && self.oversized_len(stamp, record, true, max_size).is_none()
     }
 
     /// Whether records may be pipelined. The first one is sent alone, because a subject mapping would affect them all.
-    // rename: is_mapping_checked
-    pub fn is_proven(&self) -> bool {
+    pub fn is_mapping_checked(&self) -> bool {
         self.mapping.is_done()
     }
 
@@ -132,13 +131,12 @@ impl Sink {
     /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records, so
     /// the next attempt finds them.
     pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, mark: Option<u64>) -> Result<(), SinkError> {
-        self.publish_behind(stamp, record, mark, None).await
+        self.publish_if_last(stamp, record, mark, None).await
     }
 
     /// Like [`Sink::publish`]. With `last`, the stream rejects the record ([`ServerFault::is_outdated`]) unless that is the
     /// last sequence of its subject; 0 stands for an empty subject.
-    // rename: publish_if_last
-    pub async fn publish_behind(
+    pub async fn publish_if_last(
         &mut self,
         stamp: &Stamp,
         record: &Outgoing,
@@ -213,7 +211,7 @@ impl Sink {
                 format!("message of {len} bytes, including headers, exceeds the stream's max_msg_size ({max})");
             return Err(self.destination.refused(ServerFault::Full(Limit::MessageSize), reason));
         }
-        if let Some(len) = self.long_line(stamp, record) {
+        if let Some(len) = self.oversized_control_line(stamp, record) {
             return Err(SinkError::TooLong(len));
         }
         let (mark, reply) = match reply {
@@ -234,7 +232,7 @@ impl Sink {
         let sent = self.exchange.writer.publish(&message).await;
         if let Err(WriteError::TooLarge { len, .. }) = &sent {
             // The next connection prefers a server with a larger `max_payload`.
-            self.destination.client.pool.refused(*len);
+            self.destination.client.pool.record_oversized(*len);
         }
         sent?;
         if let Some(mark) = mark {

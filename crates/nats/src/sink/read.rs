@@ -13,11 +13,11 @@ use super::{Sink, SinkError};
 use crate::jetstream;
 use crate::jetstream::wire::GetRequest;
 use crate::read::Scanned;
-use crate::read::range::{BinarySubjects, Range, Walk};
-use crate::read::single::glance;
-pub use last_value::can_be_asked_for;
+use crate::read::range::{BinarySubjects, Range, RangeReader};
+use crate::read::single::get_lossy;
+pub use last_value::is_queryable;
 use recovery::StoredRecords;
-pub use recovery::{Presence, Renamed};
+pub use recovery::{Presence, TransformedRecords};
 
 mod last_value;
 mod recovery;
@@ -25,16 +25,15 @@ mod subjects;
 
 impl Sink {
     /// Reads the messages under a filter, from sequence `first` to `last`.
-    pub fn read(&self, filter: &Filter, first: LocalSeq, last: LocalSeq) -> Walk {
+    pub fn read(&self, filter: &Filter, first: LocalSeq, last: LocalSeq) -> RangeReader {
         let range = Range::new(filter.as_str(), first.0..=last.0, BinarySubjects::Skip);
-        Walk::growing(&self.destination.client, &self.destination.stream, range)
+        RangeReader::growing(&self.destination.client, &self.destination.stream, range)
     }
 
     /// Like [`Self::read`], but may leave the payloads out.
-    // rename: read_headers
-    pub fn walk(&self, filter: &Filter, first: LocalSeq, last: LocalSeq) -> Walk {
+    pub fn read_headers(&self, filter: &Filter, first: LocalSeq, last: LocalSeq) -> RangeReader {
         let range = Range::new(filter.as_str(), first.0..=last.0, BinarySubjects::Skip);
-        Walk::growing(&self.destination.client, &self.destination.stream, range.headers_only(true))
+        RangeReader::growing(&self.destination.client, &self.destination.stream, range.headers_only(true))
     }
 
     /// The message with this sequence.
@@ -49,15 +48,14 @@ impl Sink {
         let name = self.destination.name().to_owned();
         let author = self.destination.author.to_string();
         async move {
-            let found = glance(&client, &name, GetRequest { seq: seq.0, filter: None }).await.ok().flatten();
+            let found = get_lossy(&client, &name, GetRequest { seq: seq.0, filter: None }).await.ok().flatten();
             found.is_some_and(|found| headers::get(&found.headers, headers::PUBLIC_KEY) != Some(author.as_bytes()))
         }
     }
 
     /// The sequence and origin of each subject's last message; sequence 0 for an empty subject. Subjects that are not
     /// [queryable](is_queryable) are left out. Messages of local applications count as written by `local_node`.
-    // rename: last_values
-    pub async fn last_under<'a>(
+    pub async fn last_values<'a>(
         &self,
         subjects: impl IntoIterator<Item = &'a [u8]>,
         local_node: PublicKey,
@@ -67,8 +65,7 @@ impl Sink {
 
     /// Checks a checkpoint against the stream. The checkpoint states that sequence `local` has a record of this `incarnation`
     /// of the source stream, at or before `through`. It was stored at `committed`, in nanoseconds since the Unix epoch.
-    // rename: check_presence
-    pub async fn holds(
+    pub async fn check_presence(
         &self,
         local: LocalSeq,
         incarnation: &str,
@@ -81,8 +78,7 @@ impl Sink {
     /// The records of this `incarnation` of the source stream after sequence `after`, in the destination's order, and the
     /// source position of the first. Reads under the first of `filters`, and keeps the subjects under the second. Leaves out
     /// records that are covered by `watermarks`.
-    // rename: find_records
-    pub async fn find(
+    pub async fn find_records(
         &self,
         filters: (&Filter, &Filter),
         incarnation: &str,
@@ -95,8 +91,12 @@ impl Sink {
 
     /// The records after sequence `after` that [`Self::find_records`] misses, because the stream got a `subject_transform`
     /// while they were written. `found` is the number that it has found.
-    // rename: find_transformed
-    pub async fn renamed(&self, incarnation: &str, after: LocalSeq, found: usize) -> Result<Renamed, SinkError> {
+    pub async fn find_transformed(
+        &self,
+        incarnation: &str,
+        after: LocalSeq,
+        found: usize,
+    ) -> Result<TransformedRecords, SinkError> {
         StoredRecords { destination: &self.destination, incarnation }.find_transformed(after, found).await
     }
 

@@ -10,10 +10,10 @@ use tokio::time::timeout;
 use super::destination::Destination;
 use super::error::SinkError;
 use crate::client::Client;
-use crate::connection::pool::Lent;
+use crate::connection::pool::PooledConnection;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::raw::exchange::{AskError, Exchange};
-use crate::connection::raw::{Incoming, ROUND_TRIP, WriteHalf};
+use crate::connection::raw::{Incoming, ROUND_TRIP_TIMEOUT, WriteHalf};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the confirmation is repeated. In a cluster, it can overtake a new subscription.
@@ -55,11 +55,11 @@ impl Remover {
     }
 
     /// A pooled connection that shares the claim, if there is one.
-    async fn checkout(&self) -> Result<Lent, SinkError> {
-        let mut pooled = self.client.pool.lend().await?;
+    async fn checkout(&self) -> Result<PooledConnection, SinkError> {
+        let mut pooled = self.client.pool.checkout().await?;
         if let Some((subject, owner)) = &self.claim {
-            let sharing = timeout(ROUND_TRIP, share_claim(pooled.exchange()?, subject, owner));
-            sharing.await.map_err(|_| AskError::TimedOut(ROUND_TRIP))??;
+            let sharing = timeout(ROUND_TRIP_TIMEOUT, share_claim(pooled.exchange()?, subject, owner));
+            sharing.await.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))??;
         }
         Ok(pooled)
     }
@@ -69,17 +69,17 @@ impl Remover {
 /// occupied until the server has read this connection's request.
 async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) -> Result<(), AskError> {
     exchange.allow_eviction().await?;
-    exchange.occupy(subject).await?;
+    exchange.join_group(subject).await?;
     exchange.writer.round_trip().await?;
     let mark = exchange.next_mark();
-    let inbox = exchange.answer_subject(mark);
+    let inbox = exchange.reply_subject(mark);
     loop {
         owner
             .publish(&Publish { subject: inbox.as_bytes(), reply: None, headers: &[], payload: &Bytes::new() })
             .await?;
         while let Ok(incoming) = timeout(CONFIRM_INTERVAL, exchange.reader.next()).await {
             match incoming? {
-                Incoming::Message(message) if Exchange::answered(&message) == Some(mark) => return Ok(()),
+                Incoming::Message(message) if Exchange::reply_mark(&message) == Some(mark) => return Ok(()),
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
                 Incoming::Message(_) | Incoming::Info(_) => {}
             }

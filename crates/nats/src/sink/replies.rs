@@ -23,8 +23,7 @@ const FOREIGN_ACK_WINDOW: Duration = Duration::from_millis(500);
 impl Sink {
     /// The next outcome: a record's mark, with its sequence or the reason for its rejection. The outer error is a lost
     /// connection, a permissions violation, a subject mapping or a loop. Cancel-safe.
-    // rename: next_ack
-    pub async fn told(&mut self) -> Result<(u64, Result<LocalSeq, SinkError>), SinkError> {
+    pub async fn next_ack(&mut self) -> Result<(u64, Result<LocalSeq, SinkError>), SinkError> {
         loop {
             if let Some(outcome) = self.ready_outcome().await? {
                 return Ok(outcome);
@@ -125,7 +124,7 @@ impl Sink {
         match incoming {
             Incoming::Message(message) => {
                 // Other messages are probes of this connection's claim.
-                let Some(mark) = Exchange::answered(&message) else { return Ok(()) };
+                let Some(mark) = Exchange::reply_mark(&message) else { return Ok(()) };
                 let foreign_ack = self.burst.on_reply(&mut self.acks, mark, &message);
                 if let Some(PubReply::Stored { stream, domain, seq }) = foreign_ack {
                     self.loops.on_foreign_ack(&self.destination, &stream, &domain, seq);

@@ -121,7 +121,9 @@ impl Tally {
 pub(super) fn fault(error: &AnswerError) -> ServerFault {
     match error {
         AnswerError::Nobody => ServerFault::Missing,
-        AnswerError::Server { err_code, description, .. } => ServerFault::answered((*err_code).into(), description),
+        AnswerError::Server { err_code, description, .. } => {
+            ServerFault::from_api_error((*err_code).into(), description)
+        }
         AnswerError::Unreadable => ServerFault::Other,
     }
 }

@@ -218,8 +218,7 @@ impl QueueConsumer {
     /// A consumer drops a message that has reached `max_deliver`. So this sets that to 1 for a moment, and sends
     /// negative acks. Any that the consumer has not dropped by then are redelivered at once. After an error, the next
     /// follower restores its settings.
-    // rename: abandon
-    pub async fn forget(&self, acks: Vec<Ack>) -> Result<(), SourceError> {
+    pub async fn abandon(&self, acks: Vec<Ack>) -> Result<(), SourceError> {
         let source = &self.source;
         let failed = |error| source.refused(&self.filter, error);
         source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Never).await.map_err(failed)?;

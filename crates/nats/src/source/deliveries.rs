@@ -32,7 +32,7 @@ pub enum Unlisted {
 impl SourceStream {
     /// The current counters. Fails if a consumer is unavailable, or they need more than one page.
     pub async fn deliveries(&self) -> Result<Deliveries, Unlisted> {
-        let mut pooled = self.client.pool.lend().await.map_err(|_| Unlisted::Incomplete)?;
+        let mut pooled = self.client.pool.checkout().await.map_err(|_| Unlisted::Incomplete)?;
         let exchange = pooled.exchange().map_err(|_| Unlisted::Incomplete)?;
         let page = self.client.jetstream.over(exchange, REQUEST_TIMEOUT).list_consumers(&self.name).await;
         let page = page.map_err(|error| match error.fault() {

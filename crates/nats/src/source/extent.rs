@@ -10,7 +10,7 @@ use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
 use crate::read::Scanned;
-use crate::read::single::glance;
+use crate::read::single::get_lossy;
 
 fn extent(info: &StreamInfo) -> Extent {
     Extent {
@@ -39,6 +39,6 @@ impl SourceStream {
     /// The oldest message under a filter.
     pub async fn first_under(&self, filter: &Filter) -> Result<Option<Scanned>, SourceError> {
         let request = GetRequest { seq: 1, filter: Some(filter.as_str()) };
-        Ok(glance(&self.client, &self.name, request).await?.map(Scanned::from))
+        Ok(get_lossy(&self.client, &self.name, request).await?.map(Scanned::from))
     }
 }

@@ -5,7 +5,7 @@ use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
-use crate::read::range::{BinarySubjects, Range, Walk};
+use crate::read::range::{BinarySubjects, Range, RangeReader};
 
 impl SourceStream {
     /// The stream's id in logs: the first `Created` time under which this node has seen it.
@@ -43,9 +43,9 @@ impl SourceStream {
     }
 
     /// Reads the messages under a filter, from the first to the last sequence of `seqs`.
-    pub fn walk(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> Walk {
+    pub fn walk(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> RangeReader {
         let range = Range::new(filter.as_str(), seqs.0..=seqs.1, BinarySubjects::Skip);
-        Walk::growing(&self.client, &self.stream, range.headers_only(headers_only))
+        RangeReader::growing(&self.client, &self.stream, range.headers_only(headers_only))
     }
 
     /// Whether the last message on a subject carries this author's key.

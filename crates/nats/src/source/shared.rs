@@ -122,7 +122,8 @@ pub(super) struct Membership {
 impl Membership {
     fn new(group: GroupHandle, source: SourceStream, publications: usize, own: Box<StreamReader>) -> Self {
         let mailbox = Arc::new(Mailbox::new(Arc::clone(&group.backpressure)));
-        let (pending, retry) = (own.left(), Box::pin(sleep(BACKOFF.min)));
+        let pending = own.pending();
+        let retry = Box::pin(sleep(BACKOFF.min));
         let mut member =
             Self { source, publications, group, mailbox, own: Some(own), retry, backoff: BACKOFF.start(), pending };
         member.offer();
@@ -145,9 +146,9 @@ impl Membership {
                 tokio::select! {
                     biased;
                     () = &mut self.retry => self.offer(),
-                    read = own.next_unbroken() => {
+                    read = own.next_contiguous() => {
                         let message = read?.ok_or_else(|| SourceError::Interrupted(own.interruption().to_owned()))?;
-                        self.pending = own.left();
+                        self.pending = own.pending();
                         return Ok(Some(delivered(&message, self.pending, None)));
                     }
                 }
@@ -159,7 +160,7 @@ impl Membership {
                 }
                 Mail::Reader(own) => {
                     self.retry.as_mut().reset(Instant::now() + self.backoff.next_delay());
-                    self.pending = own.left();
+                    self.pending = own.pending();
                     self.own = Some(own);
                     return Ok(None);
                 }
@@ -176,8 +177,9 @@ impl Membership {
     fn offer(&mut self) {
         let Some(reader) = self.own.take() else { return };
         // Nothing is read for it until the group has decided, so it must not count as caught up.
-        self.mailbox.push(&mut Vec::new(), reader.left().max(1), Instant::now());
-        let (source, mailbox) = (self.source.clone(), Arc::clone(&self.mailbox));
+        self.mailbox.push(&mut Vec::new(), reader.pending().max(1), Instant::now());
+        let source = self.source.clone();
+        let mailbox = Arc::clone(&self.mailbox);
         let offer = Box::new(Offer { source, mailbox, reader, publications: self.publications });
         if self.group.requests.send(Request::Join(offer)).is_err() {
             self.mailbox.interrupt("the shared consumer has stopped");

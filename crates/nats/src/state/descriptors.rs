@@ -8,8 +8,8 @@ use rhio_core::log::descriptor::{Kind, LogDescriptor};
 use rhio_core::log::record::Position;
 use tracing::{info, warn};
 
-use super::logs::{LogSubject, Stored};
-use super::records::Note;
+use super::logs::{LogSubject, StoredCommit};
+use super::records::RecordHandle;
 use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore, format1};
 
@@ -23,7 +23,7 @@ impl StateStore {
             return Ok(());
         }
         for old in self.format1.covered_by(descriptor).iter().filter(|old| old.author == self.node) {
-            self.forget(old, &self.own(old.id()), None).await?;
+            self.delete_log(old, &self.own_subject(old.id()), None).await?;
         }
         self.stream.put(subject, encoded).await
     }
@@ -90,12 +90,11 @@ impl StateStore {
 
     /// Purges an own log or one copy of a log, and the record `progress`. With the last copy, it also purges the log's
     /// descriptor and other records.
-    // rename: delete_log
-    pub async fn forget(
+    pub async fn delete_log(
         &self,
         descriptor: &LogDescriptor,
         subject: &LogSubject,
-        progress: Option<&Note>,
+        progress: Option<&RecordHandle>,
     ) -> Result<(), StateError> {
         let author = descriptor.author;
         let log = self.stored_id(descriptor.id());
@@ -121,19 +120,19 @@ impl StateStore {
         &self,
         log: &LogDescriptor,
         subscription: &str,
-        through: impl Fn(&Stored) -> Result<Position, StateError>,
-        is_durable: impl Fn(&Stored) -> bool,
+        through: impl Fn(&StoredCommit) -> Result<Position, StateError>,
+        is_durable: impl Fn(&StoredCommit) -> bool,
     ) -> Result<(), StateError> {
-        let copy = self.applied(log.author, log.id(), subscription);
+        let copy = self.copy_subject(log.author, log.id(), subscription);
         for old in self.format1.covered_by(log) {
-            let subject = self.applied(old.author, old.id(), subscription);
+            let subject = self.copy_subject(old.author, old.id(), subscription);
             let Some(last) = self.last(&subject).await? else { continue };
             let checkpoint = through(&last)?;
             let passing = self.find_by(&copy, |last| last.through().seq >= checkpoint.seq).await?;
             if let Some(passing) = passing.filter(&is_durable)
                 && passing.last_operation(self)?.through().time >= checkpoint.time
             {
-                self.forget(&old, &subject, None).await?;
+                self.delete_log(&old, &subject, None).await?;
                 info!(
                     code = "state_checkpoint_purged",
                     log = %self.stored_id(old.id()).short(),

@@ -14,19 +14,16 @@ pub enum StateError {
     Nats { stream: String, source: jetstream::Error },
     /// A request was denied, or its connection failed.
     #[error("state stream {stream}: {error}")]
-    // rename: Request
-    Ask { stream: String, error: AskError },
+    Request { stream: String, error: AskError },
     /// A compare-and-set failed: another process has written to the subject since this one read it.
     #[error(
         "write conflict in state stream {stream}: another process appended to the log; run only one rhio per private \
          key"
     )]
-    // rename: Conflict
-    Refused { stream: String },
+    Conflict { stream: String },
     /// A message is corrupt, or was not written by rhio.
     #[error("state stream {stream}, message {seq} is corrupt: {reason}")]
-    // rename: Corrupt
-    Damaged { stream: String, seq: u64, reason: String },
+    Corrupt { stream: String, seq: u64, reason: String },
     #[error("state stream {stream}, message {seq}: unsupported format, written by another version of rhio ({format})")]
     Format { stream: String, seq: u64, format: DecodeError },
     /// Reading a range of messages failed.

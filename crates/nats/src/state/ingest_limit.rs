@@ -14,7 +14,7 @@ use super::subject::StateSubject;
 use crate::client::Client;
 use crate::connection::protocol::encode::Publish;
 use crate::fault::ServerFault;
-use crate::jetstream::wire::{AnswerError, PubAck, QUESTION};
+use crate::jetstream::wire::{AnswerError, PROBE_HEADERS, PubAck};
 
 /// The messages of one probe. At least a quarter of them are queued at once.
 const PROBE_MESSAGES: usize = 4096;
@@ -25,23 +25,20 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: IngestLimit
-pub enum Intake {
+pub enum IngestLimit {
     /// The server dropped nothing.
-    // rename: NotReached
-    Wide,
+    NotReached,
     /// The server dropped messages when at most this many were queued.
-    // rename: AtMost
-    Narrow(usize),
+    AtMost(usize),
 }
 
 /// Caches the last probe's result, with the id of its server.
 #[derive(Debug, Default)]
-pub(super) struct IngestProbe(Mutex<Option<(String, Intake)>>);
+pub(super) struct IngestProbe(Mutex<Option<(String, IngestLimit)>>);
 
 impl IngestProbe {
     /// Probes the current server, unless its result is cached. `None` if the probe fails. Cancel-safe.
-    pub async fn limit(&self, client: &Client, node: PublicKey) -> Option<Intake> {
+    pub async fn limit(&self, client: &Client, node: PublicKey) -> Option<IngestLimit> {
         let mut cached = self.0.lock().await;
         let server = client.server_id();
         if cached.as_ref().is_none_or(|(probed, _)| *probed != server) {
@@ -53,28 +50,28 @@ impl IngestProbe {
     }
 }
 
-async fn probe(client: &Client, node: PublicKey) -> Option<Intake> {
+async fn probe(client: &Client, node: PublicKey) -> Option<IngestLimit> {
     let subject = StateSubject::Address(node).of(node);
     let payload = Bytes::from_static(PROBE_PAYLOAD);
-    let message = Publish { subject: subject.as_bytes(), reply: None, headers: &[QUESTION], payload: &payload };
-    let mut pooled = client.pool.lend().await.ok()?;
+    let message = Publish { subject: subject.as_bytes(), reply: None, headers: &[PROBE_HEADERS], payload: &payload };
+    let mut pooled = client.pool.checkout().await.ok()?;
     let exchange = pooled.exchange().ok()?;
-    let replies = exchange.ask_each(std::iter::repeat_n(message, PROBE_MESSAGES), PROBE_TIMEOUT).await.ok()?;
+    let replies = exchange.request_each(std::iter::repeat_n(message, PROBE_MESSAGES), PROBE_TIMEOUT).await.ok()?;
     let mut dropped = Vec::with_capacity(PROBE_MESSAGES);
     for reply in &replies {
         let Err(AnswerError::Server { err_code, description, .. }) = PubAck::read(reply) else { return None };
-        dropped.push(ServerFault::answered(err_code.into(), &description) == ServerFault::Overrun);
+        dropped.push(ServerFault::from_api_error(err_code.into(), &description) == ServerFault::Overrun);
     }
     Some(estimate(&dropped))
 }
 
 /// A stream drains its whole queue at once, so each run of accepted messages that ends with a drop has filled the queue.
-fn estimate(dropped: &[bool]) -> Intake {
+fn estimate(dropped: &[bool]) -> IngestLimit {
     if !dropped.contains(&true) {
-        return Intake::Wide;
+        return IngestLimit::NotReached;
     }
     let runs = dropped.rsplit(|is_dropped| *is_dropped).skip(1).map(<[bool]>::len);
-    Intake::Narrow(runs.filter(|len| *len > 0).min().unwrap_or(1))
+    IngestLimit::AtMost(runs.filter(|len| *len > 0).min().unwrap_or(1))
 }
 
 #[cfg(test)]
@@ -84,8 +81,8 @@ mod tests {
     #[test]
     fn the_shortest_run_before_a_drop_is_the_limit() {
         let limit = |text: &str| estimate(&text.bytes().map(|byte| byte == b'x').collect::<Vec<_>>());
-        assert_eq!(limit("......"), Intake::Wide);
-        assert_eq!(limit(".....xx...x."), Intake::Narrow(3));
-        assert_eq!(limit("xxx"), Intake::Narrow(1));
+        assert_eq!(limit("......"), IngestLimit::NotReached);
+        assert_eq!(limit(".....xx...x."), IngestLimit::AtMost(3));
+        assert_eq!(limit("xxx"), IngestLimit::AtMost(1));
     }
 }

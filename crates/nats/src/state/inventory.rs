@@ -8,7 +8,7 @@ use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 
-use super::logs::{LogSubject, Stored};
+use super::logs::{LogSubject, StoredCommit};
 use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore};
 
@@ -26,7 +26,7 @@ pub struct Checkpoint {
     pub author: PublicKey,
     /// `None` if the log's descriptor is missing or in another format.
     pub descriptor: Option<LogDescriptor>,
-    pub stored: Stored,
+    pub stored: StoredCommit,
 }
 
 impl StateStore {

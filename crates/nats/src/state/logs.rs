@@ -15,7 +15,7 @@ use rhio_core::receipts::replay::CommitSummary;
 use super::stream::{StateMessage, StateStream};
 use super::subject::StateSubject;
 use super::{StateError, StateStore};
-use crate::read::range::Walk;
+use crate::read::range::RangeReader;
 
 /// The header of a commit that has its [`CommitSummary`] as JSON. Earlier versions ignore it.
 const SUMMARY_HEADER: &str = "X-Rhio-Stored";
@@ -36,8 +36,7 @@ impl LogSubject {
 
 /// A commit as it is stored in the state stream.
 #[derive(Clone, Debug)]
-// rename: StoredCommit
-pub struct Stored {
+pub struct StoredCommit {
     /// Its sequence in the state stream.
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
@@ -45,7 +44,7 @@ pub struct Stored {
     pub commit: Commit,
 }
 
-impl Stored {
+impl StoredCommit {
     fn decode(stream: &StateStream, message: StateMessage) -> Result<Self, StateError> {
         let commit = Commit::decode(message.payload).map_err(|error| stream.undecodable(message.seq, error))?;
         Ok(Self { seq: message.seq, time: message.time, commit })
@@ -86,15 +85,13 @@ impl Stored {
 
 impl StateStore {
     /// The subject of one of this node's own logs.
-    // rename: own_subject
-    pub fn own(&self, log: LogId) -> LogSubject {
+    pub fn own_subject(&self, log: LogId) -> LogSubject {
         let log = self.stored_id(log);
         LogSubject(StateSubject::Operations { author: self.node, log, subscription: None }.of(self.node))
     }
 
     /// The subject of a subscription's copy of another author's log.
-    // rename: copy_subject
-    pub fn applied(&self, author: PublicKey, log: LogId, subscription: &str) -> LogSubject {
+    pub fn copy_subject(&self, author: PublicKey, log: LogId, subscription: &str) -> LogSubject {
         let log = self.stored_id(log);
         LogSubject(StateSubject::Operations { author, log, subscription: Some(subscription.to_owned()) }.of(self.node))
     }
@@ -147,19 +144,19 @@ impl StateStore {
     }
 
     /// A log's first commit at or after the state stream's sequence `from`.
-    pub async fn first(&self, subject: &LogSubject, from: u64) -> Result<Option<Stored>, StateError> {
+    pub async fn first(&self, subject: &LogSubject, from: u64) -> Result<Option<StoredCommit>, StateError> {
         let message = self.stream.next_message(&subject.0, from).await?;
-        message.map(|message| Stored::decode(&self.stream, message)).transpose()
+        message.map(|message| StoredCommit::decode(&self.stream, message)).transpose()
     }
 
     /// A log's last commit.
-    pub async fn last(&self, subject: &LogSubject) -> Result<Option<Stored>, StateError> {
+    pub async fn last(&self, subject: &LogSubject) -> Result<Option<StoredCommit>, StateError> {
         let message = self.stream.last_message(&subject.0).await?;
-        message.map(|message| Stored::decode(&self.stream, message)).transpose()
+        message.map(|message| StoredCommit::decode(&self.stream, message)).transpose()
     }
 
     /// The commit that holds operation `wanted`, or the first later one if that was pruned.
-    pub async fn find(&self, subject: &LogSubject, wanted: OpSeq) -> Result<Option<Stored>, StateError> {
+    pub async fn find(&self, subject: &LogSubject, wanted: OpSeq) -> Result<Option<StoredCommit>, StateError> {
         self.find_by(subject, |last| last.seq() >= wanted).await
     }
 
@@ -169,8 +166,8 @@ impl StateStore {
         &self,
         subject: &LogSubject,
         is_reached: impl Fn(&Operation) -> bool,
-    ) -> Result<Option<Stored>, StateError> {
-        let is_reached = |stored: &Stored| stored.last_operation(self).map(|last| is_reached(&last));
+    ) -> Result<Option<StoredCommit>, StateError> {
+        let is_reached = |stored: &StoredCommit| stored.last_operation(self).map(|last| is_reached(&last));
         let Some(last) = self.last(subject).await? else { return Ok(None) };
         if !is_reached(&last)? {
             return Ok(None);
@@ -264,20 +261,20 @@ impl PendingCommit for Append<'_> {
 
 /// Reads a log's commits in order.
 pub struct StateReader {
-    messages: Walk,
+    messages: RangeReader,
     stream: StateStream,
 }
 
 impl StateReader {
     /// The next commit; `None` at the end. Commits that were appended after reading began may be left out.
-    pub async fn next(&mut self) -> Result<Option<Stored>, StateError> {
+    pub async fn next(&mut self) -> Result<Option<StoredCommit>, StateError> {
         Ok(self.next_with_summary().await?.map(|(stored, _)| stored))
     }
 
     /// The next commit, with its summary if it has a valid one.
-    pub async fn next_with_summary(&mut self) -> Result<Option<(Stored, Option<CommitSummary>)>, StateError> {
+    pub async fn next_with_summary(&mut self) -> Result<Option<(StoredCommit, Option<CommitSummary>)>, StateError> {
         let Some(message) = self.messages.next().await? else { return Ok(None) };
         let summary = headers::get(&message.headers, SUMMARY_HEADER).and_then(|json| serde_json::from_slice(json).ok());
-        Ok(Some((Stored::decode(&self.stream, StateMessage::copy_of(&message))?, summary)))
+        Ok(Some((StoredCommit::decode(&self.stream, StateMessage::copy_of(&message))?, summary)))
     }
 }

@@ -12,7 +12,7 @@ use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::peers::record::SignedPeerRecord;
 
-use super::records::Note;
+use super::records::RecordHandle;
 use super::stream::StateMessage;
 use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore};
@@ -48,8 +48,7 @@ impl StateStore {
 
     /// The [storage id](Self::storage_id) under which the end of an own log was acknowledged, and the source position after
     /// which the log was started or continued there.
-    // rename: log_storage
-    pub async fn noted_server(&self, log: LogId) -> Result<Option<(String, Position)>, StateError> {
+    pub async fn log_storage(&self, log: LogId) -> Result<Option<(String, Position)>, StateError> {
         let message = self.stream.last_message(&StateSubject::Server(log).of(self.node)).await?;
         Ok(message.map(|message| {
             let text = String::from_utf8_lossy(&message.payload);
@@ -59,15 +58,13 @@ impl StateStore {
         }))
     }
 
-    // rename: put_log_storage
-    pub async fn note_server(&self, log: LogId, storage_id: &str, after: Position) -> Result<(), StateError> {
+    pub async fn put_log_storage(&self, log: LogId, storage_id: &str, after: Position) -> Result<(), StateError> {
         let text = format!("{storage_id} {} {}", after.seq, after.time);
         self.stream.replace(StateSubject::Server(log).of(self.node), text.into()).await
     }
 
     /// How far the source stream of an own log has been checked for lost messages.
-    // rename: loss_checkpoint
-    pub async fn seen(&self, log: LogId) -> Result<Option<LossCheckpoint>, StateError> {
+    pub async fn loss_checkpoint(&self, log: LogId) -> Result<Option<LossCheckpoint>, StateError> {
         let message = self.stream.last_message(&StateSubject::LossCheckpoint(log).of(self.node)).await?;
         Ok(message.map(|message| {
             let text = String::from_utf8_lossy(&message.payload);
@@ -77,22 +74,23 @@ impl StateStore {
         }))
     }
 
-    // rename: put_loss_checkpoint
-    pub async fn put_seen(&self, log: LogId, checkpoint: LossCheckpoint) -> Result<(), StateError> {
+    pub async fn put_loss_checkpoint(&self, log: LogId, checkpoint: LossCheckpoint) -> Result<(), StateError> {
         let text = format!("{} {} {}", checkpoint.next, checkpoint.holes, checkpoint.unsaid);
         self.stream.replace(StateSubject::LossCheckpoint(log).of(self.node), text.into()).await
     }
 
     /// Which entries of a catalog a subscription has settled.
-    // rename: catalog_progress
-    pub async fn landed(&self, log: LogId, subscription: &str) -> Result<(Note, Option<Bytes>), StateError> {
+    pub async fn catalog_progress(
+        &self,
+        log: LogId,
+        subscription: &str,
+    ) -> Result<(RecordHandle, Option<Bytes>), StateError> {
         self.raw_record(&StateSubject::CatalogProgress { log, subscription: subscription.to_owned() }).await
     }
 
     /// Purges the progress under a subscription's id in every catalog but `logs`. That progress was made for another source
     /// of the same destination bucket, and no longer describes the bucket's contents.
-    // rename: drop_other_catalog_progress
-    pub async fn drop_other_landings(&self, subscription: &str, logs: &[LogId]) -> Result<(), StateError> {
+    pub async fn drop_other_catalog_progress(&self, subscription: &str, logs: &[LogId]) -> Result<(), StateError> {
         let filter = StatePattern::CatalogProgress(subscription.to_owned()).of(self.node);
         for subject in self.stream.subjects(&filter, usize::MAX).await? {
             let is_current = matches!(
@@ -107,7 +105,7 @@ impl StateStore {
     }
 
     /// The state of a multipart upload. `name` is one subject token.
-    pub async fn upload(&self, name: &str) -> Result<(Note, Option<Bytes>), StateError> {
+    pub async fn upload(&self, name: &str) -> Result<(RecordHandle, Option<Bytes>), StateError> {
         self.raw_record(&StateSubject::Upload(name.to_owned())).await
     }
 
@@ -130,31 +128,26 @@ impl StateStore {
     }
 
     /// The forwarding grants of all authors.
-    // rename: grants
-    pub async fn charters(&self) -> Result<Vec<Bytes>, StateError> {
+    pub async fn grants(&self) -> Result<Vec<Bytes>, StateError> {
         self.last_of_each(&StatePattern::Grants).await
     }
 
     /// Replaces the forwarding grant of a publication.
-    // rename: put_grant
-    pub async fn put_charter(&self, grant: &SignedGrant) -> Result<(), StateError> {
+    pub async fn put_grant(&self, grant: &SignedGrant) -> Result<(), StateError> {
         let subject = StateSubject::Grant { author: grant.by(), offer: grant.statement().offer.name() };
         self.stream.replace(subject.of(self.node), grant.raw().clone()).await
     }
 
     /// The signed addresses of all known peers.
-    // rename: peer_records
-    pub async fn whereabouts(&self) -> Result<Vec<Bytes>, StateError> {
+    pub async fn peer_records(&self) -> Result<Vec<Bytes>, StateError> {
         self.last_of_each(&StatePattern::Addresses).await
     }
 
-    // rename: put_peer_record
-    pub async fn put_whereabouts(&self, record: &SignedPeerRecord) -> Result<(), StateError> {
+    pub async fn put_peer_record(&self, record: &SignedPeerRecord) -> Result<(), StateError> {
         self.stream.replace(StateSubject::Address(record.by()).of(self.node), record.raw().clone()).await
     }
 
-    // rename: drop_peer_record
-    pub async fn drop_whereabouts(&self, peer: PublicKey) -> Result<(), StateError> {
+    pub async fn drop_peer_record(&self, peer: PublicKey) -> Result<(), StateError> {
         self.drop_subject(&StateSubject::Address(peer)).await
     }
 

@@ -19,8 +19,7 @@ const PURGE_EVERY: u64 = 64;
 
 /// The version of a record that the next compare-and-set expects.
 #[derive(Clone, Debug)]
-// rename: RecordHandle
-pub struct Note {
+pub struct RecordHandle {
     pub(super) subject: String,
     /// The sequence of the last version; 0 if there is none.
     seq: u64,
@@ -29,7 +28,10 @@ pub struct Note {
 
 impl StateStore {
     /// Reads a JSON record, with the handle to [replace](Self::write_record) it.
-    pub async fn record<T: DeserializeOwned>(&self, subject: &StateSubject) -> Result<(Note, Option<T>), StateError> {
+    pub async fn record<T: DeserializeOwned>(
+        &self,
+        subject: &StateSubject,
+    ) -> Result<(RecordHandle, Option<T>), StateError> {
         let (handle, payload) = self.raw_record(subject).await?;
         let value = payload.map(|payload| self.decode_json(handle.seq, &payload)).transpose()?;
         Ok((handle, value))
@@ -60,27 +62,34 @@ impl StateStore {
     }
 
     /// Replaces a JSON record. Fails with [`StateError::Conflict`] if it has changed since it was read.
-    pub async fn write_record(&self, mut handle: Note, value: &(impl Serialize + Sync)) -> Result<(), StateError> {
+    pub async fn write_record(
+        &self,
+        mut handle: RecordHandle,
+        value: &(impl Serialize + Sync),
+    ) -> Result<(), StateError> {
         self.update_record(&mut handle, value).await
     }
 
     /// Like [`Self::write_record`], but keeps the handle valid for further writes.
-    pub async fn update_record(&self, handle: &mut Note, value: &(impl Serialize + Sync)) -> Result<(), StateError> {
-        self.write_note(handle, self.encode_json(value)?).await
+    pub async fn update_record(
+        &self,
+        handle: &mut RecordHandle,
+        value: &(impl Serialize + Sync),
+    ) -> Result<(), StateError> {
+        self.update_raw_record(handle, self.encode_json(value)?).await
     }
 
     /// Reads a record's bytes, with the handle to [replace](Self::update_raw_record) it.
-    pub(super) async fn raw_record(&self, subject: &StateSubject) -> Result<(Note, Option<Bytes>), StateError> {
+    pub(super) async fn raw_record(&self, subject: &StateSubject) -> Result<(RecordHandle, Option<Bytes>), StateError> {
         let subject = subject.of(self.node);
         let message = self.stream.last_message(&subject).await?;
         let seq = message.as_ref().map_or(0, |message| message.seq);
-        Ok((Note { subject, seq, writes: 0 }, message.map(|message| message.payload)))
+        Ok((RecordHandle { subject, seq, writes: 0 }, message.map(|message| message.payload)))
     }
 
     /// Replaces a record's bytes. Fails with [`StateError::Conflict`] if it has changed since it was read. After any other
     /// error, the new version may be stored.
-    // rename: update_raw_record
-    pub async fn write_note(&self, handle: &mut Note, payload: Bytes) -> Result<(), StateError> {
+    pub async fn update_raw_record(&self, handle: &mut RecordHandle, payload: Bytes) -> Result<(), StateError> {
         self.stream.await_leader().await?;
         handle.seq = self.stream.compare_and_set(&handle.subject, handle.seq, None, payload, || {}).await?;
         handle.writes += 1;
@@ -91,8 +100,7 @@ impl StateStore {
     }
 
     /// Purges a record. The handle stays valid.
-    // rename: drop_record
-    pub async fn drop_note(&self, handle: &mut Note) -> Result<(), StateError> {
+    pub async fn drop_record(&self, handle: &mut RecordHandle) -> Result<(), StateError> {
         self.stream.purge(&handle.subject).await?;
         handle.seq = 0;
         handle.writes = 0;
@@ -142,7 +150,7 @@ impl<T: DeserializeOwned> SharedRecord<T> {
 #[derive(Debug)]
 pub struct RecordGuard<'a, T> {
     state: &'a StateStore,
-    handle: Note,
+    handle: RecordHandle,
     _lock: MutexGuard<'a, PhantomData<T>>,
 }
 

@@ -17,7 +17,7 @@ use crate::fault::ServerFault;
 use crate::jetstream::types::{ErrorCode, StreamConfig, StreamMessage, unix_nanos};
 use crate::jetstream::{self, Appender, Detail, Stream};
 use crate::leader;
-use crate::read::range::{BinarySubjects, Range, Walk};
+use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::{ReadError, Scanned};
 
 mod open;
@@ -79,14 +79,14 @@ impl StateStream {
     }
 
     pub async fn check_available(&self) -> Result<(), StateError> {
-        self.client.look_home().await;
+        self.client.refresh_domain_server().await;
         self.stream.get_info().await.map(drop).map_err(|error| self.failed(error))
     }
 
     /// Waits until only the stream's current leader responds.
     pub async fn await_leader(&self) -> Result<(), StateError> {
         let wait = self.client.await_leader(self.client.reconnecting.scatter_gather(), self.name()).await;
-        let wait = wait.map_err(|error| StateError::Ask { stream: self.name().to_owned(), error })?;
+        let wait = wait.map_err(|error| StateError::Request { stream: self.name().to_owned(), error })?;
         wait.into_result().map_err(|error| self.failed(self.client.jetstream.explain(error)))
     }
 
@@ -110,8 +110,9 @@ impl StateStream {
     }
 
     /// Reads the messages under a filter, from sequence `from` to the stream's current end.
-    pub async fn messages(&self, filter: &str, from: u64) -> Result<Walk, ReadError> {
-        Walk::snapshot(&self.client, &self.stream, Range::new(filter, from..=u64::MAX, BinarySubjects::Fail)).await
+    pub async fn messages(&self, filter: &str, from: u64) -> Result<RangeReader, ReadError> {
+        RangeReader::snapshot(&self.client, &self.stream, Range::new(filter, from..=u64::MAX, BinarySubjects::Fail))
+            .await
     }
 
     /// Up to `limit` of the subjects under a filter that have messages.
@@ -198,11 +199,11 @@ impl StateStream {
     }
 
     pub fn conflict(&self) -> StateError {
-        StateError::Refused { stream: self.name().to_owned() }
+        StateError::Conflict { stream: self.name().to_owned() }
     }
 
     pub fn corrupt(&self, seq: u64, reason: impl Display) -> StateError {
-        StateError::Damaged { stream: self.name().to_owned(), seq, reason: reason.to_string() }
+        StateError::Corrupt { stream: self.name().to_owned(), seq, reason: reason.to_string() }
     }
 
     /// The error for a message that is corrupt, or in another version's format.

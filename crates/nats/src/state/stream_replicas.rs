@@ -6,13 +6,13 @@ use futures_util::{StreamExt, stream};
 use rhio_core::settings::nats::State;
 use rhio_core::shell;
 
-use crate::client::inspector::Survey;
+use crate::client::inspector::AccountInspector;
 use crate::jetstream::creation::{FAULT_TOLERANT, preferred};
 
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// The replicas that a new state stream will probably get. Only its creation shows the servers' capacity.
-pub async fn expected(inspector: &Survey, config: &State, is_clustered: bool) -> u8 {
+pub async fn expected(inspector: &AccountInspector, config: &State, is_clustered: bool) -> u8 {
     if config.replicas > 0 {
         return config.replicas;
     }
@@ -51,7 +51,7 @@ impl fmt::Display for Shortfall {
 
 /// Those among the state stream and `others` that have fewer replicas than configured, than the state stream, or, by default,
 /// than three. `None` if the state stream cannot be inspected. Any other stream that cannot be inspected is left out.
-pub async fn shortfalls(inspector: &Survey, config: &State, others: Vec<String>) -> Option<Vec<Shortfall>> {
+pub async fn shortfalls(inspector: &AccountInspector, config: &State, others: Vec<String>) -> Option<Vec<Shortfall>> {
     let state = inspector.stream(&config.stream).await.ok()?;
     let wanted = match config.replicas {
         _ if !state.is_clustered => return Some(Vec::new()),

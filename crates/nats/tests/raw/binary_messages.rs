@@ -8,7 +8,7 @@ use rhio_core::settings::nats::Nats;
 use rhio_nats::connection::protocol::encode::Publish;
 use rhio_nats::connection::protocol::reply::{inbox, mark};
 use rhio_nats::connection::raw::{Incoming, Operation, ReadHalf, WriteHalf};
-use rhio_nats::jetstream::wire::{ACK, AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, Single};
+use rhio_nats::jetstream::wire::{ACK, AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, StoredMessage};
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 
@@ -118,15 +118,15 @@ async fn get_returns_exact_messages_except_for_binary_subjects() {
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
     for (seq, (subject, headers, payload)) in (1..).zip(UNUSUAL) {
         send_request(&writer, &api.get("S"), &inbox, GetRequest { seq, filter: None }.json()).await;
-        let single = Single::read(&message(&mut reader).await).unwrap().expect("the message exists");
+        let single = StoredMessage::read(&message(&mut reader).await).unwrap().expect("the message exists");
         let expected = std::str::from_utf8(subject).ok().map(str::as_bytes);
         assert_eq!((single.seq, single.subject.as_deref().ok()), (seq, expected));
         assert_eq!((normalized(&single.headers), &single.payload[..]), (normalized(headers), payload));
     }
     send_request(&writer, &api.get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
-    assert_eq!(Single::read(&message(&mut reader).await), Ok(None));
+    assert_eq!(StoredMessage::read(&message(&mut reader).await), Ok(None));
     send_request(&writer, &api.get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
-    assert!(matches!(Single::read(&message(&mut reader).await), Err(AnswerError::Server { code: 404, .. })));
+    assert!(matches!(StoredMessage::read(&message(&mut reader).await), Err(AnswerError::Server { code: 404, .. })));
 }
 
 #[tokio::test]
@@ -143,7 +143,7 @@ async fn direct_get_returns_exact_messages() {
             let subject = if direct { api.direct_get("S") } else { api.get("S") };
             send_request(&writer, &subject, &inbox, GetRequest { seq, filter: None }.json()).await;
             let response = message(&mut reader).await;
-            if direct { Single::read_direct(&response) } else { Single::read(&response) }
+            if direct { StoredMessage::read_direct(&response) } else { StoredMessage::read(&response) }
         };
         let single = read(true).await.unwrap().expect("the message exists");
         assert_eq!((single.subject.as_deref(), &single.payload[..]), (Ok(subject), payload));
@@ -153,9 +153,9 @@ async fn direct_get_returns_exact_messages() {
         assert_eq!((single.seq, single.time, single.headers), (other.seq, other.time, other.headers));
     }
     send_request(&writer, &api.direct_get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
-    assert_eq!(Single::read_direct(&message(&mut reader).await), Ok(None));
+    assert_eq!(StoredMessage::read_direct(&message(&mut reader).await), Ok(None));
     send_request(&writer, &api.direct_get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
-    assert_eq!(Single::read_direct(&message(&mut reader).await), Err(AnswerError::Nobody));
+    assert_eq!(StoredMessage::read_direct(&message(&mut reader).await), Err(AnswerError::Nobody));
 }
 
 #[tokio::test]

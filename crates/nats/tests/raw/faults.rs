@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rhio_nats::connection::protocol::encode::Publish;
 use rhio_nats::connection::protocol::parse::ParseError;
 use rhio_nats::connection::raw::connect::ConnectError;
-use rhio_nats::connection::raw::{Incoming, Lost, Operation, ReadHalf, SILENCE, WRITE_DEADLINE, WriteError};
+use rhio_nats::connection::raw::{Incoming, KEEPALIVE, Lost, Operation, ReadHalf, WRITE_DEADLINE, WriteError};
 
 use super::mock::{INFO, MockServer};
 use super::{SOON, connect, message, next};
@@ -116,7 +116,7 @@ async fn a_denial_arrives_in_order_and_keeps_the_connection() {
     assert_eq!((denied.operation, &denied.subject[..]), (Operation::Publish, &b"s.\xFF"[..]));
     assert_eq!(denied.text, "Permissions Violation for Publish to \"s.\\xff\"");
     assert_eq!(message(&mut reader).await.payload(), b"2");
-    assert_eq!(writer.why(), None);
+    assert_eq!(writer.close_reason(), None);
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn any_other_error_closes_the_connection_and_is_reported() {
     assert_eq!(message(&mut reader).await.payload(), b"1");
     let lost = Lost::Server("Slow Consumer Detected".into());
     assert_eq!(wait_closed(&mut reader).await, lost);
-    assert_eq!(writer.why(), Some(lost.clone()));
+    assert_eq!(writer.close_reason(), Some(lost.clone()));
     assert_eq!(writer.publish(&publish(&Bytes::new())).await, Err(WriteError::Lost(lost.clone())));
     assert_eq!(writer.round_trip().await, Err(lost));
 }
@@ -206,7 +206,7 @@ async fn an_idle_server_is_pinged_and_then_times_out() {
     client.send("PONG\r\n").await;
     client.expect("PING\r\n").await;
     assert_eq!(wait_closed(&mut reader).await, Lost::Silent);
-    let (took, expected) = (start.elapsed(), SILENCE * 3);
+    let (took, expected) = (start.elapsed(), KEEPALIVE * 3);
     assert!(took > expected - Duration::from_secs(1) && took < expected + Duration::from_secs(3), "{took:?}");
     assert!(writer.lost().is_cancelled());
 }
@@ -256,6 +256,6 @@ async fn dropping_the_read_half_closes_the_connection() {
     let (mut client, writer, reader) = MockServer::start().await.connected().await;
     drop(reader);
     assert!(client.is_closed_within(SOON).await);
-    assert_eq!(writer.why(), Some(Lost::GivenUp));
+    assert_eq!(writer.close_reason(), Some(Lost::GivenUp));
     assert_eq!(writer.round_trip().await, Err(Lost::GivenUp));
 }

@@ -296,7 +296,8 @@ impl Estimator {
 
     /// The congestion window, in bytes.
     pub(crate) fn window(&self) -> u64 {
-        let (initial, min) = (INITIAL_WINDOW * self.mtu, MIN_WINDOW * self.mtu);
+        let initial = INITIAL_WINDOW * self.mtu;
+        let min = MIN_WINDOW * self.mtu;
         if self.rates.is_empty() {
             return initial;
         }

@@ -29,8 +29,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The durably stored part of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: StoredLog
-pub struct Held {
+pub struct StoredLog {
     pub author: PublicKey,
     pub log: LogId,
     /// The last operation.
@@ -42,7 +41,7 @@ pub struct Held {
 /// This node's logs, and the peers that may learn of them.
 pub trait AdvertisedLogs: Send + Sync {
     /// The stored logs, with this node's own last: beyond the per-node limit, peers keep the last ones.
-    fn holds(&self) -> Vec<Held>;
+    fn holds(&self) -> Vec<StoredLog>;
     /// Whether this node wants to know the replicas of `author`.
     fn follows(&self, author: &PublicKey) -> bool;
     /// Whether this node forwards the logs of `author`.
@@ -109,8 +108,8 @@ impl Advertiser {
         }
     }
 
-    fn advertise(&self, stored: Held) {
-        let Held { author, log, head, total } = stored;
+    fn advertise(&self, stored: StoredLog) {
+        let StoredLog { author, log, head, total } = stored;
         let now = now();
         self.table.send_if_modified(|table| {
             let before = table.get(log, &self.me).map_or(0, |advertisement| advertisement.version);

@@ -24,7 +24,7 @@ use tracing::{debug, warn};
 use super::advertiser::Advertiser;
 use super::introducer::Introducer;
 use super::now;
-use super::own_addresses::Place;
+use super::own_addresses::OwnAddresses;
 use super::peer_records::Discovery;
 use crate::congestion::rate_limit::Pacer;
 use crate::connection::Connection;
@@ -56,7 +56,7 @@ pub struct Topics {
 /// Runs this node's gossip sessions.
 pub struct Gossip {
     links: Links,
-    own_addresses: Arc<Place>,
+    own_addresses: Arc<OwnAddresses>,
     topics: Topics,
     /// The number of inbound sessions of each peer.
     inbound: Mutex<HashMap<PublicKey, usize>>,
@@ -88,7 +88,7 @@ impl Drop for InboundSession<'_> {
 
 impl Gossip {
     /// The addresses at which peers see this node are recorded in `own_addresses`.
-    pub fn new(links: Links, own_addresses: Arc<Place>, topics: Topics) -> Self {
+    pub fn new(links: Links, own_addresses: Arc<OwnAddresses>, topics: Topics) -> Self {
         Self { links, own_addresses, topics, inbound: Mutex::default() }
     }
 
@@ -167,8 +167,7 @@ impl Gossip {
 
     /// Serves a session that a peer opened. `seen_at` is the address from its `Hello`. The stream is reset if gossip is
     /// disabled or the peer has too many sessions.
-    // rename: serve
-    pub async fn answer(&self, mut incoming: Incoming, seen_at: Option<SocketAddr>) -> Result<(), StreamError> {
+    pub async fn serve(&self, mut incoming: Incoming, seen_at: Option<SocketAddr>) -> Result<(), StreamError> {
         let peer = incoming.peer;
         let session = self.admit(peer);
         if self.is_disabled() || session.is_none() {

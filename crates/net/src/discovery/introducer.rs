@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::advertiser::AdvertisedLogs;
 use super::now;
-use super::own_addresses::Place;
+use super::own_addresses::OwnAddresses;
 use crate::links::Links;
 use crate::links::discovered::Origin;
 
@@ -29,7 +29,7 @@ pub struct Introducer {
     me: PublicKey,
     key: SigningKey,
     links: Links,
-    own_addresses: Arc<Place>,
+    own_addresses: Arc<OwnAddresses>,
     logs: Arc<dyn AdvertisedLogs>,
     table: Mutex<Introductions>,
     /// The number of open gossip sessions with each peer.
@@ -57,7 +57,7 @@ impl Drop for SessionGuard<'_> {
 }
 
 impl Introducer {
-    pub fn new(key: SigningKey, links: Links, own_addresses: Arc<Place>, logs: Arc<dyn AdvertisedLogs>) -> Self {
+    pub fn new(key: SigningKey, links: Links, own_addresses: Arc<OwnAddresses>, logs: Arc<dyn AdvertisedLogs>) -> Self {
         let me = key.verifying_key().into();
         Self {
             me,

@@ -21,8 +21,7 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_OBSERVED: usize = 4;
 
 /// The addresses at which peers may reach this node.
-// rename: OwnAddresses
-pub struct Place {
+pub struct OwnAddresses {
     links: Links,
     configured: Vec<NodeEndpoint>,
     /// The last resolution of `configured`, and its time.
@@ -31,7 +30,7 @@ pub struct Place {
     observed: Mutex<BTreeMap<PublicKey, SocketAddr>>,
 }
 
-impl Place {
+impl OwnAddresses {
     pub fn new(links: Links, configured: Vec<NodeEndpoint>) -> Self {
         Self { links, configured, resolved: Mutex::default(), observed: Mutex::default() }
     }

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::now;
-use super::own_addresses::Place;
+use super::own_addresses::OwnAddresses;
 use crate::links::Links;
 use crate::links::discovered::Origin;
 
@@ -37,7 +37,7 @@ pub struct Discovery {
     me: PublicKey,
     key: SigningKey,
     links: Links,
-    own_addresses: Arc<Place>,
+    own_addresses: Arc<OwnAddresses>,
     book: watch::Sender<AddressBook>,
 }
 
@@ -76,7 +76,7 @@ impl Announced {
 }
 
 impl Discovery {
-    pub fn new(key: SigningKey, links: Links, own_addresses: Arc<Place>) -> Self {
+    pub fn new(key: SigningKey, links: Links, own_addresses: Arc<OwnAddresses>) -> Self {
         let me = key.verifying_key().into();
         let book = watch::Sender::new(AddressBook::new(me));
         Self { me, key, links, own_addresses, book }
@@ -147,7 +147,8 @@ impl Discovery {
             outcome == RecordOutcome::News
         });
         if outcome == RecordOutcome::News {
-            let (of, addresses) = (signed.by(), &signed.statement().addresses);
+            let of = signed.by();
+            let addresses = &signed.statement().addresses;
             debug!(peer = %of, from = %from, ?addresses, "received a peer record");
             self.update_links();
         }
@@ -155,10 +156,10 @@ impl Discovery {
     }
 
     /// Loads a record that was stored before a restart. Returns whether its peer still has a usable record.
-    // rename: restore
-    pub fn remember(&self, signed: SignedPeerRecord) -> bool {
+    pub fn restore(&self, signed: SignedPeerRecord) -> bool {
         self.set_known(&self.links.audience());
-        let (of, mut is_new) = (signed.by(), false);
+        let of = signed.by();
+        let mut is_new = false;
         self.book.send_if_modified(|book| {
             is_new = book.receive(self.me, signed, now()) == RecordOutcome::News;
             is_new

@@ -81,8 +81,10 @@ impl Acceptor {
         let config = self.endpoint.create_server_config_builder(self.alpns.offered());
         let (transport, flow) = self.windows.accepted();
         let config = Arc::new(config.set_transport_config(transport).build());
-        let (connections, alpns) = (self.connections.clone(), self.alpns.clone());
-        let (registry, ephemeral_port) = (Arc::clone(&self.registry), self.ephemeral_port);
+        let connections = self.connections.clone();
+        let alpns = self.alpns.clone();
+        let registry = Arc::clone(&self.registry);
+        let ephemeral_port = self.ephemeral_port;
         async move {
             let accepting = match incoming.accept_with(config) {
                 Ok(accepting) => accepting,

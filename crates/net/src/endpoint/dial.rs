@@ -52,7 +52,7 @@ impl Network {
     ) -> BoxFuture<'a, Result<Connection, NetworkError>> {
         let race = timeout(DIAL_TIMEOUT, self.race(peer, endpoints, urgency));
         let outcome = self.shared.stop.run_until_cancelled(race).map(|outcome| match outcome {
-            Some(dialled) => dialled.unwrap_or(Err(NetworkError::Silent)),
+            Some(dialled) => dialled.unwrap_or(Err(NetworkError::Timeout)),
             None => Err(NetworkError::Dial("the endpoint is closed".to_owned())),
         });
         outcome.boxed()
@@ -104,8 +104,10 @@ impl Network {
         mut addresses: Vec<SocketAddr>,
         urgency: Urgency,
     ) -> Connection {
-        let (mut attempts, mut failed) = (FuturesUnordered::new(), Vec::new());
-        let (mut routes, mut next_search) = (0, Instant::now());
+        let mut attempts = FuturesUnordered::new();
+        let mut failed = Vec::new();
+        let mut routes = 0;
+        let mut next_search = Instant::now();
         loop {
             let candidates = self.candidates(&addresses, &failed);
             let find = async {
@@ -142,9 +144,9 @@ impl Network {
         // The first handshake may be about to finish.
         sleep(urgency.grace()).await;
         let connecting = timeout(ROUTE_TIMEOUT + 5 * route.rtt, self.connect_over(id, route, urgency));
-        connecting.await.unwrap_or(Err(NetworkError::Silent)).map_err(|error| {
+        connecting.await.unwrap_or(Err(NetworkError::Timeout)).map_err(|error| {
             debug!(?route, %error, "failed to connect from another source port");
-            (!matches!(error, NetworkError::Silent)).then_some(route.remote)
+            (!matches!(error, NetworkError::Timeout)).then_some(route.remote)
         })
     }
 
@@ -196,7 +198,9 @@ impl Network {
         // While the connection lasts, the peer's iroh sends its own handshakes to this port.
         let stop = self.shared.stop.child_token();
         if let Some(connections) = self.shared.accepted.upgrade() {
-            let (alpns, windows, registry) = (self.alpns.clone(), self.windows.clone(), self.shared.registry.clone());
+            let alpns = self.alpns.clone();
+            let windows = self.windows.clone();
+            let registry = self.shared.registry.clone();
             let acceptor = Acceptor {
                 endpoint: endpoint.clone(),
                 alpns,
@@ -208,7 +212,8 @@ impl Network {
             tokio::spawn(acceptor.run(EPHEMERAL_LIMITS, stop.clone()));
         }
         let (keep_open, connection) = oneshot::channel::<WeakConnectionHandle>();
-        let (kept, registry) = (endpoint.clone(), Arc::clone(&self.shared.registry));
+        let kept = endpoint.clone();
+        let registry = Arc::clone(&self.shared.registry);
         tokio::spawn(self.shared.closed.clone().run_until_cancelled_owned(async move {
             if let Ok(connection) = connection.await {
                 connection.closed().await;

@@ -24,12 +24,10 @@ pub enum NetworkError {
     #[error("cannot resolve any address of the peer: {0}")]
     Unresolved(String),
     #[error("connection timed out after {} s", DIAL_TIMEOUT.as_secs())]
-    // rename: Timeout
-    Silent,
+    Timeout,
     /// ALPN negotiation failed.
     #[error("protocol mismatch: the peer has a different network_id or an incompatible rhio version")]
-    // rename: ProtocolMismatch
-    Foreign,
+    ProtocolMismatch,
     /// Any other failed dial, with the library's message.
     #[error("QUIC connection failed: {0}")]
     Dial(String),
@@ -49,11 +47,11 @@ impl NetworkError {
 impl From<ConnectingError> for NetworkError {
     fn from(error: ConnectingError) -> Self {
         match &error {
-            ConnectingError::ConnectionError { source: ConnectionError::TimedOut, .. } => Self::Silent,
+            ConnectingError::ConnectionError { source: ConnectionError::TimedOut, .. } => Self::Timeout,
             ConnectingError::ConnectionError { source: ConnectionError::ConnectionClosed(closed), .. }
                 if closed.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
             {
-                Self::Foreign
+                Self::ProtocolMismatch
             }
             other => Self::Dial(other.to_string()),
         }

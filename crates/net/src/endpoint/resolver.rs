@@ -31,7 +31,8 @@ async fn gather(
     mut lookups: JoinSet<(usize, Result<Vec<SocketAddr>, String>)>,
     grace: Duration,
 ) -> Result<Vec<SocketAddr>, NetworkError> {
-    let (mut found, mut failures) = (BTreeMap::new(), Vec::new());
+    let mut found = BTreeMap::new();
+    let mut failures = Vec::new();
     let mut deadline = std::pin::pin!(tokio::time::sleep(grace));
     loop {
         tokio::select! {

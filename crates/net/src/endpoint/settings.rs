@@ -5,8 +5,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use rhio_core::settings::net::Compression;
 use rustls_pki_types::CertificateDer;
 
-pub use crate::congestion::LibraryController; // alias
-
 /// The default is all addresses of the host, without relays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transport {

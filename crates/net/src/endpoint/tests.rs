@@ -124,14 +124,14 @@ async fn different_network_id_is_a_protocol_mismatch() {
     let (a, _) = node(1).await;
     let (b, mut incoming) = Network::bind(&key(2), "another", 0).await.expect("a free port");
     let error = a.dial(key(2).verifying_key().into(), &local(&b)).await.expect_err("another network");
-    assert!(matches!(error, NetworkError::Foreign), "{error}");
+    assert!(matches!(error, NetworkError::ProtocolMismatch), "{error}");
     assert!(incoming.try_recv().is_err());
 }
 
 #[test]
 fn timeout_is_distinguished_from_other_dial_errors() {
     let failed = |error: ConnectionError| NetworkError::from(ConnectingError::from(error));
-    assert!(matches!(failed(ConnectionError::TimedOut), NetworkError::Silent));
+    assert!(matches!(failed(ConnectionError::TimedOut), NetworkError::Timeout));
     assert!(matches!(failed(ConnectionError::Reset), NetworkError::Dial(_)));
 }
 
@@ -152,7 +152,7 @@ async fn a_port_that_is_taken_is_an_error_for_either_family() {
 
     let Ok(v6) = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)) else { return };
     let port = v6.local_addr().expect("an address").port();
-    assert!(matches!(claim(None, port), Err(NetworkError::Port { .. })));
+    assert!(matches!(check_port(None, port), Err(NetworkError::Port { .. })));
     let taken = Network::bind_as(&key(2), NETWORK, port, &Transport::default()).await;
     assert!(matches!(taken, Err(NetworkError::Port { .. })), "{taken:?}");
 }
@@ -163,7 +163,7 @@ async fn the_port_is_free_again_when_the_endpoint_is_dropped() {
     let port = a.sockets()[0].port();
     drop((a, incoming));
     let free = async {
-        while claim(None, port).is_err() {
+        while check_port(None, port).is_err() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::report::Unconnected;
+use super::report::ConnectionFailure;
 use super::{LOG_INTERVAL, Links, Purpose, path_probe};
-use crate::connection::{Connection, Ended};
+use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::Urgency;
 use crate::stream::close;
@@ -94,14 +94,14 @@ impl Links {
                             "no acknowledgement from peer after a network path change; reconnecting"
                         );
                         close(&connection, CloseCode::Stalled);
-                        Ended::Silent
+                        CloseReason::TimedOut
                     }
                 };
                 if started.elapsed() > MAX_BACKOFF {
                     wait = MIN_BACKOFF;
                 }
-                is_rejected = matches!(ended, Ended::ByPeer(code) if code != CloseCode::Done);
-                if purpose == Purpose::Discovery && ended == Ended::ByPeer(CloseCode::Refused) {
+                is_rejected = matches!(ended, CloseReason::ByPeer(code) if code != CloseCode::Done);
+                if purpose == Purpose::Discovery && ended == CloseReason::ByPeer(CloseCode::Refused) {
                     wait = REFUSAL_BACKOFF;
                 }
             }
@@ -135,7 +135,7 @@ impl Links {
             }
             Err(error) => error,
         };
-        let failure = Unconnected::NotMade(error.to_string());
+        let failure = ConnectionFailure::Dial(error.to_string());
         self.inner.records.lock().update(peer, |record| record.last_error = Some(failure));
         if matches!(error, NetworkError::Dial(_)) && self.recent_loss(&peer).is_some() {
             // A peer that is still shutting down aborts the handshake.

@@ -20,8 +20,7 @@ pub struct Directory {
     /// Authors of subscriptions. A connection is kept with each.
     pub wanted: BTreeSet<PublicKey>,
     /// Whether to keep connections with other known nodes too, to exchange peer records.
-    // rename: dials_known_peers
-    pub keeps_company: bool,
+    pub dials_known_peers: bool,
     /// The node's total send rate limit, in bytes per second.
     pub max_rate: Option<u64>,
     /// Send rate limits for single peers, in bytes per second.

@@ -30,7 +30,9 @@ impl Incoming {
     /// stream has been reset with `Unsupported`. On protocol version 1 an unknown request is a violation.
     pub async fn request(&mut self) -> Result<Option<Frame>, StreamError> {
         match self.reader.next().await {
-            Err(StreamError::Bad(error)) if self.connection.version() >= Version::V2 && is_unknown_request(&error) => {
+            Err(StreamError::Invalid(error))
+                if self.connection.version() >= Version::V2 && is_unknown_request(&error) =>
+            {
                 debug!(peer = %self.peer, %error, "reset a stream: unsupported request");
                 reject_unsupported(&mut self.writer, &mut self.reader);
                 Ok(None)

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::{Incoming, Links};
-use crate::connection::{Connection, Ended};
+use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::protocol::Version;
 use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
@@ -99,8 +99,8 @@ impl Links {
             timeout(REPLY_TIMEOUT, request_join(&connection, token.proof())).await.unwrap_or(Err(StreamError::Timeout));
         let verdict = match (reply, connection.close_reason()) {
             // Without an open invite it refuses every unknown node.
-            (Err(_), Some(Ended::ByPeer(CloseCode::Refused))) => Ok(Verdict::Invalid),
-            (Err(_), Some(Ended::ByPeer(CloseCode::Unavailable))) => Ok(Verdict::Unavailable),
+            (Err(_), Some(CloseReason::ByPeer(CloseCode::Refused))) => Ok(Verdict::Invalid),
+            (Err(_), Some(CloseReason::ByPeer(CloseCode::Unavailable))) => Ok(Verdict::Unavailable),
             (reply, _) => reply,
         };
         connection.close(CloseCode::Done);
@@ -169,7 +169,8 @@ async fn read_proof(incoming: &mut Incoming) -> Result<Proof, StreamError> {
 /// `None` unless the first stream of a connection holds a join request.
 async fn first_request(peer: PublicKey, connection: &Connection) -> Option<(Incoming, Proof)> {
     let (send, recv) = connection.accept_bi().await.ok()?;
-    let (writer, reader) = (FrameWriter::on(connection, send), FrameReader::on(connection, recv));
+    let writer = FrameWriter::on(connection, send);
+    let reader = FrameReader::on(connection, recv);
     let mut incoming = Incoming { peer, writer, reader, connection: connection.clone() };
     let proof = read_proof(&mut incoming).await.ok()?;
     Some((incoming, proof))

@@ -9,14 +9,13 @@ use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 
 use super::discovered::Origin;
-use crate::connection::{Connection, Ended};
+use crate::connection::{CloseReason, Connection};
 use crate::protocol::{Capabilities, Version};
 use crate::savings::Saved;
 
 /// Counters over a peer's connections. The table holds those of closed connections; a report adds the open ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: PeerStats
-pub struct PeerRecord {
+pub struct PeerStats {
     /// Connections made, in either direction.
     pub connects: u64,
     /// UDP payload bytes received.
@@ -26,41 +25,38 @@ pub struct PeerRecord {
     /// Bytes that the peer did not have to send.
     pub saved: Saved,
     /// Why the last attempt failed, or the last connection ended.
-    pub last_error: Option<Unconnected>,
+    pub last_error: Option<ConnectionFailure>,
 }
 
 /// Why there is no connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ConnectionFailure
-pub enum Unconnected {
+pub enum ConnectionFailure {
     /// The last connection was closed.
-    // rename: Closed
-    Ended(Ended),
+    Closed(CloseReason),
     /// The last dial failed, with this message.
-    // rename: Dial
-    NotMade(String),
+    Dial(String),
 }
 
-impl fmt::Display for Unconnected {
+impl fmt::Display for ConnectionFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ended(ended) => ended.fmt(f),
-            Self::NotMade(reason) => f.write_str(reason),
+            Self::Closed(ended) => ended.fmt(f),
+            Self::Dial(reason) => f.write_str(reason),
         }
     }
 }
 
-impl Unconnected {
+impl ConnectionFailure {
     /// Whether the peer refused this node.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Ended(Ended::ByPeer(CloseCode::Refused)))
+        matches!(self, Self::Closed(CloseReason::ByPeer(CloseCode::Refused)))
     }
 }
 
 /// The statistics of a bounded number of peers.
 #[derive(Debug)]
 pub struct StatsTable {
-    peers: HashMap<PublicKey, PeerRecord>,
+    peers: HashMap<PublicKey, PeerStats>,
     max: usize,
 }
 
@@ -70,12 +66,12 @@ impl StatsTable {
         Self { peers: HashMap::new(), max }
     }
 
-    pub fn get(&self, peer: &PublicKey) -> PeerRecord {
+    pub fn get(&self, peer: &PublicKey) -> PeerStats {
         self.peers.get(peer).cloned().unwrap_or_default()
     }
 
     /// Updates a peer's entry, unless it has none and the table is full.
-    pub fn update(&mut self, peer: PublicKey, change: impl FnOnce(&mut PeerRecord)) {
+    pub fn update(&mut self, peer: PublicKey, change: impl FnOnce(&mut PeerStats)) {
         if self.peers.len() < self.max || self.peers.contains_key(&peer) {
             change(self.peers.entry(peer).or_default());
         }
@@ -84,8 +80,7 @@ impl StatsTable {
 
 /// A snapshot of an open connection.
 #[derive(Clone, Debug, PartialEq)]
-// rename: ConnectionStats
-pub struct Live {
+pub struct ConnectionStats {
     /// Whether this node dialled.
     pub dialled: bool,
     /// When it was established.
@@ -104,7 +99,7 @@ pub struct Live {
     pub capabilities: Option<Capabilities>,
 }
 
-impl Live {
+impl ConnectionStats {
     pub fn of(connection: &Connection, dialled: bool, since: SystemTime) -> Self {
         let paths = connection.quic().paths();
         let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
@@ -146,9 +141,9 @@ pub struct PeerReport {
     /// Whether it is the author of a subscription.
     pub wanted: bool,
     /// The preferred open connection.
-    pub live: Option<Live>,
+    pub live: Option<ConnectionStats>,
     /// Sums over all connections.
-    pub record: PeerRecord,
+    pub record: PeerStats,
 }
 
 #[cfg(test)]

@@ -77,7 +77,8 @@ impl Capabilities {
     /// Reads exactly one frame. Invalid names are skipped, so the result is safe to print.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         let mut payload = Decoder::new(payload_of(KIND, frame)?);
-        let (mut names, mut count) = (BTreeSet::new(), 0);
+        let mut names = BTreeSet::new();
+        let mut count = 0;
         while payload.remaining() > 0 {
             count += 1;
             if count > Self::MAX_NAMES as u64 {

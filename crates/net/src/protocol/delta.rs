@@ -39,16 +39,19 @@ pub struct Proof(pub Bytes);
 impl HashRequest {
     /// The hash, the first block u64, the number of blocks u32, and the priority.
     pub fn encode(&self) -> Vec<u8> {
-        let (first, count) = (self.blocks.start, self.blocks.end.saturating_sub(self.blocks.start) as u32);
+        let first = self.blocks.start;
+        let count = self.blocks.end.saturating_sub(self.blocks.start) as u32;
         let priority = content::encode(self.priority);
         [&self.hash.as_bytes()[..], &first.to_be_bytes(), &count.to_be_bytes(), &priority].concat()
     }
 
     /// Decodes a payload. Fails if it has another length, or the number of blocks is out of bounds.
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
-        let (mut payload, what) = (Decoder::new(payload), "range of blocks");
+        let mut payload = Decoder::new(payload);
+        let what = "range of blocks";
         let hash = BlobHash::from_bytes(payload.array32("blob hash")?);
-        let (first, count) = (payload.u64(what)?, u64::from(payload.u32(what)?));
+        let first = payload.u64(what)?;
+        let count = u64::from(payload.u32(what)?);
         let end = first.checked_add(count).filter(|_| (1..=MAX_BLOCKS).contains(&count));
         let blocks = first..end.ok_or(DecodeError::Invalid(what))?;
         Ok(Self { hash, blocks, priority: content::decode(&payload.peek())? })

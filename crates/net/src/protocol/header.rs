@@ -69,7 +69,8 @@ impl Header {
         let mut fields = Decoder::new(payload.take(len, "optional fields")?);
         while fields.remaining() > 0 {
             let what = "an optional field";
-            let (_tag, len) = (fields.u16(what)?, fields.u16(what)?);
+            let _tag = fields.u16(what)?;
+            let len = fields.u16(what)?;
             fields.take(len.into(), what)?;
         }
         Ok(payload.peek())

@@ -99,7 +99,9 @@ impl Token {
 
     fn read(body: &mut Decoder) -> Result<Self, DecodeError> {
         let inviter = PublicKey::from_bytes(body.array32("key")?).map_err(|_| DecodeError::Invalid("key"))?;
-        let (network, expires, secret) = (body.u64("network")?, body.u64("expiry")?, body.array32("secret")?);
+        let network = body.u64("network")?;
+        let expires = body.u64("expiry")?;
+        let secret = body.array32("secret")?;
         let endpoints = (0..body.u8("endpoints")?)
             .map(|_| Ok(NodeEndpoint { host: body.string16(MAX_TEXT_LEN, "host")?, port: body.u16("port")? }))
             .collect::<Result<_, DecodeError>>()?;
@@ -111,7 +113,8 @@ impl Token {
     fn check(&self) -> Result<(), DecodeError> {
         let count = self.endpoints.len().max(self.relays.len());
         if count > Self::MAX_ADDRESSES {
-            let (got, max) = (count as u64, Self::MAX_ADDRESSES as u64);
+            let got = count as u64;
+            let max = Self::MAX_ADDRESSES as u64;
             return Err(DecodeError::TooLarge { what: "address count", got, max });
         }
         let is_plain = |text: &str, others: &[u8]| {

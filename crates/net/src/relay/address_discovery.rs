@@ -37,10 +37,9 @@ pub enum AddressDiscoveryError {
 
 /// The server, bound to its port.
 #[derive(Debug)]
-// rename: AddressDiscovery
-pub struct Observer(Endpoint);
+pub struct AddressDiscovery(Endpoint);
 
-impl Observer {
+impl AddressDiscovery {
     pub fn bind(address: SocketAddr, certificates: Arc<dyn ResolvesServerCert>) -> Result<Self, AddressDiscoveryError> {
         let tls = |error: &dyn std::fmt::Display| AddressDiscoveryError::Tls(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -58,7 +58,8 @@ impl RelayProxy {
     /// Serves connections until stopped.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let Self { listener, relays, .. } = self;
-        let (relays, slots) = (Arc::new(relays), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+        let relays = Arc::new(relays);
+        let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         loop {
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
             let accepted = tokio::select! {
@@ -70,7 +71,8 @@ impl RelayProxy {
                 sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            let (relays, stop) = (Arc::clone(&relays), stop.clone());
+            let relays = Arc::clone(&relays);
+            let stop = stop.clone();
             tokio::spawn(async move {
                 let forwarded = stop.run_until_cancelled(forward(client, &relays)).await;
                 if let Some(Err(error)) = forwarded {

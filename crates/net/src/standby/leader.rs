@@ -50,7 +50,8 @@ async fn track(
     chosen: &mut Option<SocketAddr>,
     report: impl Fn(Option<SocketAddr>),
 ) {
-    let (mut last_response, mut warned) = (Instant::now(), false);
+    let mut last_response = Instant::now();
+    let mut warned = false;
     loop {
         let start = Instant::now();
         let mut responding = first_response(local, chosen.as_slice()).await;
@@ -90,7 +91,8 @@ async fn first_response(local: Option<IpAddr>, addresses: &[SocketAddr]) -> Opti
 
 /// Probes until the address responds. `None` when it is unreachable from this host.
 async fn probe(local: Option<IpAddr>, address: SocketAddr) -> Option<SocketAddr> {
-    let (socket, probe) = (udp::bind_for(local, address).ok()?, VersionProbe::for_leader());
+    let socket = udp::bind_for(local, address).ok()?;
+    let probe = VersionProbe::for_leader();
     let mut buffer = [0; 64];
     let mut retries = tokio::time::interval(RETRY_INTERVAL);
     retries.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -8,8 +8,7 @@ use rustix::net::sockopt;
 /// The size in bytes that the QUIC library requests for its socket.
 pub(crate) const REQUESTED_SIZE: usize = 7 * 1024 * 1024;
 /// With a smaller buffer, a scheduling delay of a few milliseconds drops packets at high rates.
-// rename: RECOMMENDED_SIZE
-pub const ENOUGH: usize = 1024 * 1024;
+pub const RECOMMENDED_SIZE: usize = 1024 * 1024;
 
 /// The sizes of the receive and the send buffer that the kernel grants, in bytes.
 pub fn granted() -> io::Result<(usize, usize)> {

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use p2panda_core::SigningKey;
 use rhio_core::wire::CloseCode;
-use rhio_net::connection::Ended;
-use rhio_net::endpoint::{Network, claim};
+use rhio_net::connection::CloseReason;
+use rhio_net::endpoint::{Network, check_port};
 use rhio_net::standby::Forwarder;
 
 use balancer::Balancer;
@@ -65,7 +65,8 @@ async fn a_dial_gets_around_a_stale_entry_and_frees_its_ports() {
 
     connection.close(CloseCode::Done);
     drop(connection);
-    until(|| service.sources().iter().all(|source| *source == stale || claim(LOOPBACK, source.port()).is_ok())).await;
+    until(|| service.sources().iter().all(|source| *source == stale || check_port(LOOPBACK, source.port()).is_ok()))
+        .await;
 }
 
 #[tokio::test]
@@ -97,7 +98,7 @@ async fn a_peer_follows_two_handovers_and_a_crash() {
         } else {
             // Its port stays open for a moment, and responds to probes.
             leader.network.close(TIMEOUT).await;
-            assert_eq!(soon(connection.closed()).await, Ended::ByPeer(CloseCode::Shutdown));
+            assert_eq!(soon(connection.closed()).await, CloseReason::ByPeer(CloseCode::Shutdown));
             let before = service.sources().len();
             until(|| service.sources().len() > before + 4).await;
             drop(leader);
@@ -128,7 +129,7 @@ async fn a_new_leader_that_dials_in_replaces_only_a_dead_connection() {
     let new = Node::start(SITE, 0).await;
     let start = Instant::now();
     new.want([PEER], peer.address);
-    assert_eq!(soon(dialled.closed()).await, Ended::ByUs, "it does not wait for the idle timeout");
+    assert_eq!(soon(dialled.closed()).await, CloseReason::ByUs, "it does not wait for the idle timeout");
     let port = |connection: rhio_net::connection::Connection| connection.remote_address().map(|at| at.port());
     until(|| peer.links.get(&id(SITE)).and_then(port) == Some(new.address.port())).await;
     peer.link(SITE).await;
@@ -181,11 +182,11 @@ async fn standbys_forward_to_the_address_that_responds_and_never_to_each_other()
         connection.close_reason().is_some()
     })
     .await;
-    assert_eq!(connection.close_reason(), Some(Ended::ByPeer(CloseCode::Shutdown)));
+    assert_eq!(connection.close_reason(), Some(CloseReason::ByPeer(CloseCode::Shutdown)));
     exchange(&direct, 100).await;
 
     first.close().await;
-    claim(LOOPBACK, first_address.port()).unwrap();
+    check_port(LOOPBACK, first_address.port()).unwrap();
 }
 
 #[tokio::test]
@@ -210,7 +211,7 @@ async fn closing_frees_the_port_despite_dead_peers() {
     until(|| !service.sources().is_empty()).await;
     let start = Instant::now();
     network.close(TIMEOUT).await;
-    assert_eq!(connection.close_reason(), Some(Ended::ByUs));
+    assert_eq!(connection.close_reason(), Some(CloseReason::ByUs));
     assert!(soon(dial).await.unwrap().is_err());
     drop((network, incoming, connection));
     until(|| Forwarder::bind(LOOPBACK, port).is_ok()).await;

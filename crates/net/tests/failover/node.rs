@@ -7,7 +7,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Counters, Directory, Incoming, Links, TurnedAway};
+use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use crate::soon;
 struct Uncounted;
 
 impl Counters for Uncounted {
-    fn refused(&self, _by: TurnedAway) {}
+    fn refused(&self, _by: Refused) {}
 }
 
 fn key(n: u8) -> SigningKey {

@@ -225,7 +225,8 @@ impl Objects {
                 );
             }
         }
-        let (params, patch) = (PatchParams::apply(MANAGER).force(), Patch::Apply(manifest));
+        let params = PatchParams::apply(MANAGER).force();
+        let patch = Patch::Apply(manifest);
         let stored = self.cluster.call(api.patch(name, &params, &patch)).await.map_err(failed)?;
         Ok((stored.resource_version().unwrap_or_default(), Rollout::new(&stored)))
     }

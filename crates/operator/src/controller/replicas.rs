@@ -122,7 +122,8 @@ impl Replicas {
             preconditions: Some(Preconditions { uid: Some(pod.uid.clone()), resource_version: None }),
             ..Default::default()
         };
-        let (namespace, api) = (&self.namespace, self.cluster.api(&self.namespace, &cluster::pods()));
+        let namespace = &self.namespace;
+        let api = self.cluster.api(&self.namespace, &cluster::pods());
         info!(
             code = "operator_deleting_pod",
             namespace,

@@ -32,14 +32,16 @@ pub struct Settings {
 /// If a worker panics. Failed requests are retried.
 pub async fn run(client: Client, settings: Settings, readiness: Readiness) -> anyhow::Result<Infallible> {
     let mut updates = watch::updates(&client, settings.namespace.as_deref(), &readiness);
-    let (cluster, daemons) = (Arc::new(Cluster::new(client)), Arc::new(Daemons::new()?));
+    let cluster = Arc::new(Cluster::new(client));
+    let daemons = Arc::new(Daemons::new()?);
     let mut caches = Caches::default();
     while !caches.is_synced() {
         caches.update(updates.next().await.context("the watches ended")?);
     }
     info!(code = "operator_running", namespace = settings.namespace, "the operator is running");
 
-    let (mut workers, mut running) = (JoinSet::new(), HashSet::new());
+    let mut workers = JoinSet::new();
+    let mut running = HashSet::new();
     loop {
         caches.prune();
         for (name, cache) in caches.iter() {

@@ -90,7 +90,8 @@ impl Service {
         let replicas = self.replicas.sync(pods, revision.as_deref(), rollout).await;
         let report = self.replicas.report(&replicas).await;
         let report = with_leader(report.as_deref(), || service::unavailable(operation, &replicas));
-        let (applied, report) = (applied.as_ref(), report.as_ref().copied());
+        let applied = applied.as_ref();
+        let report = report.as_ref().copied();
 
         let observed = Observed { resource, operation, applied, replicas: &replicas, report, members: &self.members };
         shared.statuses.queue(resource, |previous| service::status(observed, previous));
@@ -152,7 +153,8 @@ impl Service {
 
     /// Writes nothing until the spec, Secrets and volumes are valid, so a mistake does not break the running pods.
     async fn apply(&mut self, shared: &mut Shared, resource: &Resource, spec: &ServiceSpec) -> Result<Applied, Error> {
-        let (objects, settings) = (&mut shared.objects, &spec.configuration);
+        let objects = &mut shared.objects;
+        let settings = &spec.configuration;
         let workload = Workload::new(resource, spec, shared.default_image.as_deref())?;
         let key = shared.keys.get(&resource.name).cloned();
         let public_key = key.ok_or_else(|| Problem::invalid("the service's key was not read"))??;
@@ -173,7 +175,8 @@ impl Service {
 
         let revision = config.revision;
         if self.revision.replace(revision.clone()).as_ref() != Some(&revision) {
-            let (namespace, service) = (&resource.namespace, &resource.name);
+            let namespace = &resource.namespace;
+            let service = &resource.name;
             info!(code = "operator_config_applied", namespace, service, revision, "applied the configuration");
         }
         Ok(Applied { revision, public_key, rollout })

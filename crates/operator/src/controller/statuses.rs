@@ -98,14 +98,16 @@ impl Statuses {
 }
 
 async fn write(cluster: &Cluster, Write { resource, status, notice, .. }: Write) -> (String, Attempt) {
-    let (namespace, kind) = (&resource.namespace, resource.kind.api_resource());
+    let namespace = &resource.namespace;
+    let kind = resource.kind.api_resource();
     let patch = Patch::Apply(json!({
         "apiVersion": kind.api_version,
         "kind": kind.kind,
         "metadata": {"name": resource.name, "uid": resource.uid},
         "status": status,
     }));
-    let (api, params) = (cluster.api(namespace, &kind), PatchParams::apply(MANAGER).force());
+    let api = cluster.api(namespace, &kind);
+    let params = PatchParams::apply(MANAGER).force();
     let result = cluster.call(api.patch_status(&resource.name, &params, &patch)).await;
     match (&result, notice) {
         (Ok(_), Some(notice)) => publish(cluster, &resource, notice).await,
@@ -118,7 +120,8 @@ async fn write(cluster: &Cluster, Write { resource, status, notice, .. }: Write)
 
 fn log(resource: &Resource, failure: &Failure) {
     let hint = if failure.is_permanent() { "; are the CRDs those of 'rhio-operator crd'?" } else { "" };
-    let (namespace, error) = (&resource.namespace, format!("{failure}{hint}"));
+    let namespace = &resource.namespace;
+    let error = format!("{failure}{hint}");
     warn!(code = "operator_status_failed", namespace, %resource, error, "failed to write a status; retrying");
 }
 

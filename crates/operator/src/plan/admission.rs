@@ -195,7 +195,8 @@ fn check(service: &Configuration, members: &[&Member]) -> Result<(), Refusal> {
 /// Restates a problem in terms of resources instead of positions in the configuration.
 fn explain(problem: &rhio_config::Problem, members: &[&Member]) -> Refusal {
     // The checked text is a single line.
-    let (mut place, mut message) = (problem.key().to_owned(), problem.message().replace(" in line 1", ""));
+    let mut place = problem.key().to_owned();
+    let mut message = problem.message().replace(" in line 1", "");
     let mut names = None;
     for list in LISTS {
         let of_kind = members.iter().filter(|member| member.resource.kind == list.kind);

@@ -70,7 +70,8 @@ impl Purpose {
 
 /// The Secrets that a service names, besides the private key's.
 pub fn references(service: &Configuration) -> Vec<(Purpose, &str)> {
-    let (s3, api) = (service.s3.as_ref(), service.api.as_ref());
+    let s3 = service.s3.as_ref();
+    let api = service.api.as_ref();
     let all = [
         (Purpose::NatsLogin, service.nats.credentials_secret.as_deref()),
         (Purpose::NatsTls, service.nats.tls_secret.as_deref()),

@@ -53,7 +53,8 @@ impl EntryId {
 
     /// Its naming fields in a resource's status.
     pub fn names(&self) -> EntryNames {
-        let (name, local) = (Some(self.name.clone()), Some(self.local.clone()).filter(|it| !it.is_empty()));
+        let name = Some(self.name.clone());
+        let local = Some(self.local.clone()).filter(|it| !it.is_empty());
         let base = EntryNames { source: Some(self.author.clone()).filter(|key| !key.is_empty()), ..Default::default() };
         match self.kind {
             Kind::Store => EntryNames { bucket: name, ..base },

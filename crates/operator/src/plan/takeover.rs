@@ -59,7 +59,8 @@ fn is_labelled(existing: &DynamicObject, desired: &Value) -> bool {
 /// Server-side apply would add a second controller, which the API server refuses.
 pub fn current_owners(existing: &DynamicObject, desired: &Value) -> Option<Vec<OwnerReference>> {
     let service = desired.pointer("/metadata/ownerReferences/0")?;
-    let (name, uid) = (service.get("name")?.as_str()?, service.get("uid")?.as_str()?);
+    let name = service.get("name")?.as_str()?;
+    let uid = service.get("uid")?.as_str()?;
     let mut owners = existing.owner_references().to_vec();
     let is_stale = |owner: &OwnerReference| owner.kind == "RhioService" && owner.name == name && owner.uid != uid;
     owners.iter_mut().find(|owner| is_stale(owner))?.uid = uid.into();

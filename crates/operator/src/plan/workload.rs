@@ -47,7 +47,8 @@ impl<'a> Workload<'a> {
     pub fn new(resource: &'a Resource, spec: &'a ServiceSpec, default_image: Option<&str>) -> Result<Self, Problem> {
         let grace = spec.cluster_config.graceful_shutdown_timeout.as_deref();
         let grace_seconds = grace.map_or(Ok(DEFAULT_GRACE_SECONDS), grace_seconds)?;
-        let (instance, volumes) = (names::instance(&resource.name), Volumes::new(&spec.cluster_config)?);
+        let instance = names::instance(&resource.name);
+        let volumes = Volumes::new(&spec.cluster_config)?;
         Ok(Self { resource, spec, image: image(&spec.image, default_image)?, grace_seconds, instance, volumes })
     }
 

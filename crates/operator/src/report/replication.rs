@@ -54,7 +54,8 @@ pub fn unassigned(resource: &Resource, problem: &Problem) -> ReplicationStatus {
 
 /// The status of a service's resource.
 pub fn assigned(member: &Member, context: Context<'_>, previous: &ReplicationStatus) -> ReplicationStatus {
-    let (resource, service) = (&*member.resource, Some(context.service.to_owned()));
+    let resource = &*member.resource;
+    let service = Some(context.service.to_owned());
     if let Some(refusal) = &member.refusal {
         let summary = unassigned(resource, refusal).summary;
         let conflicts_with = member.rival.clone();

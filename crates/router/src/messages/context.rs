@@ -55,8 +55,7 @@ impl Context {
     }
 
     /// Identifies what stores the state stream's acknowledged writes: one run of a server, or a replica set.
-    // rename: state_host_id
-    pub fn keeper(&self) -> String {
-        self.state.keeper(self.server_id())
+    pub fn state_host_id(&self) -> String {
+        self.state.storage_id(self.server_id())
     }
 }

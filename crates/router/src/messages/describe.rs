@@ -91,7 +91,7 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
 
 /// Whether the subscription has committed everything that the stream held when it was described.
 pub fn is_applied(subscription: &Subscription, stream: &DescribedStream) -> bool {
-    let replicas = subscription.held.all();
+    let replicas = subscription.replicas.all();
     let heads =
         replicas.iter().filter_map(|replica| Some((replica.log.to_string(), replica.end().borrow().head?.seq.0)));
     let committed: BTreeMap<String, u64> = heads.collect();
@@ -232,7 +232,8 @@ async fn add_state(
     stream: &mut DescribedStream,
 ) -> anyhow::Result<()> {
     let state = provision::inspect(&cx.client, &stream.name).await?;
-    let (mut is_signed, mut logs) = (true, Vec::new());
+    let mut is_signed = true;
+    let mut logs = Vec::new();
     for publication in publications {
         let Some(filter) = publication.filter.intersection(&query.filter) else { continue };
         let live = live_log(publication, query.catch_up_by).await.filter(|live| live.source.created() == state.created);

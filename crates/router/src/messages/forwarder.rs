@@ -14,7 +14,7 @@ use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
-use rhio_nats::replicas::ReplicaReader;
+use rhio_nats::sink::forwarded::ForwardedReader;
 use rhio_nats::state::StateStore;
 use rhio_net::links::Incoming;
 use tokio::time::Instant;
@@ -22,11 +22,11 @@ use tokio::time::Instant;
 use super::context::Context;
 use super::subscription::Subscription;
 use crate::replication;
-use crate::replication::granted_log::{Forwarder, ForwarderParts, GrantedLog};
-use crate::replication::replica::LogReplica;
+use crate::replication::forwarding::granted_log::{Forwarder, ForwarderParts, GrantedLog};
+use crate::replication::forwarding::upstream::{QUERY_TIMEOUT, Upstream};
+use crate::replication::logs::replica::LogReplica;
 use crate::replication::server::{self, CATCH_UP_PRIORITY, EncodedBatch, LogRequest, ServedLog};
 use crate::replication::session_error::SessionError;
-use crate::replication::upstream::{QUERY_TIMEOUT, Upstream};
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::Count;
 use gaps::OmissionCache;
@@ -55,7 +55,7 @@ struct Forwarded {
 /// Reads the records of consecutive operations.
 struct Payloads {
     /// One for each part.
-    readers: Vec<Option<ReplicaReader>>,
+    readers: Vec<Option<ForwardedReader>>,
     omissions: OmissionCache,
 }
 
@@ -71,7 +71,7 @@ pub async fn serve(
     let unavailable = || SessionError::Refused(CloseCode::Unavailable);
     let (first, replica) = replicas.first().ok_or_else(unavailable)?;
     let covered = replica.descriptor.filter().ok_or_else(unavailable)?.clone();
-    let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(first.author)).await;
+    let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.read(first.author)).await;
     let (halt, _forwarding) = entering.map_err(|_| unavailable())?;
     let mut parts = Vec::with_capacity(replicas.len());
     for (subscription, replica) in replicas {
@@ -117,7 +117,8 @@ impl Forwarded {
         records: &[SourceRecord],
         selected: &[Selected],
     ) -> Option<(SignedOmission, Vec<Selected>)> {
-        let (missing, filter) = (gone(selected), self.selection.filter());
+        let missing = gone(selected);
+        let filter = self.selection.filter();
         let timed_out = &self.granted.replica.query_timed_out;
         if missing.is_empty() || timed_out.lock().is_some_and(|at| at.elapsed() < QUERY_BACKOFF) {
             return None;
@@ -141,7 +142,7 @@ impl Forwarder for Forwarded {
             granted: &self.granted,
             status: &subscription.status,
             readership: &subscription.readership,
-            replicas: &subscription.held,
+            replicas: &subscription.replicas,
         }
     }
 }

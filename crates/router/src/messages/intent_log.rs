@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rhio_core::id::LocalSeq;
 use rhio_core::messages::subscriber::intent::Intents;
-use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ pub struct Turn {
     /// The stream's last sequence and when it was seen. `None` during a write, and after one that failed.
     pub end: Option<(LocalSeq, Instant)>,
     /// The stored record's revision. `None` until the record is read, and after a write with an unknown outcome.
-    revision: Option<Note>,
+    revision: Option<RecordHandle>,
     /// The stored record has an open intent.
     is_stored_open: bool,
     /// No record is stored.
@@ -105,7 +105,7 @@ impl IntentLog {
     pub async fn store(&self, turn: &mut Turn) -> Result<(), StateError> {
         let end = turn.end.take();
         let mut revision =
-            turn.revision.take().ok_or_else(|| StateError::Refused { stream: self.state.name().to_owned() })?;
+            turn.revision.take().ok_or_else(|| StateError::Conflict { stream: self.state.name().to_owned() })?;
         let record =
             Record { process: self.process, is_shared: turn.is_shared(), intents: self.intents.lock().clone() };
         self.state.update_record(&mut revision, &record).await?;
@@ -120,7 +120,7 @@ impl IntentLog {
             if let (mut revision, Some(_)) =
                 self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?
             {
-                self.state.drop_note(&mut revision).await?;
+                self.state.drop_record(&mut revision).await?;
             }
             *self.intents.lock() = Intents::default();
             turn.is_cleared = true;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use rhio_core::receipts::coverage::Delta;
-use rhio_nats::sink::Look;
+use rhio_nats::sink::PolledState;
 use rhio_nats::state::LogSubject;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -46,7 +46,7 @@ impl Journal {
         self.changed.notify_one();
     }
 
-    pub fn polled(&self, state: &Look) {
+    pub fn polled(&self, state: &PolledState) {
         self.reports.lock().polled = Some(((state.first.0, state.last.0, state.messages), Instant::now()));
         self.changed.notify_one();
     }

@@ -8,7 +8,7 @@ use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::query::{SourceGaps, encode_list};
 use rhio_core::subject::Filter;
-use rhio_nats::scan::Scan;
+use rhio_nats::read::scan::Scan;
 use rhio_nats::source::{SourceError, SourceStream};
 use tracing::debug;
 
@@ -41,7 +41,8 @@ pub async fn sign(
     if bounds.created != source.created() || bounds.is_retention_changed || !cx.lease.is_held() {
         return None;
     }
-    let (covers_log, replaces) = (filter.covers(&log_filter), source.info().replaces);
+    let covers_log = filter.covers(&log_filter);
+    let replaces = source.info().replaces;
     let gaps = SourceGaps { filter, covers_log, absent, first: bounds.first, last: bounds.last, replaces };
     let omissions = operations.iter().filter_map(|operation| gaps.omission(operation));
     let signed: Vec<Bytes> = omissions.map(|omission| SignedOmission::sign(&cx.key, omission).raw().clone()).collect();

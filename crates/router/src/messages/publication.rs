@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
+use crate::replication::forwarding::redirect::Redirector;
 use crate::replication::notices::foreign::ForeignAuthors;
-use crate::replication::readership::Readership;
-use crate::replication::redirect::Redirector;
+use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
@@ -81,14 +81,14 @@ impl Publication {
     }
 
     pub fn set_readers(&self, readers: Readers) {
-        self.readership.allow(readers);
+        self.readership.set_allowed(readers);
         // Wake the sessions, so that they check access again.
         self.logs.send_modify(|_| ());
     }
 
     /// Whether more than one node may read it.
     pub fn is_shared(&self) -> bool {
-        !matches!(self.readership.rule(), Readers::Listed(keys) if keys.len() <= 1)
+        !matches!(self.readership.allowed(), Readers::Listed(keys) if keys.len() <= 1)
     }
 
     pub fn set_max_direct(&self, max: u32) {
@@ -100,8 +100,7 @@ impl Publication {
     }
 
     /// Sets the policy for applications' signatures.
-    // rename: set_signatures
-    pub fn demand(&self, signatures: Signatures) {
+    pub fn set_signatures(&self, signatures: Signatures) {
         *self.signatures.lock() = signatures;
     }
 
@@ -135,8 +134,7 @@ impl Publication {
     }
 
     /// The current forwarding grant; `None` until one is issued.
-    // rename: grant
-    pub fn charter(&self) -> Option<Arc<SignedGrant>> {
+    pub fn grant(&self) -> Option<Arc<SignedGrant>> {
         self.grant.lock().clone()
     }
 

@@ -6,25 +6,24 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::queue::sent::Subjects;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 
 /// A [`Position`] as stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-// rename: StoredPosition
-pub(crate) struct Mark {
+pub(crate) struct StoredPosition {
     seq: u64,
     time: u64,
 }
 
-impl From<Position> for Mark {
+impl From<Position> for StoredPosition {
     fn from(position: Position) -> Self {
         Self { seq: position.seq.0, time: position.time }
     }
 }
 
-impl From<Mark> for Position {
-    fn from(mark: Mark) -> Self {
+impl From<StoredPosition> for Position {
+    fn from(mark: StoredPosition) -> Self {
         Self { seq: SourceSeq(mark.seq), time: mark.time }
     }
 }
@@ -33,9 +32,9 @@ impl From<Mark> for Position {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rejection {
     /// Everything up to here is stored.
-    pub acknowledged: Mark,
+    pub acknowledged: StoredPosition,
     /// Nothing after this was sent.
-    pub sent: Mark,
+    pub sent: StoredPosition,
 }
 
 /// The id that a stream's `Created` time stands for.
@@ -49,9 +48,14 @@ pub(crate) struct Alias {
 
 impl Alias {
     /// Stores this alias unless another task has stored one since `handle` was read. Returns the stored alias.
-    pub async fn store(self, state: &StateStore, subject: &StateSubject, handle: Note) -> Result<Self, StateError> {
+    pub async fn store(
+        self,
+        state: &StateStore,
+        subject: &StateSubject,
+        handle: RecordHandle,
+    ) -> Result<Self, StateError> {
         match state.write_record(handle, &self).await {
-            Err(refused @ StateError::Refused { .. }) => state.record(subject).await?.1.ok_or(refused),
+            Err(refused @ StateError::Conflict { .. }) => state.record(subject).await?.1.ok_or(refused),
             written => written.map(|()| self),
         }
     }
@@ -86,7 +90,7 @@ pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer: log.author, subjects: key("") }
 }
 
-/// The [`Mark`] up to which a subscription with this filter may have skipped messages of a log's stream.
+/// The [`StoredPosition`] up to which a subscription with this filter may have skipped messages of a log's stream.
 pub(crate) fn skipped(log: &LogDescriptor, filter: &Filter) -> StateSubject {
     StateSubject::Skipped(key(&format!("{} {filter}", log.incarnation())))
 }
@@ -107,7 +111,7 @@ pub(crate) fn drained(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Drained(key(&format!("{stream} {id} {filter}")))
 }
 
-/// The [peaks](rhio_core::messages::identity::peaks) of a log as a subscription has applied it: a list of [`Mark`]s.
+/// The [peaks](rhio_core::messages::identity::peaks) of a log as a subscription has applied it: a list of [`StoredPosition`]s.
 pub(crate) fn peaks(log: LogId, subscription: &str) -> StateSubject {
     StateSubject::Peaks(key(&format!("{log} {subscription}")))
 }

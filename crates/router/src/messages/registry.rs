@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::publication::Publication;
 use super::subscription::Subscription;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 
 /// Both lists, in the order of the configuration.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Registry {
 
     /// The replicas of another author's log: one for each subscription that has any of it.
     pub fn replicas_of(&self, log: LogId) -> Vec<(Arc<Subscription>, Arc<LogReplica>)> {
-        self.subscriptions.borrow().iter().filter_map(|of| Some((Arc::clone(of), of.held.find(log)?))).collect()
+        self.subscriptions.borrow().iter().filter_map(|of| Some((Arc::clone(of), of.replicas.find(log)?))).collect()
     }
 
     /// The publications that overlap a filter: those that this subscriber may read, and those that it may not. A

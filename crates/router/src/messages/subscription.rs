@@ -25,8 +25,8 @@ use tracing::field::Empty;
 use super::journal::Journal;
 use super::prune_guard::PruneGuard;
 use crate::replication::control::Control;
-use crate::replication::readership::Readership;
-use crate::replication::replica::LogReplicas;
+use crate::replication::logs::replica::LogReplicas;
+use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, EntryStatus, Lag, LogEnd};
@@ -71,8 +71,7 @@ pub struct Subscription {
     pub resynced: watch::Sender<Option<(u64, Result<ResyncReport, Diagnostic>)>>,
     pub stop: CancellationToken,
     /// Its replicas of the author's logs.
-    // rename: replicas
-    pub held: LogReplicas,
+    pub replicas: LogReplicas,
     /// The subscribers that it forwards to.
     pub readership: Readership,
     /// What its sessions report for receipts.
@@ -98,7 +97,8 @@ struct Shared {
 
 impl Subscription {
     pub fn new(entry: &SubscribeSubject, scope: Scope, author: PublicKey, stop: CancellationToken) -> Self {
-        let (filter, stream) = (entry.subject.clone(), entry.stream.clone());
+        let filter = entry.subject.clone();
+        let stream = entry.stream.clone();
         let id = format!("subscription:subject:{filter}:{stream}:{}", author.short());
         let span = error_span!(parent: None, "subscription", subscription = %id, %stream, subject = %filter, peer = %author, peer_name = Empty);
         let name = format!("subscription to '{filter}' from {} into stream '{stream}'", author.short());
@@ -116,7 +116,7 @@ impl Subscription {
             status,
             resynced: watch::Sender::default(),
             stop,
-            held: LogReplicas::default(),
+            replicas: LogReplicas::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             journal: Arc::default(),
             prune_guard: Mutex::default(),
@@ -127,8 +127,7 @@ impl Subscription {
     }
 
     /// Whether it can keep running for this configuration entry of the same author.
-    // rename: matches_config
-    pub fn is(&self, entry: &SubscribeSubject, scope: &Scope) -> bool {
+    pub fn matches_config(&self, entry: &SubscribeSubject, scope: &Scope) -> bool {
         (&self.scope, &self.stream, &self.subjects, self.start) == (scope, &entry.stream, &entry.subjects, entry.start)
             && self.writes == entry.writes
     }
@@ -177,7 +176,7 @@ impl Subscription {
         let before = self.discards();
         let is_new = |found: &&Diagnostic| before.as_ref().is_none_or(|before| before.diagnostic != **found);
         if let Some(diagnostic) = finding.as_ref().filter(is_new).filter(|_| degrades_health) {
-            self.status.diagnostic(diagnostic);
+            self.status.report_error(diagnostic);
         }
         let since = before.map_or_else(SystemTime::now, |before| before.since);
         self.shared.lock().discards = finding.map(|diagnostic| Discards { diagnostic, since, degrades_health });
@@ -224,8 +223,7 @@ impl Subscription {
     }
 
     /// Reports in the status how far a log is committed.
-    // rename: report_end
-    pub fn show_end(&self, log: LogId, tail: Tail) {
+    pub fn report_end(&self, log: LogId, tail: Tail) {
         let Tail { head, through, total } = tail;
         let total = Count { messages: total.items, bytes: total.bytes };
         let end = LogEnd { log, head, total, source: head.map(|_| through.seq.0) };
@@ -243,8 +241,7 @@ impl Subscription {
     }
 
     /// These watermarks, and those for the subjects that overlapping subscriptions write, in local subjects.
-    // rename: local_watermarks
-    pub fn local_floors(&self, floors: &[Floor]) -> Vec<Floor> {
+    pub fn local_watermarks(&self, floors: &[Floor]) -> Vec<Floor> {
         let to_local = |floor: Floor| Some(Floor { filter: self.to_local(&floor.filter)?, ..floor });
         floors.iter().cloned().chain(self.scope.floors()).filter_map(to_local).collect()
     }

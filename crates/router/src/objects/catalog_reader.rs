@@ -5,7 +5,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::objects::publisher::resume::Commits;
 use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
 
-use crate::replication::format1::Converter;
+use crate::replication::logs::format1::Converter;
 
 pub(crate) struct CommitReader<'a> {
     reader: StateReader,

@@ -41,6 +41,6 @@ impl Context {
     /// Identifies the server run or replica set that stores the state stream. If it changes, acknowledged writes may be
     /// lost.
     pub fn state_server(&self) -> String {
-        self.state.keeper(self.client.server_id())
+        self.state.storage_id(self.client.server_id())
     }
 }

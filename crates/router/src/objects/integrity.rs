@@ -48,7 +48,8 @@ pub async fn check_copy(
     known: &ObjectVersion,
     rehash: bool,
 ) -> Result<Integrity> {
-    let (bucket, key) = (&*subscription.bucket, subscription.keys.local(key)?);
+    let bucket = &*subscription.bucket;
+    let key = subscription.keys.local(key)?;
     let Some(mut object) = bucket.head(&key).await? else { return Ok(Integrity::Missing) };
     if object.size != known.size() {
         return Ok(Integrity::Altered);

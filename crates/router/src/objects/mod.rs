@@ -31,6 +31,3 @@ pub mod transfer;
 pub mod validation;
 pub mod verify;
 pub mod writer;
-
-pub use bucket::probe as bucket_probe; // alias
-pub use store::transfers; // alias

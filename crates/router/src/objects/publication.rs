@@ -27,9 +27,9 @@ use tracing::{error_span, warn};
 
 use super::failures::ObjectFailures;
 use super::validation::Candidate;
+use crate::replication::forwarding::redirect::Redirector;
 use crate::replication::notices::foreign::ForeignAuthors;
-use crate::replication::readership::Readership;
-use crate::replication::redirect::Redirector;
+use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
@@ -178,7 +178,7 @@ impl BucketPublication {
     }
 
     pub fn set_readers(&self, readers: Readers) {
-        self.readership.allow(readers);
+        self.readership.set_allowed(readers);
         // Wakes the sessions, which check access again.
         self.view.send_modify(|_| ());
     }
@@ -246,8 +246,7 @@ impl BucketPublication {
     }
 
     /// Schedules a listing.
-    // rename: request_listing
-    pub fn look(&self) {
+    pub fn request_listing(&self) {
         // With a full queue, the worker is about to run anyway.
         let _ = self.requests.try_send(Request::List);
     }
@@ -266,7 +265,7 @@ impl BucketPublication {
     /// An object that exists could not be read for a subscriber. It is reported if that persists.
     pub fn on_read_failed(&self, key: &ObjectKey, diagnostic: &Diagnostic) {
         if self.unserved.add(key.as_str(), Instant::now()) && self.failures.record(key.as_str(), diagnostic) {
-            self.status.diagnostic(diagnostic);
+            self.status.report_error(diagnostic);
         }
     }
 

@@ -10,7 +10,7 @@ use super::partial_readers::PartialReaders;
 use super::publication::BucketPublication;
 use super::shard_copies::ShardCopies;
 use super::subscription::BucketSubscription;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 
 /// Both lists, in the order of the configuration.
 #[derive(Debug, Default)]

@@ -61,7 +61,8 @@ pub struct Deleting<'a> {
 
 impl Drop for Deleting<'_> {
     fn drop(&mut self) {
-        let (deletes, now) = (&mut self.copies.state.lock().deletes, Instant::now());
+        let deletes = &mut self.copies.state.lock().deletes;
+        let now = Instant::now();
         if let Some((key, _)) = deletes.remove(&self.ticket).filter(|_| self.may_apply) {
             deletes.retain(|_, (other, until)| until.is_none_or(|until| until > now && *other != key));
             deletes.insert(self.ticket, (key, Some(now + DELETE_WINDOW)));

@@ -32,7 +32,7 @@ pub async fn run(cx: Arc<Context>) {
 }
 
 async fn check(cx: &Context) -> Result<(), Diagnostic> {
-    match timeout(REQUEST_TIMEOUT, Box::pin(cx.state.look())).await {
+    match timeout(REQUEST_TIMEOUT, Box::pin(cx.state.check_available())).await {
         Ok(result) => result.map_err(|error| Diagnostic::from(&error)),
         Err(_) => {
             let code = if cx.client.is_connected() { ErrorCode::NatsSilent } else { ErrorCode::NatsLost };

@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use super::fencing::bucket::fenced;
-use crate::runtime::quotas::{Pool, Share, Taken};
+use crate::runtime::quotas::{Pool, PoolPermit, QuotaPermit};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
 use buckets::Buckets;
@@ -182,18 +182,17 @@ impl ObjectStore {
 
     /// Waits for memory for `bytes` in flight to a local bucket. `reserved` has the subscription's [`RESERVED_WRITES`]
     /// permits. `None` when the node stops.
-    pub async fn reserve_memory(&self, reserved: &[Arc<Semaphore>; 2], bytes: u64) -> Option<Taken> {
+    pub async fn reserve_memory(&self, reserved: &[Arc<Semaphore>; 2], bytes: u64) -> Option<PoolPermit> {
         let [large, small] = reserved;
         let (pool, permits, max_kib) = match bytes <= MAX_SMALL_OBJECT_SIZE {
             true => (&self.small_memory, small, MAX_SMALL_KIB),
             false => (&self.large_memory, large, MAX_LARGE_KIB),
         };
-        pool.take(permits, u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, max_kib)).await
+        pool.acquire(permits, u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, max_kib)).await
     }
 
     /// Waits until one more request of a peer may be served. `None` when the node stops.
-    // rename: serve_permit
-    pub async fn may_serve(&self, peer: PublicKey, priority: Priority) -> Option<Share> {
+    pub async fn serve_permit(&self, peer: PublicKey, priority: Priority) -> Option<QuotaPermit> {
         self.served.take(peer, priority).await
     }
 }

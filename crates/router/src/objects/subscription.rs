@@ -23,8 +23,8 @@ use super::bucket::{capabilities, markers};
 use super::failures::ObjectFailures;
 use super::validation::{Candidate, HeldBack};
 use crate::replication::control::Control;
-use crate::replication::readership::Readership;
-use crate::replication::replica::LogReplicas;
+use crate::replication::logs::replica::LogReplicas;
+use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::{Count, EntryStatus};
 use handover::Handover;
@@ -66,8 +66,7 @@ pub struct BucketSubscription {
     pub delta: bool,
     pub commit_markers: Option<KeyPatterns>,
     /// The operator has confirmed the held deletes.
-    // rename: deletes_confirmed
-    pub confirmed: Notify,
+    pub deletes_confirmed: Notify,
     /// The local copies of the author's catalogs.
     pub held: LogReplicas,
     /// The peers that read those copies.
@@ -139,7 +138,7 @@ impl BucketSubscription {
             requires_valid: entry.requires_valid,
             delta: entry.delta,
             commit_markers: entry.commit_markers.clone(),
-            confirmed: Notify::new(),
+            deletes_confirmed: Notify::new(),
             held: LogReplicas::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             sources: Arc::default(),
@@ -273,8 +272,7 @@ impl BucketSubscription {
     }
 
     /// The author's objects in the destination bucket.
-    // rename: stored
-    pub fn here(&self) -> Count {
+    pub fn stored(&self) -> Count {
         self.snapshot.lock().stored
     }
 

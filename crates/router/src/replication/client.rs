@@ -51,11 +51,9 @@ pub enum Fault<'a> {
     /// The provider is connected and does not respond. Its NATS may have been down since it started.
     PeerTimeout,
     /// A replica lacks the next operation.
-    // rename: Gap
-    Lacking(Gap),
+    Gap(Gap),
     /// The provider has nothing now; another may.
-    // rename: Unavailable
-    Nothing,
+    Unavailable,
     /// Not an error: restart now.
     Restart,
     /// Not an error: retry shortly.
@@ -164,13 +162,13 @@ async fn check_fork(
     replica: &LogReplica,
     reported: Option<Head>,
 ) {
-    if cx.forks.examine(&provider.connection, replica, reported).await {
+    if cx.forks.check(&provider.connection, replica, reported).await {
         let message = format!(
             "author {} signed two conflicting versions of log {}; the evidence is at /api/v1/forks",
             replica.descriptor.author,
             replica.log.short()
         );
-        status.diagnostic(&Diagnostic::new(ErrorCode::Forked, message));
+        status.report_error(&Diagnostic::new(ErrorCode::Forked, message));
     }
 }
 
@@ -205,14 +203,15 @@ impl<F: LogConsumer> Subscriber<F> {
 
     /// Records the outcome for the next source selection.
     fn record_outcome(&mut self, provider: &Provider, duration: Duration, failure: &F::Failure) {
-        let (peer, now) = (provider.peer, now_millis());
+        let peer = provider.peer;
+        let now = now_millis();
         if duration > MAX_BACKOFF {
             self.providers.served(peer);
         }
         self.is_stuck = false;
         self.was_on_replica = provider.is_replica();
         match F::fault(failure) {
-            Fault::Lacking(gap) => self.is_stuck = !self.providers.lacks(peer, gap, now),
+            Fault::Gap(gap) => self.is_stuck = !self.providers.lacks(peer, gap, now),
             Fault::Violation(..) if provider.is_replica() => self.providers.ban(peer, now),
             Fault::Stream(error) if provider.is_replica() && error.is_violation() => self.providers.ban(peer, now),
             // A better provider is available.
@@ -221,10 +220,10 @@ impl<F: LogConsumer> Subscriber<F> {
                 self.providers.crowded(now);
             }
             // A replica that delivered nothing ranks last, after the author.
-            Fault::Nothing | Fault::Stalled | Fault::PeerTimeout | Fault::Stream(_) if provider.is_replica() => {
+            Fault::Unavailable | Fault::Stalled | Fault::PeerTimeout | Fault::Stream(_) if provider.is_replica() => {
                 self.providers.exhausted(peer, now);
             }
-            Fault::Stream(StreamError::Closed(CloseCode::Unavailable)) | Fault::Nothing => {
+            Fault::Stream(StreamError::Closed(CloseCode::Unavailable)) | Fault::Unavailable => {
                 self.providers.failed(peer, now);
                 self.unserved_on = Some(provider.connection.clone());
             }
@@ -247,7 +246,7 @@ impl<F: LogConsumer> Subscriber<F> {
         let status = self.consumer.entry().status();
         let (rejection, code) = match F::fault(failure) {
             Fault::Stalled => {
-                status.restarted();
+                status.count_restart();
                 warn!(
                     parent: status.span(),
                     code = "replication_stalled",
@@ -262,7 +261,7 @@ impl<F: LogConsumer> Subscriber<F> {
             Fault::Stream(error) if error.is_violation() => (Rejection::Protocol, error.code()),
             _ => return,
         };
-        status.refused(rejection, &F::diagnostic(failure));
+        status.count_rejection(rejection, &F::diagnostic(failure));
         warn!(
             parent: status.span(),
             code = "peer_data_rejected",
@@ -306,7 +305,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
                 tokio::select! {
                     outcome = &mut following => outcome,
                     never = monitoring, if provider.is_replica() => match never {},
-                    () = consumer.held().forgotten() => {
+                    () = consumer.held().state_lost() => {
                         // Let the session drain. The next attempt fetches the lost state from the provider.
                         stream::close(&provider.connection, CloseCode::Done);
                         following.await
@@ -343,10 +342,10 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
             Fault::Stream(StreamError::Closed(CloseCode::Unavailable)) => {
                 RetryAction::Transient(F::diagnostic(failure))
             }
-            Fault::Lacking(_) if !self.is_stuck => RetryAction::Immediately,
+            Fault::Gap(_) if !self.is_stuck => RetryAction::Immediately,
             Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) => RetryAction::Immediately,
             Fault::Restart => RetryAction::Immediately,
-            Fault::State(StateError::Refused { .. }) => self.conflicts.classify_error(Diagnostic::new(
+            Fault::State(StateError::Conflict { .. }) => self.conflicts.classify_error(Diagnostic::new(
                 ErrorCode::SameKey,
                 "another process with the same private key is writing this subscription's checkpoint; backing off",
             )),

@@ -52,8 +52,7 @@ impl Grants {
     }
 
     /// Loads the stored grants and stores new ones, until stopped.
-    // rename: persist
-    pub async fn keep(&self, stop: CancellationToken) {
+    pub async fn persist(&self, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => {}
             () = self.store_all() => {}
@@ -73,7 +72,7 @@ impl Grants {
             };
             let mut failed = false;
             for (name, grant) in new {
-                match self.state.put_charter(&grant).await {
+                match self.state.put_grant(&grant).await {
                     Ok(()) => drop(stored.insert(name, grant.statement().version)),
                     Err(error) => {
                         debug!(%error, "failed to store a forwarding grant; retrying");
@@ -92,7 +91,7 @@ impl Grants {
     /// Returns the stored versions.
     async fn load(&self) -> Result<BTreeMap<(PublicKey, String), u64>, StateError> {
         let mut stored = BTreeMap::new();
-        for raw in self.state.charters().await? {
+        for raw in self.state.grants().await? {
             // A grant in an unknown format is overwritten by the next one.
             let Ok(grant) = SignedGrant::read(raw) else { continue };
             stored.insert((grant.by(), grant.statement().offer.name()), grant.statement().version);
@@ -108,8 +107,7 @@ impl Grants {
     }
 
     /// Verifies and inserts a grant that a peer sent.
-    // rename: receive
-    pub fn learn(&self, author: PublicKey, raw: Bytes) -> Result<(), StatementError> {
+    pub fn receive(&self, author: PublicKey, raw: Bytes) -> Result<(), StatementError> {
         let grant = SignedGrant::read(raw)?;
         if grant.by() != author {
             return Err(StatementError::Signature(author));
@@ -127,7 +125,8 @@ impl Grants {
             let is_new = known.get(&name).map_or_else(has_capacity, |before| before.statement().version < version);
             if is_new {
                 self.refusing.lock().remove(&name.0);
-                let (grant, mut by_log) = (Arc::new(grant), self.by_log.lock());
+                let grant = Arc::new(grant);
+                let mut by_log = self.by_log.lock();
                 if let Some(before) = known.insert(name, Arc::clone(&grant)) {
                     logs_of(&before).for_each(|log| drop(by_log.remove(&log)));
                 }
@@ -180,8 +179,7 @@ impl Grants {
     }
 
     /// Remembers a superseded own grant until it expires.
-    // rename: record_superseded
-    pub fn remember(&self, grant: Arc<SignedGrant>) {
+    pub fn record_superseded(&self, grant: Arc<SignedGrant>) {
         let mut superseded = self.superseded.lock();
         let now = now_millis();
         superseded.retain(|grant| grant.statement().until > now);
@@ -192,8 +190,7 @@ impl Grants {
     }
 
     /// Own grants that revoke something from this reader: all forwarding, or its access.
-    // rename: revocations
-    pub fn ended(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
+    pub fn revocations(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let superseded = self.superseded.lock();
         let was_admitted = |offer: &Offer| {
             superseded
@@ -212,7 +209,8 @@ impl Grants {
 
     /// When forwarding of this interest expires, in Unix milliseconds; `None` if it is not allowed.
     pub fn until(&self, author: PublicKey, interest: &Interest) -> Option<u64> {
-        let (known, now) = (self.known.borrow(), now_millis());
+        let known = self.known.borrow();
+        let now = now_millis();
         let body = self.current(&known).filter(|grant| grant.by() == author).map(|grant| grant.statement());
         body.filter(|body| body.offer.meets(interest)).map(|body| body.until).filter(|until| *until > now).max()
     }

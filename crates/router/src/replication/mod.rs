@@ -33,15 +33,4 @@ pub mod server;
 pub mod services;
 pub mod session_error;
 
-pub use client::log_watch; // alias
-pub use client::source_selection; // alias
-pub use forwarding::grant_issuer; // alias
-pub use forwarding::granted_log; // alias
-pub use forwarding::redirect; // alias
-pub use forwarding::upstream; // alias
-pub use logs::forks; // alias
-pub use logs::format1; // alias
-pub use logs::replica; // alias
-pub use logs::search as log_search; // alias
 pub use receipts::audit_queue;
-pub use server::readership; // alias // alias

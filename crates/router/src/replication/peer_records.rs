@@ -20,8 +20,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 type Stored = BTreeMap<PublicKey, Arc<SignedPeerRecord>>;
 
 /// Loads the stored records and stores new ones, until stopped.
-// rename: persist
-pub async fn keep(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: CancellationToken) {
+pub async fn persist(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = store_all(&state, &discovery) => {}
@@ -37,7 +36,7 @@ async fn store_all(state: &StateStore, discovery: &Discovery) {
             if !needs_write(stored.get(&signed.by()), signed) {
                 continue;
             }
-            match state.put_whereabouts(signed).await {
+            match state.put_peer_record(signed).await {
                 Ok(()) => drop(stored.insert(signed.by(), Arc::clone(signed))),
                 Err(error) => debug!(%error, "failed to store a peer address; retrying"),
             }
@@ -52,21 +51,22 @@ async fn store_all(state: &StateStore, discovery: &Discovery) {
 
 fn needs_write(stored: Option<&Arc<SignedPeerRecord>>, signed: &SignedPeerRecord) -> bool {
     stored.is_none_or(|stored| {
-        let (old, new) = (stored.statement(), signed.statement());
+        let old = stored.statement();
+        let new = signed.statement();
         old.addresses != new.addresses || new.version > old.version.saturating_add(REFRESH_INTERVAL_MS)
     })
 }
 
 async fn load(state: &StateStore, discovery: &Discovery) -> Result<Stored, StateError> {
     let mut stored = Stored::new();
-    for raw in state.whereabouts().await? {
+    for raw in state.peer_records().await? {
         // A record in an unknown format is overwritten by the next one.
         let Ok(signed) = SignedPeerRecord::read(raw) else { continue };
-        if discovery.remember(signed.clone()) {
+        if discovery.restore(signed.clone()) {
             stored.insert(signed.by(), Arc::new(signed));
         } else {
             // The peer is no longer known, or the record has expired.
-            state.drop_whereabouts(signed.by()).await?;
+            state.drop_peer_record(signed.by()).await?;
         }
     }
     Ok(stored)

@@ -145,7 +145,9 @@ impl Receipts {
 
     /// Keeps a receipt unless a later one is known. One that exceeds a limit still removes the one that it replaces.
     pub(super) fn insert(&self, new: Ranked) {
-        let (key, len, inner) = (new.receipt.key(), new.receipt.encode().len(), &mut *self.inner.lock());
+        let key = new.receipt.key();
+        let len = new.receipt.encode().len();
+        let inner = &mut *self.inner.lock();
         if inner.receipts.get(&key).is_some_and(|old| old.rank >= new.rank) {
             return;
         }
@@ -163,13 +165,14 @@ impl Receipts {
     }
 
     /// Loads the stored receipts, and then stores every change. A receipt for which `is_admitted` stays false expires.
-    // rename: persist
-    pub async fn keep(&self, state: &StateStore, is_admitted: impl Fn(&Receipt) -> bool) {
+    pub async fn persist(&self, state: &StateStore, is_admitted: impl Fn(&Receipt) -> bool) {
         let stored = retry("failed to load receipts", MAX_BACKOFF, || state.receipts()).await;
         stored.into_iter().filter_map(|raw| Receipt::decode(raw).ok()).for_each(|receipt| self.insert(receipt.into()));
         self.inner.lock().dirty.clear();
         self.loaded.send_replace(true);
-        let (mut changes, mut obsolete, mut swept) = (self.changes(), BTreeMap::new(), Instant::now());
+        let mut changes = self.changes();
+        let mut obsolete = BTreeMap::new();
+        let mut swept = Instant::now();
         loop {
             if swept.elapsed() >= SWEEP_INTERVAL {
                 swept = Instant::now();

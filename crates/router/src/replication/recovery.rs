@@ -20,9 +20,8 @@ use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
 /// Pauses the subscriptions to an author, so that they store nothing that the recovery misses. `None` on timeout; the
 /// author then counts this node as unresponsive.
-// rename: pause_subscriptions
-pub async fn hold(cx: &Context, author: PublicKey) -> Option<OwnedRwLockWriteGuard<()>> {
-    tokio::time::timeout(RESPONSE_TIMEOUT, cx.recovery.hold(author)).await.ok()
+pub async fn pause_subscriptions(cx: &Context, author: PublicKey) -> Option<OwnedRwLockWriteGuard<()>> {
+    tokio::time::timeout(RESPONSE_TIMEOUT, cx.recovery.write(author)).await.ok()
 }
 
 /// Sends the peer's own log from `next` on. The subscriptions must be [paused](pause_subscriptions).
@@ -71,8 +70,7 @@ async fn serve_replica(
 }
 
 /// Requests an operation of an own log that a reader claims to have: see [`signer::shown`].
-// rename: request_proof
-pub async fn shown(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
+pub async fn request_proof(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
     let mut reader = RecoverySource { connection: connection.clone(), stream: None, timeout: FRAME_TIMEOUT };
     signer::shown(cx.me, log, seq, &mut reader).await
 }

@@ -30,11 +30,11 @@ use tracing::{debug, warn};
 use super::context::Context;
 use super::recovery;
 use super::session_error::SessionError;
-use crate::runtime::quotas::{Quotas, Share};
+use crate::runtime::quotas::{QuotaPermit, Quotas};
 use crate::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, RESPONSE_TIMEOUT, within};
 use crate::status::{Count, EntryStatus};
 use flow_control::FlowControl;
-use readership::{Presence, Readership};
+use readership::{Readership, SessionGuard};
 
 /// Live data goes after control frames.
 pub const LIVE_PRIORITY: i32 = 1;
@@ -213,9 +213,10 @@ pub async fn serve(
     );
     let from = session.next();
     source.resumed(from).await?;
-    let (session, flow) = (Mutex::new(session), Mutex::default());
+    let session = Mutex::new(session);
+    let flow = Mutex::default();
     let serving = ServerSession { cx, peer, connection, source, session, flow, from, acked: Notify::new() };
-    let guard = source.readership().enter(peer, source.wanted().cloned());
+    let guard = source.readership().register(peer, source.wanted().cloned());
     tokio::select! {
         outcome = serving.send_or_linger(writer) => outcome,
         outcome = serving.receive_acks(reader, &guard) => outcome,
@@ -260,7 +261,7 @@ async fn verify_mismatch(
         );
     }
     let Some(last) = request.next.0.checked_sub(1).map(OpSeq) else { return Ok(()) };
-    if let Some(proof) = recovery::shown(cx, connection, request.log, last).await
+    if let Some(proof) = recovery::request_proof(cx, connection, request.log, last).await
         && let Err(mismatch) = open_session(cx, source, proof.seq.next(), Some(proof.hash)).await?
     {
         source.recover(mismatch);
@@ -303,7 +304,7 @@ struct CatchUp<A> {
     reader: StateReader,
     payloads: A,
     next: OpSeq,
-    _share: Share,
+    _share: QuotaPermit,
 }
 
 impl<S: ServedLog> ServerSession<'_, S> {
@@ -330,14 +331,16 @@ impl<S: ServedLog> ServerSession<'_, S> {
 
     /// Sends operations until an error occurs.
     async fn send(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
-        let (mut watch, connected) = (self.source.watch(), Instant::now());
+        let mut watch = self.source.watch();
+        let connected = Instant::now();
         let mut catch_up: Option<CatchUp<S::PayloadReader>> = None;
         loop {
             let head = self.source.head(&mut watch).map_err(SessionError::Refused)?;
             if !self.source.admits(&self.peer) {
                 return Err(SessionError::Refused(CloseCode::Refused));
             }
-            let (next, started) = (self.session.lock().next(), Instant::now());
+            let next = self.session.lock().next();
+            let started = Instant::now();
             let cached = self.source.cached(next, connected);
             let step = self.session.lock().step(head, cached.is_some().then_some(next));
             match step {
@@ -379,9 +382,10 @@ impl<S: ServedLog> ServerSession<'_, S> {
 
     /// Starts reading at `seq`, or at the first operation that is not pruned.
     async fn open(&self, writer: &mut FrameWriter, seq: OpSeq) -> Result<CatchUp<S::PayloadReader>, SessionError> {
-        let share = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.take(self.peer)).await;
+        let share = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.acquire(self.peer)).await;
         let share = share.ok().flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))?;
-        let (state, subject) = (&self.cx.state, self.source.subject());
+        let state = &self.cx.state;
+        let subject = self.source.subject();
         let Some(stored) = state.find(subject, seq).await? else {
             self.source.state_lost();
             return Err(SessionError::Refused(CloseCode::Unavailable));
@@ -408,7 +412,9 @@ impl<S: ServedLog> ServerSession<'_, S> {
     /// The operation after a group, if it may join it.
     fn next_in_group<'o>(&self, group: impl Iterator<Item = &'o Operation>, head: Option<Head>) -> Option<OpSeq> {
         let head = head.filter(|_| self.source.is_grouped())?;
-        let (mut count, mut bytes, mut next) = (0, 0, None);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut next = None;
         for operation in group {
             count += 1;
             bytes += operation.body().content.amount().bytes;
@@ -458,7 +464,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
         let started = Instant::now();
         let operations: Vec<_> = stored.iter().map(|(operation, _)| operation).collect();
         self.source.prefetch(payloads, &operations).await?;
-        let (mut group, mut loaded) = (Vec::new(), Ok(()));
+        let mut group = Vec::new();
+        let mut loaded = Ok(());
         for (operation, omission) in stored {
             let batch = self.source.load(payloads, &operation, omission.as_ref()).await;
             loaded = batch.map(|batch| group.push((Arc::new(operation), batch)));
@@ -485,7 +492,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             self.session.lock().sent(operation.seq());
             // No total timeout: a low-bandwidth link may take long.
             writer.send_batch(self.connection, batch.frame).await?;
-            self.source.status().sent(batch.count);
+            self.source.status().count_sent(batch.count);
             self.source.sent(&operation, &self.peer, started, batch.count);
             self.flow.lock().sent(operation.seq(), writer.written());
             tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout)?;
@@ -496,7 +503,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
     async fn wait_for_capacity(&self) {
         loop {
             let applied = self.session.lock().durable().map(|head| head.seq);
-            if self.flow.lock().has_capacity(applied, self.connection.path_bytes()) {
+            if self.flow.lock().has_capacity(applied, self.connection.bdp()) {
                 return;
             }
             self.acked.notified().await;
@@ -504,7 +511,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
     }
 
     /// Receives acknowledgements until the subscriber leaves.
-    async fn receive_acks(&self, reader: &mut FrameReader, guard: &Presence) -> Result<(), SessionError> {
+    async fn receive_acks(&self, reader: &mut FrameReader, guard: &SessionGuard) -> Result<(), SessionError> {
         let notice = reader.optional_extension(skipped::NOTICE, skipped::LEN).await?;
         let skipped = notice.map(skipped::decode).transpose().map_err(StreamError::from)?.unwrap_or_default();
         loop {

@@ -32,10 +32,10 @@ use crate::objects::blob_requests::BlobRequests;
 use crate::objects::import::blob_worker;
 use crate::objects::publisher::notifications;
 use crate::objects::store::ObjectStore;
-use crate::objects::writer::multipart_checkpoint;
-use crate::replication::forks::Forks;
+use crate::objects::transfer::checkpoint;
 use crate::replication::grants::Grants;
 use crate::replication::instances::Instances;
+use crate::replication::logs::forks::Forks;
 use crate::replication::receipt_store::Receipts;
 use crate::replication::receipts::uplink;
 use crate::replication::{duplicate_keys, server};
@@ -114,7 +114,8 @@ impl Router {
     /// Starts the workers for `desired`, and then serves peers.
     pub fn start(settings: Settings, resources: Resources, desired: &Desired) -> Self {
         let Resources { key, client, state, lease, store, network, connections, metrics, traces } = resources;
-        let (me, started) = (PublicKey::from(key.verifying_key()), now_millis());
+        let me = PublicKey::from(key.verifying_key());
+        let started = now_millis();
         let tasks = Tasks { tracker: store.tasks.clone(), ..Tasks::default() };
         let (streams, incoming) = mpsc::channel(STREAM_BACKLOG);
         let links = Links::new(me, network, Arc::<Metrics>::clone(&metrics), streams, tasks.stop.clone());
@@ -199,20 +200,25 @@ impl Router {
         router.peer_requests.register_builtin();
         router.reconcile(desired);
         router.spawn_background(connections, gate);
-        let (layers, services) = (router.layers.clone(), router.peer_requests());
+        let layers = router.layers.clone();
+        let services = router.peer_requests();
         router.tasks.spawn(|stop| serve::run(layers, services, incoming, stop, router.tasks.tracker.clone()));
         router
     }
 
     fn spawn_background(&self, connections: mpsc::Receiver<Connection>, gate: Gate) {
-        let (tasks, Layers { replication, objects, .. }) = (&self.tasks, &self.layers);
-        let (links, grants, cx) = (replication.links.clone(), Arc::clone(&replication.grants), Arc::clone(replication));
-        let (membership, reconciler) = (Arc::clone(&self.membership), Arc::clone(&self.reconciler));
+        let tasks = &self.tasks;
+        let Layers { replication, objects, .. } = &self.layers;
+        let links = replication.links.clone();
+        let grants = Arc::clone(&replication.grants);
+        let cx = Arc::clone(replication);
+        let membership = Arc::clone(&self.membership);
+        let reconciler = Arc::clone(&self.reconciler);
         tasks.spawn_cancellable(async move { membership.store.run().await });
         tasks.spawn_cancellable(async move {
             loop {
                 tokio::time::sleep(REMIND_INTERVAL).await;
-                reconciler.with_view(|view| view.placeholders.iter().for_each(|entry| entry.status.remind()));
+                reconciler.with_view(|view| view.placeholders.iter().for_each(|entry| entry.status.log_reminder()));
             }
         });
         tasks.spawn(|stop| async move {
@@ -220,7 +226,7 @@ impl Router {
             stop.run_until_cancelled(gate.attempted()).await;
             links.run(connections).await;
         });
-        tasks.spawn(|stop| async move { grants.keep(stop).await });
+        tasks.spawn(|stop| async move { grants.persist(stop).await });
         tasks.spawn(|stop| async move { cx.forks.load(stop).await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
         tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
@@ -233,7 +239,7 @@ impl Router {
             tasks.spawn(|stop| notifications::run(Arc::clone(objects), subject, stop));
         }
         let cx = Arc::clone(objects);
-        tasks.spawn_cancellable(async move { multipart_checkpoint::abort_orphans(&cx).await });
+        tasks.spawn_cancellable(async move { checkpoint::abort_orphans(&cx).await });
     }
 
     /// Starts and stops workers to match `desired`. Unchanged entries are not interrupted.

@@ -82,7 +82,8 @@ impl Roster {
         let mut nodes = configured.to_vec();
         for peer in self.peers.iter().filter(|peer| !peer.has_left(configured) && !peer.is_shadowed(configured)) {
             let endpoints = peer.endpoints.iter().map(|(host, port)| NodeEndpoint { host: host.clone(), port: *port });
-            let (name, endpoints) = (Some(peer.name.clone()), endpoints.collect());
+            let name = Some(peer.name.clone());
+            let endpoints = endpoints.collect();
             match nodes.iter_mut().find(|node| node.public_key == peer.public_key) {
                 None => nodes.push(Node { name, public_key: peer.public_key, endpoints, max_rate: None }),
                 Some(node) => {

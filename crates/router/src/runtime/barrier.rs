@@ -42,16 +42,14 @@ impl<K: Clone + Eq + Hash> Barrier<K> {
     }
 
     /// Takes shared access. The caller must stop when the token is cancelled, and drop the guard once nothing is in flight.
-    // rename: read
-    pub async fn enter(&self, key: K) -> (CancellationToken, OwnedRwLockReadGuard<()>) {
+    pub async fn read(&self, key: K) -> (CancellationToken, OwnedRwLockReadGuard<()>) {
         let guard = self.slot(&key).lock.read_owned().await;
         // Read the token after locking, so that a preemption during the wait does not cancel it.
         (self.slot(&key).preempted, guard)
     }
 
     /// Cancels all readers, and takes exclusive access.
-    // rename: write
-    pub async fn hold(&self, key: K) -> OwnedRwLockWriteGuard<()> {
+    pub async fn write(&self, key: K) -> OwnedRwLockWriteGuard<()> {
         let mut locking = pin!(self.slot(&key).lock.write_owned());
         loop {
             self.preempt(&key);
@@ -78,7 +76,7 @@ mod tests {
 
     async fn apply(barrier: Arc<Barrier>, author: PublicKey) -> Infallible {
         loop {
-            let (preempted, _guard) = barrier.enter(author).await;
+            let (preempted, _guard) = barrier.read(author).await;
             preempted.cancelled().await;
         }
     }
@@ -91,7 +89,7 @@ mod tests {
             tokio::spawn(apply(Arc::clone(&barrier), author));
         }
         for _ in 0..50 {
-            let held = timeout(Duration::from_secs(10), barrier.hold(author)).await;
+            let held = timeout(Duration::from_secs(10), barrier.write(author)).await;
             drop(held.expect("all readers are preempted"));
         }
     }

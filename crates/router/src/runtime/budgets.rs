@@ -14,14 +14,13 @@ const STAGED: usize = 8 << 20;
 /// One node's budgets.
 #[derive(Debug)]
 pub struct Budgets {
-    // rename: unsigned
-    pub(crate) unsealed: Arc<Budget>,
+    pub(crate) unsigned: Arc<Budget>,
     pub(crate) rings: Arc<Budget>,
     pub(crate) staged: Arc<Budget>,
 }
 
 impl Default for Budgets {
     fn default() -> Self {
-        Self { unsealed: Budget::new(UNSIGNED), rings: Budget::new(RINGS), staged: Budget::new(STAGED) }
+        Self { unsigned: Budget::new(UNSIGNED), rings: Budget::new(RINGS), staged: Budget::new(STAGED) }
     }
 }

@@ -21,8 +21,7 @@ pub struct Pool {
 }
 
 /// Permits from a pool, released on drop.
-// rename: PoolPermit
-pub type Taken = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+pub type PoolPermit = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl Pool {
     /// `open` permits are first come, first served.
@@ -32,8 +31,7 @@ impl Pool {
 
     /// Waits for `count` permits. `reserve_limit` bounds the caller's concurrent uses of the reserve. `None` on
     /// shutdown.
-    // rename: acquire
-    pub async fn take(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<Taken> {
+    pub async fn acquire(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<PoolPermit> {
         let reserved = async {
             let reserve_limit = Arc::clone(reserve_limit).acquire_owned().await.ok()?;
             Some((reserve_limit, Some(Arc::clone(&self.reserve).acquire_many_owned(count).await.ok()?)))
@@ -46,8 +44,7 @@ impl Pool {
     }
 
     /// Takes `count` permits if they are free.
-    // rename: try_acquire
-    pub fn try_take(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<Taken> {
+    pub fn try_acquire(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<PoolPermit> {
         if let Ok(open) = Arc::clone(&self.open).try_acquire_many_owned(count) {
             return Some((open, None));
         }
@@ -57,8 +54,7 @@ impl Pool {
 }
 
 /// One peer's permit, released on drop.
-// rename: QuotaPermit
-pub type Share = (OwnedSemaphorePermit, Taken);
+pub type QuotaPermit = (OwnedSemaphorePermit, PoolPermit);
 
 /// A total limit and a limit for each peer.
 #[derive(Debug)]
@@ -84,19 +80,17 @@ impl Quotas {
     }
 
     /// Waits for a permit. `None` on shutdown.
-    // rename: acquire
-    pub async fn take(&self, peer: PublicKey) -> Option<Share> {
+    pub async fn acquire(&self, peer: PublicKey) -> Option<QuotaPermit> {
         let [own, reserve_limit] = self.semaphores(peer);
         let own = own.acquire_owned().await.ok()?;
-        Some((own, self.total.take(&reserve_limit, 1).await?))
+        Some((own, self.total.acquire(&reserve_limit, 1).await?))
     }
 
     /// Takes a permit if one is free.
-    // rename: try_acquire
-    pub fn try_take(&self, peer: PublicKey) -> Option<Share> {
+    pub fn try_acquire(&self, peer: PublicKey) -> Option<QuotaPermit> {
         let [own, reserve_limit] = self.semaphores(peer);
         let own = own.try_acquire_owned().ok()?;
-        Some((own, self.total.try_take(&reserve_limit, 1)?))
+        Some((own, self.total.try_acquire(&reserve_limit, 1)?))
     }
 }
 
@@ -108,12 +102,12 @@ mod tests {
     fn one_peer_cannot_exhaust_the_total() {
         let quotas = Quotas::new(3, 2);
         let peer = |fill| PublicKey::from(p2panda_core::SigningKey::from_bytes(&[fill; 32]).verifying_key());
-        let mut first: Vec<Share> = (0..2).filter_map(|_| quotas.try_take(peer(1))).collect();
-        assert_eq!((first.len(), quotas.try_take(peer(1)).is_none()), (2, true));
-        let other = quotas.try_take(peer(2));
-        assert!(other.is_some() && quotas.try_take(peer(3)).is_none(), "the total is exhausted");
+        let mut first: Vec<QuotaPermit> = (0..2).filter_map(|_| quotas.try_acquire(peer(1))).collect();
+        assert_eq!((first.len(), quotas.try_acquire(peer(1)).is_none()), (2, true));
+        let other = quotas.try_acquire(peer(2));
+        assert!(other.is_some() && quotas.try_acquire(peer(3)).is_none(), "the total is exhausted");
         first.pop();
-        assert!(quotas.try_take(peer(3)).is_some(), "a permit was released");
+        assert!(quotas.try_acquire(peer(3)).is_some(), "a permit was released");
     }
 
     #[test]
@@ -123,7 +117,7 @@ mod tests {
         let mut taken = Vec::new();
         let mut take_all = |fill| {
             let before = taken.len();
-            taken.extend(std::iter::from_fn(|| quotas.try_take(peer(fill))));
+            taken.extend(std::iter::from_fn(|| quotas.try_acquire(peer(fill))));
             taken.len() - before
         };
         assert_eq!([1, 2, 3, 4, 5].map(&mut take_all), [16, 16, 16, 2, 2]);
@@ -132,10 +126,10 @@ mod tests {
     #[tokio::test]
     async fn waiter_takes_the_first_free_permit() {
         let (pool, reserve_limit) = (Pool::new(1, 2), Arc::new(Semaphore::new(1)));
-        let open = pool.take(&reserve_limit, 1).await;
-        let reserved = pool.take(&reserve_limit, 2).await;
-        assert!(reserved.is_some() && pool.try_take(&reserve_limit, 1).is_none());
-        let (next, ()) = tokio::join!(pool.take(&reserve_limit, 1), async { drop(open) });
+        let open = pool.acquire(&reserve_limit, 1).await;
+        let reserved = pool.acquire(&reserve_limit, 2).await;
+        assert!(reserved.is_some() && pool.try_acquire(&reserve_limit, 1).is_none());
+        let (next, ()) = tokio::join!(pool.acquire(&reserve_limit, 1), async { drop(open) });
         assert!(next.is_some());
     }
 }

@@ -32,8 +32,7 @@ const TRANSIENT_GRACE: Duration = Duration::from_millis(1_500);
 const BACKGROUND_GRACE: Duration = Duration::from_secs(30);
 
 /// A background task. Boxing it here keeps callers from compiling the data path again.
-// rename: BoxedTask
-pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Exponential backoff from 100 ms to 5 s, without a retry limit.
 pub fn backoff() -> Delays {
@@ -121,7 +120,8 @@ pub trait Worker: Send {
 
 /// Runs a worker until its entry is stopped.
 pub async fn run(mut worker: impl Worker) {
-    let (status, stop) = (worker.entry().status().clone(), worker.entry().stop().clone());
+    let status = worker.entry().status().clone();
+    let stop = worker.entry().stop().clone();
     // A separate task, so that a hung worker's failure is still logged.
     tokio::spawn(log_reminders(status.clone(), stop.clone()));
     let mut policy = RetryPolicy::default();
@@ -135,7 +135,7 @@ pub async fn run(mut worker: impl Worker) {
         let Err(failure) = outcome;
         let (delay, diagnostic) = policy.next(started.elapsed(), worker.classify_error(&failure));
         match diagnostic {
-            Some(diagnostic) => status.waiting(diagnostic),
+            Some(diagnostic) => status.set_waiting(diagnostic),
             None => debug!(parent: status.span(), error = %failure, "attempt ended; retrying"),
         }
         tokio::select! {
@@ -187,7 +187,7 @@ async fn log_reminders(status: EntryStatus, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            _ = tick.tick() => status.remind(),
+            _ = tick.tick() => status.log_reminder(),
         };
     }
 }

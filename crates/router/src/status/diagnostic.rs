@@ -9,7 +9,7 @@ use std::fmt;
 use rhio_blobs::bucket::{BucketError, Denied};
 use rhio_core::text::without_digits;
 use rhio_core::wire::CloseCode;
-use rhio_net::records::Unconnected;
+use rhio_net::links::report::ConnectionFailure;
 use rhio_net::stream::StreamError;
 
 mod codes;
@@ -53,8 +53,7 @@ impl Diagnostic {
     }
 
     /// Whether both have the same code and, apart from numbers, the same message.
-    // rename: is_similar
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn is_similar(&self, other: &Self) -> bool {
         self.cause == other.cause && without_digits(&self.message) == without_digits(&other.message)
     }
 
@@ -113,13 +112,13 @@ impl From<&StreamError> for ErrorCode {
             StreamError::Closed(code) | StreamError::Refused { code, .. } => (*code).into(),
             StreamError::Lost(_) => Self::ConnectionLost,
             StreamError::Timeout => Self::NoProgress,
-            StreamError::Bad(_) | StreamError::Truncated | StreamError::Unexpected => Self::Violation,
+            StreamError::Invalid(_) | StreamError::Truncated | StreamError::Unexpected => Self::Violation,
         }
     }
 }
 
-impl From<&Unconnected> for ErrorCode {
-    fn from(reason: &Unconnected) -> Self {
+impl From<&ConnectionFailure> for ErrorCode {
+    fn from(reason: &ConnectionFailure) -> Self {
         if reason.is_refusal() { Self::RefusesUs } else { Self::NotConnected }
     }
 }

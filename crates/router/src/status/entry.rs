@@ -256,8 +256,7 @@ impl EntryStatus {
         &self.span
     }
 
-    // rename: set_active
-    pub fn active(&self) {
+    pub fn set_active(&self) {
         let (before, is_flapping) = self.with(|inner| {
             let before = std::mem::replace(&mut inner.report.state, State::Active);
             (before, inner.change_log.suppressed() > 0)
@@ -309,16 +308,14 @@ impl EntryStatus {
     }
 
     /// Whether it waits because the state stream is full.
-    // rename: is_state_full
-    pub fn lacks_room(&self) -> bool {
+    pub fn is_state_full(&self) -> bool {
         let full =
             |diagnostic: &Diagnostic| matches!(diagnostic.cause(), ErrorCode::StateFull | ErrorCode::NatsStorageFull);
         self.with(|inner| matches!(&inner.report.state, State::Waiting(diagnostic) if full(diagnostic)))
     }
 
     /// Sets the state to waiting. A new error is logged at once, and a persistent one every minute.
-    // rename: set_waiting
-    pub fn waiting(&self, diagnostic: Diagnostic) {
+    pub fn set_waiting(&self, diagnostic: Diagnostic) {
         if matches!(diagnostic.cause(), ErrorCode::NotPublished | ErrorCode::RefusesUs) {
             self.set_denied(true);
         }
@@ -328,7 +325,7 @@ impl EntryStatus {
                 State::Waiting(before) => Some(before),
                 State::Starting | State::Active | State::Paused => None,
             };
-            let new = before.is_none_or(|before| !before.is_like(&diagnostic));
+            let new = before.is_none_or(|before| !before.is_similar(&diagnostic));
             if before.is_some_and(|before| before.cause() == diagnostic.cause()) {
                 inner.set_last_error(&diagnostic);
             } else {
@@ -352,8 +349,7 @@ impl EntryStatus {
     }
 
     /// Logs again that it is waiting or still starting, once a minute. Call it from a task that the failure cannot block.
-    // rename: log_reminder
-    pub fn remind(&self) {
+    pub fn log_reminder(&self) {
         if let Some(diagnostic) = self.due_reminder(Instant::now()) {
             self.log_waiting(&diagnostic);
         }
@@ -433,8 +429,7 @@ impl EntryStatus {
     }
 
     /// Reports an error about one item, such as an object, while the rest continues. Logging is rate-limited.
-    // rename: report_error
-    pub fn diagnostic(&self, diagnostic: &Diagnostic) {
+    pub fn report_error(&self, diagnostic: &Diagnostic) {
         let diagnostic = &diagnostic.clone().of_collection(self.is_repaired());
         if self.with(|inner| inner.record_error(diagnostic)) {
             warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "{diagnostic}");
@@ -444,8 +439,7 @@ impl EntryStatus {
     }
 
     /// Counts signed or applied items.
-    // rename: count_done
-    pub fn progress(&self, done: Count) {
+    pub fn count_done(&self, done: Count) {
         self.with(|inner| {
             inner.report.done += done;
             inner.report.last_progress = Some(SystemTime::now());
@@ -463,32 +457,27 @@ impl EntryStatus {
     }
 
     /// Counts a signed operation.
-    // rename: count_operation
-    pub fn sealed_operation(&self) {
+    pub fn count_operation(&self) {
         self.with(|inner| inner.report.operations += 1);
     }
 
     /// Counts verified items.
-    // rename: count_verified
-    pub fn verified(&self, count: Count) {
+    pub fn count_verified(&self, count: Count) {
         self.with(|inner| inner.report.verified += count);
     }
 
     /// Counts items sent to a peer.
-    // rename: count_sent
-    pub fn sent(&self, count: Count) {
+    pub fn count_sent(&self, count: Count) {
         self.with(|inner| inner.report.sent += count);
     }
 
     /// Counts lost records. They are logged as a warning, and degrade health for a while.
-    // rename: count_lost
-    pub fn lost(&self, lost: Lost) {
-        self.missing(lost, Absence::Loss);
+    pub fn count_lost(&self, lost: Lost) {
+        self.count_absent(lost, Absence::Loss);
     }
 
     /// Counts absent records. Those that `absence` does not explain are [lost](Self::count_lost).
-    // rename: count_absent
-    pub fn missing(&self, lost: Lost, absence: Absence) {
+    pub fn count_absent(&self, lost: Lost, absence: Absence) {
         if lost.items() == 0 {
             return;
         }
@@ -503,14 +492,12 @@ impl EntryStatus {
     }
 
     /// Counts an object that the author deleted before it was replicated.
-    // rename: count_missed_object
-    pub fn missed_object(&self) {
+    pub fn count_missed_object(&self) {
         self.with(|inner| inner.report.lost = inner.report.lost.plus(Lost { unfetched: 1, ..Lost::default() }));
     }
 
     /// Counts an upper bound of further lost records.
-    // rename: count_possibly_lost
-    pub fn may_have_lost(&self, possibly_lost: Lost) {
+    pub fn count_possibly_lost(&self, possibly_lost: Lost) {
         if possibly_lost.items() == 0 || self.is_repaired() {
             return;
         }
@@ -522,8 +509,7 @@ impl EntryStatus {
     }
 
     /// Counts absent KV messages, any of which may have been a delete marker.
-    // rename: count_possibly_missed_deletes
-    pub fn may_have_missed_deletes(&self, count: u64) {
+    pub fn count_possibly_missed_deletes(&self, count: u64) {
         if count > 0 {
             self.with(|inner| inner.losses.add_deletes(count));
             self.log_losses();
@@ -533,17 +519,16 @@ impl EntryStatus {
     /// Sets or clears why obsolete messages can't be purged from the destination. It degrades health while it is set.
     pub fn set_cleanup_failure(&self, failure: Option<Diagnostic>) {
         if let Some(diagnostic) = &failure {
-            self.diagnostic(diagnostic);
+            self.report_error(diagnostic);
         }
         self.with(|inner| inner.cleanup_failure = failure);
     }
 
     /// Counts a record that cannot be replicated. Applications can produce many, so the log names a few and gives a count
     /// each minute.
-    // rename: count_unreplicable
-    pub fn unreplicable(&self, why: &str) {
-        self.diagnostic(&Diagnostic::new(ErrorCode::Unreplicable, why));
-        self.lost(Lost { unreplicable: 1, ..Lost::default() });
+    pub fn count_unreplicable(&self, why: &str) {
+        self.report_error(&Diagnostic::new(ErrorCode::Unreplicable, why));
+        self.count_lost(Lost { unreplicable: 1, ..Lost::default() });
     }
 
     /// Sets the checkpoint, and the source timestamp of its last record.
@@ -569,8 +554,7 @@ impl EntryStatus {
     }
 
     /// Counts data rejected from a peer.
-    // rename: count_rejection
-    pub fn refused(&self, why: Rejection, diagnostic: &Diagnostic) {
+    pub fn count_rejection(&self, why: Rejection, diagnostic: &Diagnostic) {
         self.with(|inner| {
             inner.add_rejection(why);
             inner.count_error(diagnostic);
@@ -579,8 +563,7 @@ impl EntryStatus {
 
     /// Counts one item rejected from a peer. Returns whether to log it, under the rate limit of
     /// [`report_error`](Self::report_error).
-    // rename: count_item_rejection
-    pub fn refused_part(&self, why: Rejection, diagnostic: &Diagnostic) -> bool {
+    pub fn count_item_rejection(&self, why: Rejection, diagnostic: &Diagnostic) -> bool {
         self.with(|inner| {
             inner.add_rejection(why);
             inner.record_error(diagnostic)
@@ -588,8 +571,7 @@ impl EntryStatus {
     }
 
     /// Counts a restart after a stall.
-    // rename: count_restart
-    pub fn restarted(&self) {
+    pub fn count_restart(&self) {
         self.with(|inner| inner.report.restarts += 1);
     }
 }

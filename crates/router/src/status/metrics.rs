@@ -7,15 +7,14 @@ use prometheus::{
     register_int_counter_with_registry,
 };
 
-use rhio_net::links::{Counters, TurnedAway};
+use rhio_net::links::{Counters, Refused};
 
 /// Counters and histograms, and the registry that gathers them.
 #[derive(Debug)]
 pub struct Metrics {
     pub registry: Registry,
     /// From an operation's signature to the state stream's acknowledgement.
-    // rename: sign_seconds
-    pub seal_seconds: Histogram,
+    pub sign_seconds: Histogram,
     /// From a batch's arrival to its commit.
     pub apply_seconds: Histogram,
     /// From a message's timestamp in the author's stream to its commit here.
@@ -42,10 +41,11 @@ impl Metrics {
             register_histogram_with_registry!(HistogramOpts::new(name, help).buckets(buckets), registry)
         };
         // 250 µs to 4 s for processing, and 1 ms to 12 days for the age of messages.
-        let (work, age) = (exponential_buckets(0.000_25, 2.0, 15)?, exponential_buckets(0.001, 4.0, 16)?);
+        let work = exponential_buckets(0.000_25, 2.0, 15)?;
+        let age = exponential_buckets(0.001, 4.0, 16)?;
         let transfer = exponential_buckets(0.01, 4.0, 10)?;
         let metrics = Self {
-            seal_seconds: histogram(
+            sign_seconds: histogram(
                 "rhio_seal_duration_seconds",
                 "Time from signing a batch to its acknowledgement by the state stream",
                 work.clone(),
@@ -116,10 +116,10 @@ impl Metrics {
 }
 
 impl Counters for Metrics {
-    fn refused(&self, by: TurnedAway) {
+    fn refused(&self, by: Refused) {
         let by = match by {
-            TurnedAway::ByUs => "us",
-            TurnedAway::ByPeer => "peer",
+            Refused::ByUs => "us",
+            Refused::ByPeer => "peer",
         };
         self.connections_refused.with_label_values(&[by]).inc();
     }

@@ -63,11 +63,12 @@ impl Traces {
     }
 
     /// Records that the state stream has acknowledged an operation that was signed at `signed`.
-    // rename: signed
-    pub fn sealed(&self, log: &LogDescriptor, batch: &SignedBatch, signed: Instant) {
+    pub fn signed(&self, log: &LogDescriptor, batch: &SignedBatch, signed: Instant) {
         let Some(tracer) = self.of(&batch.operation.hash()) else { return };
-        let (operation, clock) = (&batch.operation, Clock::now());
-        let (signed, end) = (clock.at(signed), clock.nanos);
+        let operation = &batch.operation;
+        let clock = Clock::now();
+        let signed = clock.at(signed);
+        let end = clock.nanos;
         let (links, dropped) = links(&batch.records);
         let mut attributes = operation_attributes(operation);
         attributes.extend([
@@ -124,7 +125,8 @@ impl Traces {
     pub fn applied(&self, received: Received, committing: Instant) {
         let Some(tracer) = self.of(&received.hash) else { return };
         let Received { hash, attributes, arrived, verified, stored } = received;
-        let (clock, parent_id) = (Clock::now(), span_id());
+        let clock = Clock::now();
+        let parent_id = span_id();
         let stored = stored.unwrap_or(committing);
         let parent = span(hash, "rhio.receive", SpanKind::Consumer, clock.at(arrived), clock.nanos);
         tracer.emit(Span {

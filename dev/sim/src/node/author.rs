@@ -208,7 +208,7 @@ async fn try_seal(
                 take(cx, ingest, &message, ack)?;
             }
             queue.maintain(ingest, &shared.borrow().committed)?;
-        } else if let Some(messages) = ordered.step(cx, nats, &ingest.sealer, memory.created)? {
+        } else if let Some(messages) = ordered.step(cx, nats, &ingest.signer, memory.created)? {
             if broken == Some(Broken::ReleaseEarly) {
                 delivered.extend(messages.iter().filter_map(|message| record_of(message, false)));
             }
@@ -216,7 +216,7 @@ async fn try_seal(
             continue;
         }
         if appending.is_none()
-            && let Some(operation) = ingest.sealer.sign_batch(cx.now() / 1000)
+            && let Some(operation) = ingest.signer.sign_batch(cx.now() / 1000)
         {
             memory.operations.insert(operation.hash());
             let expected = (broken != Some(Broken::NoCompareAndSet)).then_some(expected);

@@ -163,7 +163,7 @@ impl QueueReader {
         }
         if let Some((bounds, counts)) = ended(&mut self.poll).transpose()? {
             ingest.polled(&Bounds { gaps_are_losses: self.gaps_are_losses, is_queue: true, ..bounds }, false, now);
-            self.redeliver = self.sequencer.poll_missed(counts.deliveries, ingest.sealer.is_idle());
+            self.redeliver = self.sequencer.poll_missed(counts.deliveries, ingest.signer.is_idle());
             self.redeliver |= ingest.ledger.poll_orphans(counts);
             self.pull_again();
         }
@@ -183,8 +183,8 @@ impl QueueReader {
     }
 
     fn start_lookup(&self, ingest: &Ingest<u64>) -> Option<Job<Result<Outcomes, End>>> {
-        let (lookup, log) = (ingest.lookup()?, ingest.sealer.descriptor());
-        if let Some(head) = ingest.sealer.durable().head.filter(|_| self.broken == Some(Broken::AckByPosition)) {
+        let (lookup, log) = (ingest.lookup()?, ingest.signer.descriptor());
+        if let Some(head) = ingest.signer.durable().head.filter(|_| self.broken == Some(Broken::AckByPosition)) {
             let signed = Outcome::Signed(LogOffset { epoch: log.epoch, operation: head.seq });
             return Some(Box::pin(async move { Ok(lookup.messages.into_iter().map(|at| (at, signed)).collect()) }));
         }
@@ -193,7 +193,7 @@ impl QueueReader {
 
     fn start_poll(&self, ingest: &mut Ingest<u64>) -> Job<Result<(Bounds, ConsumerCounts), End>> {
         let (nats, created, redeliver) = (self.nats.clone(), self.created, self.redeliver);
-        let (passed, tail) = (ingest.ledger.take_passed(self.cx.now() / MS), ingest.sealer.durable());
+        let (passed, tail) = (ingest.ledger.take_passed(self.cx.now() / MS), ingest.signer.durable());
         Box::pin(async move {
             if let Some(passed) = passed {
                 consumer(&nats, QueueRequest::Forget(passed)).await?;
@@ -208,7 +208,7 @@ impl QueueReader {
 
     /// Records how far the queue is drained, before the log is pruned.
     pub async fn store_drained(&self, ingest: &Ingest<u64>) -> Result<(), End> {
-        let seen = ingest.ledger.drained(ingest.sealer.durable().through.time);
+        let seen = ingest.ledger.drained(ingest.signer.durable().through.time);
         if let Some(drained) = drained(&self.nats).await?.extended(&seen) {
             self.nats.put(DRAINED, serde_json::to_vec(&drained).expect("JSON").into(), None).await?;
         }

@@ -189,7 +189,9 @@ impl BucketDir {
         match name {
             Some(Name::Complete(key)) => match (ObjectKey::new(key), entry.metadata()) {
                 (Ok(key), Ok(file)) if self.object(&key) == path => {
-                    let (size, etag, modified) = (file.size(), etag(&file), modified(&file));
+                    let size = file.size();
+                    let etag = etag(&file);
+                    let modified = modified(&file);
                     page.objects.push(Listed { key, size, etag, modified });
                 }
                 (_, Err(e)) if is_absent(&e) => {}
@@ -249,6 +251,7 @@ fn elide(name: &str) -> String {
     if more <= 1 {
         return name.to_owned();
     }
-    let (begin, end): (String, String) = (name.chars().take(HALF).collect(), name.chars().skip(HALF + more).collect());
+    let begin: String = name.chars().take(HALF).collect();
+    let end: String = name.chars().skip(HALF + more).collect();
     format!("{begin}…{end}")
 }

@@ -306,7 +306,8 @@ impl Bucket for FolderBucket {
     }
 
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
-        let (key, version) = (key.clone(), version.clone());
+        let key = key.clone();
+        let version = version.clone();
         self.run_blocking(move |dir| dir.open(&key, &version, range)).await
     }
 
@@ -318,7 +319,9 @@ impl Bucket for FolderBucket {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let file = self.dir.write_temporary(content).await?;
-        let (key, labels, condition) = (key.clone(), labels.clone(), condition.clone());
+        let key = key.clone();
+        let labels = labels.clone();
+        let condition = condition.clone();
         self.run_blocking(move |dir| dir.install(&file, &key, &labels, &condition).map(verified)).await
     }
 
@@ -329,17 +332,23 @@ impl Bucket for FolderBucket {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        let (from, version) = (source.0.clone(), source.1.clone());
-        let (key, labels, condition) = (key.clone(), labels.clone(), condition.clone());
+        let from = source.0.clone();
+        let version = source.1.clone();
+        let key = key.clone();
+        let labels = labels.clone();
+        let condition = condition.clone();
         // Two steps, so that a copy that is dropped meanwhile is not installed.
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &version)).await?;
         self.run_blocking(move |dir| dir.install(&file, &key, &labels, &condition).map(verified)).await
     }
 
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
-        let (from, source) = (key.clone(), version.clone());
+        let from = key.clone();
+        let source = version.clone();
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &source)).await?;
-        let (key, labels, condition) = (key.clone(), labels.clone(), Condition::Is(version.clone()));
+        let key = key.clone();
+        let labels = labels.clone();
+        let condition = Condition::Is(version.clone());
         self.run_blocking(move |dir| dir.install_adopted(&file, &key, &labels, &condition).map(verified)).await
     }
 
@@ -354,12 +363,14 @@ impl Bucket for FolderBucket {
     }
 
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
-        let (key, version) = (key.clone(), version.clone());
+        let key = key.clone();
+        let version = version.clone();
         self.run_blocking(move |dir| dir.delete(&key, Some(&version))).await
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
-        let (key, labels) = (key.clone(), labels.clone());
+        let key = key.clone();
+        let labels = labels.clone();
         self.run_blocking(move |dir| dir.begin(&key, &labels)).await
     }
 
@@ -389,7 +400,9 @@ impl Bucket for FolderBucket {
         parts: &[Part],
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        let (upload, parts, condition) = (upload.clone(), parts.to_vec(), condition.clone());
+        let upload = upload.clone();
+        let parts = parts.to_vec();
+        let condition = condition.clone();
         // Two steps, so that a completion that is dropped during the fsync is not installed.
         let (folder, labels, key) = self
             .run_blocking(move |dir| dir.assemble(&upload, &parts).map(|(folder, labels)| (folder, labels, upload.key)))

@@ -106,7 +106,8 @@ impl BucketDir {
 
     /// Describes the symbolic link at an object's path or at one of its parents.
     pub(super) fn blocking_symlink(&self, key: &ObjectKey) -> Result<Option<String>, BucketError> {
-        let (path, bucket) = (self.object(key), self.folder());
+        let path = self.object(key);
+        let bucket = self.folder();
         let link =
             self.first_symlink(path.ancestors())?.map(|link| link.strip_prefix(&bucket).unwrap_or(link).display());
         Ok(link.map(|name| format!("'{name}' is a symbolic link; rhio does not follow links")))

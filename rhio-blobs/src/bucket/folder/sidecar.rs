@@ -124,7 +124,8 @@ impl BucketDir {
     /// Finds the sidecar of another file with this key and content. A miss is cached too, so that the file is not
     /// hashed again.
     fn inherit_sidecar(&self, key: &ObjectKey, file: &Metadata) -> Option<Sidecar> {
-        let (folder, length) = (self.stored_sidecar_dir(key), format!("{:x}-", file.size()));
+        let folder = self.stored_sidecar_dir(key);
+        let length = format!("{:x}-", file.size());
         let sidecars = fs::read_dir(&folder).ok()?.flatten().filter(|sidecar| {
             let name = sidecar.file_name();
             name.to_str().is_some_and(|name| name.starts_with(&length) && !name.contains('.'))
@@ -212,7 +213,8 @@ impl BucketDir {
 
     /// Removes all sidecars of a key except that of `file`.
     pub(super) fn prune_sidecars(&self, key: &ObjectKey, file: Option<&Metadata>) {
-        let (path, kept) = (self.sidecar_path(key), file.map(fingerprint));
+        let path = self.sidecar_path(key);
+        let kept = file.map(fingerprint);
         for folder in self.state_dirs().map(|state| state.join(&path)) {
             let Ok(entries) = fs::read_dir(&folder) else { continue };
             for entry in entries.flatten() {

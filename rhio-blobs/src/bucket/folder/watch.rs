@@ -56,7 +56,8 @@ pub(super) async fn start(dir: BucketDir) -> io::Result<Changes> {
 /// Watches folders recursively. Skips unreadable ones, as listings do.
 async fn add(dir: BucketDir, fd: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) -> io::Result<Vec<(i32, Folder)>> {
     let work = move || {
-        let (mut rest, mut added) = (folders, Vec::new());
+        let mut rest = folders;
+        let mut added = Vec::new();
         let flags = WatchFlags::CLOSE_WRITE
             | WatchFlags::CREATE
             | WatchFlags::MOVE
@@ -106,7 +107,8 @@ type Event = (i32, ReadFlags, Vec<u8>);
 
 fn read(fd: &OwnedFd) -> io::Result<Vec<Event>> {
     let mut buffer = vec![MaybeUninit::uninit(); BUFFER_LEN];
-    let (mut reader, mut events) = (Reader::new(fd, &mut buffer), Vec::new());
+    let mut reader = Reader::new(fd, &mut buffer);
+    let mut events = Vec::new();
     loop {
         match reader.next() {
             Ok(event) => {
@@ -131,7 +133,9 @@ impl Watch {
         let fd = Arc::clone(&self.fd);
         fd.readable().await?.retain_ready();
         tokio::time::sleep(DEBOUNCE).await;
-        let (mut keys, mut new, mut needs_listing) = (BTreeSet::new(), Vec::new(), false);
+        let mut keys = BTreeSet::new();
+        let mut new = Vec::new();
+        let mut needs_listing = false;
         loop {
             let mut ready = fd.readable().await?;
             let events = match ready.try_io(|fd| read(fd.get_ref())) {

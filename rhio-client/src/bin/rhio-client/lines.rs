@@ -99,7 +99,8 @@ pub fn read() -> mpsc::Receiver<io::Result<Vec<Vec<u8>>>> {
 
 /// Reads one line and those that are already buffered, without their line feeds. Empty at the end of the input.
 fn read_batch<R: Read>(input: &mut BufReader<R>) -> io::Result<Vec<Vec<u8>>> {
-    let (mut lines, mut bytes) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut bytes = 0;
     loop {
         let mut line = Vec::new();
         input.by_ref().take(MAX_LINE_LEN + 1).read_until(b'\n', &mut line)?;

@@ -61,7 +61,9 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         Some(Command::Verify { stream, signer, mappings }) => verify(&options, &stream, signer, &mappings.map).await,
         Some(Command::Import { path, bucket, key, timeout }) => {
             let path = std::path::absolute(path)?;
-            let (bucket, key, within) = (bucket.as_deref(), key.as_deref(), Duration::from_secs(timeout));
+            let bucket = bucket.as_deref();
+            let key = key.as_deref();
+            let within = Duration::from_secs(timeout);
             let importing = rhio_client::import(nats(&options)?, &path, bucket, key, within);
             let hash = match io::stderr().is_terminal() {
                 true => progress::show(importing, nats(&options)?, &path, key).await?,
@@ -161,7 +163,8 @@ async fn publish_lines(options: &Options) -> Outcome {
     let mut status = ExitCode::SUCCESS;
     let mut lines = lines::read();
     // Keep publishing even if standard output is closed.
-    let (mut number, mut is_stdout_open) = (0_u64, options.json);
+    let mut number = 0_u64;
+    let mut is_stdout_open = options.json;
     while let Some(batch) = lines.recv().await {
         let messages: Vec<Message> = batch?.into_iter().map(|line| lines::message(subject, line)).collect();
         for result in publisher.publish_all(&messages).await {

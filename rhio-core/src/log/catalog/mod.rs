@@ -141,7 +141,8 @@ impl Catalog {
 
     /// Pops as many entries as fit into one operation. Returns `None` if the queue is empty.
     pub fn take(waiting: &mut std::collections::VecDeque<CatalogEntry>) -> Option<Self> {
-        let (mut entries, mut len) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut len = 0;
         while entries.len() < MAX_ENTRIES && len < TARGET_LEN {
             let Some(entry) = waiting.pop_front() else { break };
             len += encoded_len(&entry);
@@ -253,7 +254,8 @@ fn read_size(reader: &mut Decoder) -> Result<u64, DecodeError> {
 }
 
 fn read_unread(reader: &mut Decoder) -> Result<Unread, DecodeError> {
-    let (key, size) = (read_key(reader)?, read_size(reader)?);
+    let key = read_key(reader)?;
+    let size = read_size(reader)?;
     let reason = reader.string16(MAX_REASON_LEN, "reason")?;
     if reason.chars().any(char::is_control) {
         return Err(DecodeError::Invalid("reason"));

@@ -408,7 +408,8 @@ fn is_valid_ttl(value: &[u8]) -> bool {
 /// Reads a duration as Go writes it, such as `1h30m` or `1.5s`. `None` also for one with more digits than a float has.
 fn nanoseconds(duration: &str) -> Option<f64> {
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let (mut rest, mut sum) = (duration, 0.0);
+    let mut rest = duration;
+    let mut sum = 0.0;
     while !rest.is_empty() {
         let (number, remainder) = rest.split_at(rest.find(|c: char| !is_number(c)).filter(|len| *len <= 15)?);
         let (unit, remainder) = remainder.split_at(remainder.find(is_number).unwrap_or(remainder.len()));

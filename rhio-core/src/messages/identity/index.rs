@@ -145,7 +145,8 @@ impl Index {
 
 impl Block {
     fn merge(self, next: Self) -> Self {
-        let (oldest, newest) = (self.oldest.min(next.oldest), self.newest.max(next.newest));
+        let oldest = self.oldest.min(next.oldest);
+        let newest = self.newest.max(next.newest);
         Self { first: self.first, last: next.last, len: self.len + next.len, oldest, newest, unloaded: Some(oldest) }
     }
 }

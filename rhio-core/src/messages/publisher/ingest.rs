@@ -68,7 +68,7 @@ pub struct Gap {
 /// Turns deliveries into operations, acknowledgements and loss counts. `A` is the handle that acknowledges a message.
 pub struct Ingest<A> {
     /// Batches and signs what is admitted.
-    pub sealer: Signer,
+    pub signer: Signer,
     /// Stays empty for a stream that is no queue.
     pub ledger: Ledger<A>,
     source: Source,
@@ -95,13 +95,13 @@ impl<A> Ingest<A> {
         let stamp = Stamp::new(log.author, &log.incarnation(), OpHash::from_bytes([0; 32]));
         let closed = closed.iter().map(|log| LogRange::new(&log.descriptor, log.through)).collect();
         let attribution = if source.is_destination { Attribution::Mixed } else { Attribution::Unchecked };
-        Self { sealer, ledger, source, closed, stamp, attribution, history, possible }
+        Self { signer: sealer, ledger, source, closed, stamp, attribution, history, possible }
     }
 
     /// Ends signing. Returns the history for the next recovery.
     pub fn finish(mut self) -> LossHistory {
         // A later log that starts over must not count signed messages as lost.
-        self.history.count(self.sealer.durable().through.seq, 0);
+        self.history.count(self.signer.durable().through.seq, 0);
         self.history
     }
 
@@ -138,11 +138,11 @@ impl<A> Ingest<A> {
 
     /// Records that `count` messages are missing before `next`, whose time is 0 if no message is there yet. Returns what to report.
     pub fn gap(&mut self, next: Position, count: u64) -> Option<Gap> {
-        if count == 0 || self.is_mixed() || !self.sealer.gone_before(next, count) {
+        if count == 0 || self.is_mixed() || !self.signer.gone_before(next, count) {
             return None;
         }
-        let epoch = self.sealer.descriptor().epoch;
-        let is_untouched = self.sealer.durable().head.is_none() && self.sealer.is_idle();
+        let epoch = self.signer.descriptor().epoch;
+        let is_untouched = self.signer.durable().head.is_none() && self.signer.is_idle();
         let has_read_nothing = epoch >= self.source.process_started && is_untouched;
         let predates_log = (1..epoch.saturating_mul(1_000_000)).contains(&next.time);
         let is_history = self.closed.is_empty() && (has_read_nothing || predates_log);
@@ -163,7 +163,7 @@ impl<A> Ingest<A> {
                 if let Some(ack) = ack {
                     self.ledger.delivered(position, record.subject(), ack);
                 }
-                self.sealer.deliver(SourceRecord { position, record });
+                self.signer.deliver(SourceRecord { position, record });
                 return None;
             }
             Ok(None) => {
@@ -175,26 +175,26 @@ impl<A> Ingest<A> {
         if let Some(ack) = ack {
             self.ledger.passed(position.seq, ack, now);
         }
-        let is_new = self.sealer.pass(position, rejection.is_some());
+        let is_new = self.signer.pass(position, rejection.is_some());
         rejection.filter(|_| is_new)
     }
 
     /// Records that the state stream has stored the operation that was signed last. It may be sent now.
     pub fn stored(&mut self) -> Option<SignedBatch> {
-        let batch = self.sealer.appended()?;
+        let batch = self.signer.appended()?;
         let losses = batch.operation.body().manifest().map(Manifest::losses).unwrap_or_default();
         self.possible.reported(&mut self.history, losses.unclear);
-        let offset = LogOffset { epoch: self.sealer.descriptor().epoch, operation: batch.operation.seq() };
+        let offset = LogOffset { epoch: self.signer.descriptor().epoch, operation: batch.operation.seq() };
         self.ledger.signed(batch.operation.records().iter().map(|entry| entry.position), offset);
         Some(batch)
     }
 
     /// The lookup for messages that were delivered after the logs had reached them, if there are any.
     pub fn lookup(&self) -> Option<Lookup> {
-        let tail = self.sealer.durable();
+        let tail = self.signer.durable();
         let messages: Vec<_> = self.ledger.unsigned(tail.through.seq.max(self.source.after)).collect();
         (!messages.is_empty()).then(|| {
-            let live = tail.head.map(|_| LogRange::new(self.sealer.descriptor(), tail.through));
+            let live = tail.head.map(|_| LogRange::new(self.signer.descriptor(), tail.through));
             Lookup { messages, logs: self.closed.iter().copied().chain(live).collect() }
         })
     }
@@ -206,15 +206,15 @@ impl<A> Ingest<A> {
         let is_counted = bounds.gaps_are_losses && !self.is_mixed() && self.source.counts_gaps;
         // Where rhio writes, it also deletes messages that are out of order.
         let bounds = Bounds { holes: if self.is_mixed() { 0 } else { bounds.holes }, ..*bounds };
-        let is_idle = self.sealer.is_idle() && !has_backlog;
+        let is_idle = self.signer.is_idle() && !has_backlog;
         let (count, new) = self.possible.poll(&mut self.history, &bounds, is_idle, is_counted, unix_nanos);
-        self.sealer.record_possible_losses(count);
+        self.signer.record_possible_losses(count);
         new
     }
 
     /// Whether a gap before the stream's first message counts now. No later message may come to reveal it.
     pub fn counts_head_gap(&self, bounds: &Bounds) -> bool {
-        bounds.gaps_are_losses && !self.is_mixed() && self.sealer.is_idle()
+        bounds.gaps_are_losses && !self.is_mixed() && self.signer.is_idle()
     }
 
     /// Whether the loss checkpoint must be stored without waiting for the periodic one.

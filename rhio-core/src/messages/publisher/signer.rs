@@ -81,7 +81,8 @@ impl Signer {
     pub fn new(key: SigningKey, descriptor: LogDescriptor, durable: Tail, after: Position) -> Self {
         let writer = Writer::new(key, descriptor.id(), durable.head, durable.total);
         let through = durable.through;
-        let (queue, last_read) = (VecDeque::new(), after.max(through));
+        let queue = VecDeque::new();
+        let last_read = after.max(through);
         Self {
             descriptor,
             writer,
@@ -174,7 +175,8 @@ impl Signer {
             return None;
         }
         let mut records = Vec::new();
-        let (mut bytes, mut lost) = (0, Losses::default());
+        let mut bytes = 0;
+        let mut lost = Losses::default();
         while let Some((record, losses)) = self.queue.front() {
             let len = record.record.as_bytes().len();
             if !records.is_empty() && (records.len() == MAX_RECORDS || bytes + len > TARGET_BATCH_LEN) {

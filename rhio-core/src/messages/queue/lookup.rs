@@ -87,7 +87,8 @@ async fn find_in<E: Evidence>(
     log: LogRange,
     messages: Vec<Position>,
 ) -> Result<Vec<(Position, LogOffset)>, E::Error> {
-    let (mut wanted, mut found) = (messages.into_iter().peekable(), Vec::new());
+    let mut wanted = messages.into_iter().peekable();
+    let mut found = Vec::new();
     while let Some(first) = wanted.peek().copied() {
         let mut cursor = evidence.seek(log.log, first.seq).await?;
         let mut unmatched = 0;

@@ -83,7 +83,8 @@ impl<M: Sequenced, A> Sequencer<M, A> {
 
     /// Takes a delivery. `message` is `None` when it came without its payload; it is then read from the stream.
     pub fn delivered(&mut self, numbers: Numbered, message: Option<M>, ack: Option<A>) {
-        let (next, Numbered { seq, is_first, .. }) = (self.order.delivered(numbers), numbers);
+        let next = self.order.delivered(numbers);
+        let Numbered { seq, is_first, .. } = numbers;
         match message.filter(|_| next == seq) {
             Some(message) => {
                 self.order.passed_on(seq, is_first);

@@ -127,12 +127,13 @@ pub struct Applier {
 impl Applier {
     /// Resumes at the checkpoint `durable`. `found` are the destination's records after it.
     pub fn new(
-        (author, log, log_filter): (PublicKey, LogId, Filter),
+        origin: (PublicKey, LogId, Filter),
         filter: Filter,
         watermarks: Vec<Floor>,
         durable: Cursor,
         found: FoundRecords,
     ) -> Self {
+        let (author, log, log_filter) = origin;
         Self {
             chain: Chain::new(author, log, Kind::Messages).at(durable.head, durable.total),
             through: durable.through,
@@ -302,7 +303,8 @@ impl Applier {
         if operation.first().seq <= self.through.seq || operation.after().bytes < operation.before().bytes {
             return Err(OperationError::Backwards(operation.seq()).into());
         }
-        let (from, until) = (self.chain.next(), operation.seq());
+        let from = self.chain.next();
+        let until = operation.seq();
         if let Some(LossBounds { trimmed, .. }) = self.replica
             && until > from
             && until > trimmed.first
@@ -353,7 +355,9 @@ impl Applier {
                 || known.is_some_and(|known| known.is_dropped(index))
         };
         let mut wanted = Vec::with_capacity(slots.len());
-        let (mut bytes, mut gone, mut lacking) = (0, Vec::new(), false);
+        let mut bytes = 0;
+        let mut gone = Vec::new();
+        let mut lacking = false;
         for (index, (entry, slot)) in entries.iter().zip(slots).enumerate() {
             let position = entry.position;
             let slot = match (slot, known) {

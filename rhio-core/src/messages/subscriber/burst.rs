@@ -140,7 +140,8 @@ async fn outcome<T: Target>(
             missing -= 1;
         }
     }
-    let (mut stored, mut last) = (0, before);
+    let mut stored = 0;
+    let mut last = before;
     while let Some(Some(WriteOutcome::Stored(seq))) = replies.get(stored) {
         (stored, last) = (stored + 1, *seq);
     }

@@ -143,7 +143,8 @@ impl FoundRecords {
     /// rhio writes in source order. A record that breaks that order belongs to an application, which republished it
     /// with rhio's headers, for example as a dead letter.
     pub(super) fn drain_ours(&mut self, wanted: Position) -> Vec<LocalSeq> {
-        let (mut ours, mut last) = (Vec::new(), None);
+        let mut ours = Vec::new();
+        let mut last = None;
         for found in self.records.drain(..) {
             let position = found.position(wanted);
             if !is_before(position, wanted) && last.is_none_or(|last| is_before(last, position)) {

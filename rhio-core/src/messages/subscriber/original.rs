@@ -212,7 +212,9 @@ impl Matcher {
     /// A copy that predates its record is either that of an expired equal message, or shows that the destination's clock is
     /// behind. The second needs evidence.
     fn learn_skew(&mut self, records: &[Record<'_>]) {
-        let (streams, mut seen, mut small_lead) = (self.streams, HashSet::new(), 0);
+        let streams = self.streams;
+        let mut seen = HashSet::new();
+        let mut small_lead = 0;
         for record in records.iter().filter(|record| record.time < streams.horizon.migrated) {
             let &mut [copy] = self.equal(record.fingerprint) else { continue };
             let lead = record.time.saturating_sub(copy.time());
@@ -238,8 +240,8 @@ impl Matcher {
         let Streams { horizon, dropped, oldest, keeps_last, .. } = self.streams;
         let earliest = record.time.saturating_sub(if record.time < horizon.migrated { self.skew } else { 0 });
         let equal = self.equal(record.fingerprint);
-        let (is_unique, next) =
-            (equal.len() == 1, equal.partition_point(|copy| copy.time() < earliest || copy.is_used()));
+        let is_unique = equal.len() == 1;
+        let next = equal.partition_point(|copy| copy.time() < earliest || copy.is_used());
         let copy = equal.get_mut(next).filter(|copy| !copy.is_used() && copy.time() >= earliest);
         // Writing it would deliver it again, and evict newer messages. A repeated content does not show where that ends.
         if dropped > 0 && record.time <= oldest && !(is_unique && copy.is_some()) {

@@ -40,8 +40,8 @@ impl Entry<'_> {
         if self.filter == other.filter {
             Some(Conflict::Identical)
         } else if self.subjects != other.subjects {
-            let (ours, theirs) =
-                (self.subjects.filter_to_local(self.filter)?, other.subjects.filter_to_local(other.filter)?);
+            let ours = self.subjects.filter_to_local(self.filter)?;
+            let theirs = other.subjects.filter_to_local(other.filter)?;
             ours.overlaps(&theirs).then_some(Conflict::LocalSubject)
         } else {
             let is_ordered = self.start == other.start || [self.start, other.start].contains(&Start::All);
@@ -69,7 +69,8 @@ pub struct Scope {
 pub fn scopes(entries: &[Entry<'_>]) -> Vec<Scope> {
     let mut ranked: Vec<_> = entries.iter().enumerate().collect();
     ranked.sort_by_cached_key(|(_, entry)| entry.rank());
-    let (mut writers, mut scopes) = (Vec::<&Entry<'_>>::new(), Vec::new());
+    let mut writers = Vec::<&Entry<'_>>::new();
+    let mut scopes = Vec::new();
     for (index, entry) in ranked {
         let overlaps = |other: &&&Entry<'_>| other.filter.overlaps(entry.filter) && other.subjects == entry.subjects;
         let mut primaries: Vec<Filter> = writers.iter().filter(overlaps).map(|other| other.filter.clone()).collect();

@@ -461,7 +461,8 @@ where
                 *limit = furthest(*limit, reconciled.cursor.through);
                 let is_part = subscription.is_wider || both.is_some_and(|both| !filter.covers(&both));
                 let watermark = Floor { filter, through: reconciled.cursor.through };
-                let (copies, is_narrower) = (&subscription.copies, subscription.is_narrower);
+                let copies = &subscription.copies;
+                let is_narrower = subscription.is_narrower;
                 inherited.push(EarlierProgress { copies, log, reconciled, watermark, is_part, is_narrower });
             }
         }

@@ -53,7 +53,8 @@ impl StartPosition {
 
     /// Records the bounds that these logs reveal. Returns whether the position has to be stored again.
     pub fn observe(&mut self, logs: &[LogState]) -> bool {
-        let (known, last_skipped) = (self.bounds.len(), self.before.saturating_sub(1));
+        let known = self.bounds.len();
+        let last_skipped = self.before.saturating_sub(1);
         for log in logs.iter().take(MAX_BOUNDS.saturating_sub(known)) {
             let newest = logs.iter().filter(|other| stream(&other.descriptor) == stream(&log.descriptor));
             let newest = newest.max_by_key(|other| other.descriptor.epoch).unwrap_or(log);

@@ -31,7 +31,8 @@ impl Matches {
         if self.0.len() > MAX_CHUNKS {
             return Err(TooMany);
         }
-        let (chunk, bit) = (self.0.entry(seq / 128).or_default(), 1_u128 << (seq % 128));
+        let chunk = self.0.entry(seq / 128).or_default();
+        let bit = 1_u128 << (seq % 128);
         let is_new = *chunk & bit == 0;
         *chunk |= bit;
         Ok(is_new)

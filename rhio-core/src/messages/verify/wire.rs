@@ -117,7 +117,8 @@ impl Request {
     /// When it is malformed or exceeds a limit.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let input = &mut Decoder::new(body);
-        let (stream, incarnation) = (input.string16(255, "stream")?, input.string16(64, "incarnation")?);
+        let stream = input.string16(255, "stream")?;
+        let incarnation = input.string16(64, "incarnation")?;
         let filter = input.string16(MAX_SUBJECT_LEN, "filter")?;
         let filter = Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?;
         let query = match input.u8("query")? {
@@ -228,7 +229,8 @@ fn read_list<T>(
     max: usize,
     read: impl Fn(&mut Decoder) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    let (got, max) = (input.varint("count")?, max as u64);
+    let got = input.varint("count")?;
+    let max = max as u64;
     if got > max {
         return Err(DecodeError::TooLarge { what: "count", got, max });
     }

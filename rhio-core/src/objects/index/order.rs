@@ -30,7 +30,8 @@ impl KeyOrder {
     }
 
     pub fn insert(&mut self, slot: usize, is_before: impl Fn(usize) -> bool) {
-        let (slot, half) = (slot as u32, LEAF_CAPACITY / 2);
+        let slot = slot as u32;
+        let half = LEAF_CAPACITY / 2;
         let Some((mut leaf, mut offset)) = self.seek(is_before) else { return self.append(slot) };
         if self.leaves[leaf].len() == LEAF_CAPACITY {
             let upper = new_leaf(self.leaves[leaf].drain(half..));

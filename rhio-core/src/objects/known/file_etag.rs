@@ -11,7 +11,10 @@ impl FileEtag {
     /// `None` for text that [`Self::unpack`] would not reproduce, or that does not fit.
     pub fn pack(text: &str) -> Option<Self> {
         let mut fields = text.split('-').map(canonical_hex);
-        let (size, mtime, inode, ctime) = (fields.next()??, fields.next()??, fields.next()??, fields.next()??);
+        let size = fields.next()??;
+        let mtime = fields.next()??;
+        let inode = fields.next()??;
+        let ctime = fields.next()??;
         if fields.next().is_some() {
             return None;
         }

@@ -135,7 +135,8 @@ async fn read<C: Catalogs>(
 ) -> Result<Option<CatalogEnd>, C::Error> {
     let mut commits = catalogs.read(log).await?;
     let mut end = CatalogEnd::default();
-    let (mut chain, mut is_intact) = (Chain::new(log.author, log.id(), log.kind()), true);
+    let mut chain = Chain::new(log.author, log.id(), log.kind());
+    let mut is_intact = true;
     while let Some((seq, operations)) = commits.next().await? {
         for operation in operations {
             is_intact &= chain.accept(&operation).is_ok();

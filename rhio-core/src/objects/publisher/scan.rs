@@ -225,7 +225,9 @@ impl ScanScheduler {
     /// corrupt. Does nothing if the key is unknown or already being processed.
     pub fn rehash(&mut self, inventory: &Inventory, key: &ObjectKey) {
         let Some(known) = inventory.get(key).filter(|_| !self.busy.contains(key)) else { return };
-        let (size, modified, etag) = (known.size(), known.modified(), known.etag().into_owned());
+        let size = known.size();
+        let modified = known.modified();
+        let etag = known.etag().into_owned();
         // An exact read never succeeds if the mtime differs in every response.
         let exact = !self.mismatches.has(key);
         self.enqueue(ScanRequest::Read { seen: ScannedObject { key: key.clone(), size, modified, etag }, exact });
@@ -569,7 +571,8 @@ impl ScanScheduler {
 
     /// An object was read, and is logged unless the log has it.
     fn accept(&mut self, inventory: &Inventory, put: Put) {
-        let (key, was_unresolved) = (put.key.clone(), self.unresolved.contains(&put.key));
+        let key = put.key.clone();
+        let was_unresolved = self.unresolved.contains(&put.key);
         self.resolve(&key);
         if !inventory.has_put(&put) {
             self.queue_entry(inventory, CatalogEntry::Put(put));

@@ -36,7 +36,8 @@ impl ConcurrencyLimit {
     /// Records that a small object was stored. `round_trip` is the RTT to its provider, and `now` is from any monotonic
     /// clock.
     pub fn on_stored(&mut self, round_trip: Duration, now: Duration) {
-        let (since, stored) = (self.sample.0, self.sample.1.saturating_add(1));
+        let since = self.sample.0;
+        let stored = self.sample.1.saturating_add(1);
         let elapsed = now.saturating_sub(since);
         if elapsed < round_trip.max(MIN_SAMPLE_INTERVAL) {
             self.sample.1 = stored;

@@ -183,8 +183,10 @@ impl<N> CatalogReplica<N> {
         now_ms: u64,
         dropped: &mut Vec<LogId>,
     ) -> Result<Option<Self>, C::Error> {
-        let (mut all, mut handle) = (Vec::new(), None);
-        let (mut unsettled, mut is_reselected) = (VecDeque::new(), false);
+        let mut all = Vec::new();
+        let mut handle = None;
+        let mut unsettled = VecDeque::new();
+        let mut is_reselected = false;
         #[cfg(feature = "unstable")]
         let mut completeness = Completeness::default();
         for descriptor in copies.known().await? {
@@ -231,8 +233,12 @@ impl<N> CatalogReplica<N> {
         }
         plan.start();
         let copy = all.pop();
-        let (listed, unstored) = (None, VecDeque::new());
-        let (older, checkpointing, is_dirty, storing) = (all, None, is_reselected, 0);
+        let listed = None;
+        let unstored = VecDeque::new();
+        let older = all;
+        let checkpointing = None;
+        let is_dirty = is_reselected;
+        let storing = 0;
         let stored_head = copy.as_ref().and_then(|copy| copy.chain.head());
         Ok(Some(Self {
             plan,
@@ -424,7 +430,8 @@ impl<N> CatalogReplica<N> {
     /// The changes and content bytes by which the destination trails the provider's catalog; `None` until the provider
     /// has reported its totals.
     pub fn lag(&self) -> Option<Total> {
-        let (listed, copy) = (self.listed.as_ref()?, self.copy.as_ref()?);
+        let listed = self.listed.as_ref()?;
+        let copy = self.copy.as_ref()?;
         let lag = self.plan.lag();
         let unreceived = listed.total.items.saturating_sub(self.plan.received());
         let bytes = lag.bytes + listed.total.bytes.saturating_sub(copy.chain.total().bytes);

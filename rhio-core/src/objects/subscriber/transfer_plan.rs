@@ -364,8 +364,11 @@ impl TransferPlan {
         old.commits = Commits::default();
         old.selection.begin_epoch();
         old.withdrawals = Withdrawals::default();
-        let (next, progress, hidden) = (0, Progress::default(), BTreeSet::new());
-        let (complete, delete_burst) = (None, None);
+        let next = 0;
+        let progress = Progress::default();
+        let hidden = BTreeSet::new();
+        let complete = None;
+        let delete_burst = None;
         Self { epoch: old.epoch.wrapping_add(1), next, progress, hidden, complete, delete_burst, ..old }
     }
 
@@ -580,7 +583,8 @@ impl TransferPlan {
     /// page. The first cursor is 0.
     pub fn page(&self, from: usize, max: usize) -> (Vec<PlannedObject>, Option<usize>) {
         let mut rest = self.objects.iter_from(from);
-        let (mut page, mut next) = (Vec::new(), from);
+        let mut page = Vec::new();
+        let mut next = from;
         for (slot, key, object) in rest.by_ref().take(max.max(1)) {
             next = slot + 1;
             let wanted = object.change().and_then(|change| match &change.kind {
@@ -626,7 +630,8 @@ impl TransferPlan {
     /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
     /// [`MASS_DELETE_THRESHOLD`] and more than a fifth of the objects. A restart forgets what was confirmed.
     pub fn deletes_held(&self) -> Option<UnconfirmedDeletes> {
-        let (count, of) = (self.unconfirmed, self.stored_objects());
+        let count = self.unconfirmed;
+        let of = self.stored_objects();
         if count == 0 {
             return None;
         }

@@ -6,7 +6,8 @@ use crate::codec::{DecodeError, Decoder};
 
 /// Checks a length or count against its limit.
 pub(crate) fn bounded(got: impl Into<u64>, max: usize, what: &'static str) -> Result<usize, DecodeError> {
-    let (got, max) = (got.into(), max as u64);
+    let got = got.into();
+    let max = max as u64;
     if got > max { Err(DecodeError::TooLarge { what, got, max }) } else { Ok(got as usize) }
 }
 

@@ -134,7 +134,8 @@ fn read_runs(reader: &mut Decoder) -> Result<Vec<Range<u64>>, DecodeError> {
     let mut runs = Vec::with_capacity(count);
     let mut end = 0u64;
     for index in 0..count {
-        let (gap, len) = (reader.varint("run gap")?, reader.varint("run length")?);
+        let gap = reader.varint("run gap")?;
+        let len = reader.varint("run length")?;
         let start = end.checked_add(gap).filter(|_| gap > 0 || index == 0).ok_or(DecodeError::Invalid("run gap"))?;
         end = start.checked_add(len).filter(|_| len > 0).ok_or(DecodeError::Invalid("run length"))?;
         runs.push(start..end);

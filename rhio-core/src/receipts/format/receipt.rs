@@ -103,7 +103,9 @@ impl Statement for Commitment {
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
         let log = LogId::from_bytes(reader.array32("log")?);
-        let (subscription, version, time) = (reader.u64("subscription")?, reader.u64("version")?, reader.u64("time")?);
+        let subscription = reader.u64("subscription")?;
+        let version = reader.u64("version")?;
+        let time = reader.u64("time")?;
         let head = if field::flag(reader, "head flag")? {
             let seq = OpSeq(reader.u64("head number")?);
             Some(Head { seq, hash: OpHash::from_bytes(reader.array32("head hash")?) })
@@ -251,7 +253,9 @@ impl Excerpt {
     }
 
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, ReceiptError> {
-        let (statement, block, path) = (read_statement(reader)?, Block::read(reader)?, Path::read(reader)?);
+        let statement = read_statement(reader)?;
+        let block = Block::read(reader)?;
+        let path = Path::read(reader)?;
         if path.root(block.hash()) != statement.statement().root {
             return Err(ReceiptError::Root);
         }

@@ -140,7 +140,8 @@ impl Redirects {
             return Vec::new();
         }
         let max_direct = request.max_direct as usize;
-        let (mut earlier, mut replicas) = (0, Vec::new());
+        let mut earlier = 0;
+        let mut replicas = Vec::new();
         for candidate in subscribers.into_iter().take_while(|candidate| candidate.peer != request.subscriber) {
             earlier += 1;
             if self.is_usable(candidate, now) {

@@ -100,12 +100,15 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
         S3Endpoint::Folder(_) => None,
     });
     for entry in entries {
-        let (used, about) = (entry.used, entry.about());
+        let used = entry.used;
+        let about = entry.about();
         let check = if used == Use::Publish { "publish_bucket" } else { "subscribe_bucket" };
         let item = Item::named(check, "bucket", &entry.bucket);
         match (&config.s3, &server) {
             (Some(S3 { endpoint: S3Endpoint::Folder(root), .. }), _) => {
-                let (root, bucket, world) = (root.clone(), entry.bucket.clone(), Arc::clone(world));
+                let root = root.clone();
+                let bucket = entry.bucket.clone();
+                let world = Arc::clone(world);
                 let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used, &about));
                 plan.add(item, async move {
                     let bug =
@@ -115,7 +118,9 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
                 });
             }
             (Some(s3), Some(Ok(server))) => {
-                let (server, s3, world) = (server.clone(), s3.clone(), Arc::clone(world));
+                let server = server.clone();
+                let s3 = s3.clone();
+                let world = Arc::clone(world);
                 plan.add(item, async move {
                     let result = on_server(&server, &s3, &entry).await;
                     with_writes(result, &world, &entry, BucketCapabilities::default()).await
@@ -170,7 +175,8 @@ async fn with_writes(
 }
 
 async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
-    let (about, name) = (entry.about(), &entry.bucket);
+    let about = entry.about();
+    let name = &entry.bucket;
     let S3Endpoint::Server(endpoint) = &s3.endpoint else { return CheckResult::skipped("s3.endpoint is a directory") };
     let bucket = match server.bucket(name) {
         Ok(bucket) => bucket.with_prefix(&entry.keys.prefix),

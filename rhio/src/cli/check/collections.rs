@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use rhio_api::model::{CollectionState, CollectionStatus};
 use rhio_collections::store::{bucket, streams};
 use rhio_config::{Collection, Config};
-use rhio_nats::survey::{StreamError, Survey};
+use rhio_nats::client::inspector::{AccountInspector, StreamError};
 use rhio_router::ErrorCode;
 
 use super::nats::{LOOKUP_TIMEOUT, NO_NATS, REQUEST_TIMEOUT, forbidden};
@@ -28,8 +28,8 @@ pub(super) fn offline(config: &Config) -> impl Iterator<Item = (Item, CheckResul
     config.all_collections().into_iter().map(|entry| {
         let others = entry.members.iter().filter(|member| !config.is_own(member, None)).count();
         let schema = if entry.schema.is_some() { "a valid schema" } else { "no schema" };
-        let (members, resolvers) =
-            (counted(others as u64, "listed member"), counted(entry.resolvers.len() as u64, "resolver"));
+        let members = counted(others as u64, "listed member");
+        let resolvers = counted(entry.resolvers.len() as u64, "resolver");
         (item(&entry), CheckResult::ok(format!("{members}, {schema}, {resolvers}")))
     })
 }
@@ -40,7 +40,7 @@ fn item(entry: &Collection) -> Item {
 
 async fn check(world: &World, name: &str) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let survey = Survey::new(client, REQUEST_TIMEOUT);
+    let survey = AccountInspector::new(client, REQUEST_TIMEOUT);
     let found = join_all(streams(name).map(|(name, prefix)| stream(&survey, name, prefix)));
     let (found, daemon) = tokio::join!(found, world.daemon());
     let running = daemon.and_then(|status| status.collections.iter().find(|collection| collection.name == name));
@@ -65,7 +65,7 @@ async fn check(world: &World, name: &str) -> CheckResult {
 }
 
 /// Whether a stream exists, or why it cannot be used.
-async fn stream(survey: &Survey, name: String, prefix: String) -> Result<bool, CheckResult> {
+async fn stream(survey: &AccountInspector, name: String, prefix: String) -> Result<bool, CheckResult> {
     let subject = format!("{prefix}.>");
     match survey.stream(&name).await {
         Ok(found) if found.subjects.iter().any(|own| own.starts_with(&prefix)) => Ok(true),

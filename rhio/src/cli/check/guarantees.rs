@@ -1,7 +1,7 @@
 //! The order and duplicate guarantees of a destination stream, and how to get stronger ones. No IO.
 
 use rhio_config::WriteOptions;
-use rhio_nats::survey::{Retention, StreamFacts};
+use rhio_nats::jetstream::facts::{Retention, StreamFacts};
 
 use super::finding::{CheckResult, stream_edit};
 use crate::cli::render::numbers::duration;

@@ -42,7 +42,8 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
             let number = |n: usize, noun| crate::cli::render::numbers::counted(n as u64, noun);
             let published = config.publish.nats_subjects.len() + config.publish.s3_buckets.len();
             let subscribed = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len();
-            let (published, subscribed) = (number(published, "publication"), number(subscribed, "subscription"));
+            let published = number(published, "publication");
+            let subscribed = number(subscribed, "subscription");
             let name = config.name.as_ref().map(|name| format!("node '{name}' with ")).unwrap_or_default();
             let collections = (!config.collections.is_empty()).then(|| number(config.collections.len(), "collection"));
             let parts = [Some(published), Some(subscribed), collections, Some(number(config.nodes.len(), "node"))];

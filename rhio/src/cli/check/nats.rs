@@ -6,12 +6,13 @@ use std::time::Duration;
 use rhio_config::{Endpoint, State, Storage};
 use rhio_core::shell::operand;
 use rhio_core::subject::Filter;
-use rhio_nats::account::AccountFacts;
 use rhio_nats::client::Client;
-use rhio_nats::redundancy::{expected, shortfalls};
+use rhio_nats::client::inspector::{AccountError, AccountInspector, StreamError};
+use rhio_nats::connection::version;
+use rhio_nats::jetstream::account::AccountFacts;
+use rhio_nats::jetstream::facts::{Retention, StreamFacts};
+use rhio_nats::state::stream_replicas::{expected, shortfalls};
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::survey::{AccountError, Retention, StreamError, StreamFacts, Survey};
-use rhio_nats::version;
 use rhio_router::ErrorCode;
 
 use super::finding::stream_edit;
@@ -79,7 +80,7 @@ async fn server(world: &World) -> CheckResult {
 async fn account(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let on_disk = State { storage: Storage::File, ..planned(world, client).await };
-    let account = match Survey::new(client, REQUEST_TIMEOUT).account(&on_disk).await {
+    let account = match AccountInspector::new(client, REQUEST_TIMEOUT).account(&on_disk).await {
         Ok(account) => account,
         Err(AccountError::Disabled) => return disabled(),
         Err(AccountError::Refused(reason)) => {
@@ -115,7 +116,7 @@ fn disabled() -> CheckResult {
 /// The result when the account request times out. A user without that permission can still replicate.
 async fn account_timed_out(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let response = Survey::new(client, REQUEST_TIMEOUT).stream(&world.config.nats.state.stream).await;
+    let response = AccountInspector::new(client, REQUEST_TIMEOUT).stream(&world.config.nats.state.stream).await;
     if !matches!(response, Err(StreamError::Silent(_))) {
         return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
     }
@@ -129,7 +130,7 @@ async fn account_timed_out(world: &World) -> CheckResult {
 async fn state(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let config = &world.config.nats.state;
-    let survey = Survey::new(client, REQUEST_TIMEOUT);
+    let survey = AccountInspector::new(client, REQUEST_TIMEOUT);
     let own = world.me().map(|me| StateSubject::Address(me).of(me));
     let found = match survey.stream(&config.stream).await {
         Ok(found) => found,
@@ -158,7 +159,7 @@ async fn planned(world: &World, client: &Client) -> State {
     let config = &world.config.nats.state;
     let is_clustered = client.is_clustered();
     let replicas = if is_clustered || world.config.nats.domain.is_some() {
-        expected(&Survey::new(client, LOOKUP_TIMEOUT), config, is_clustered).await
+        expected(&AccountInspector::new(client, LOOKUP_TIMEOUT), config, is_clustered).await
     } else {
         config.replicas.max(1)
     };
@@ -180,12 +181,12 @@ fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult
 }
 
 /// The result if the server denies this request for a stream.
-pub(super) async fn forbidden(survey: &Survey, what: &str, stream: &str) -> Option<CheckResult> {
-    let error = survey.refusal(format!("STREAM.{what}.{stream}")).await?;
+pub(super) async fn forbidden(survey: &AccountInspector, what: &str, stream: &str) -> Option<CheckResult> {
+    let error = survey.find_denial(format!("STREAM.{what}.{stream}")).await?;
     Some(CheckResult::fail(error.to_string(), ErrorCode::from(&error).remedy()))
 }
 
-async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckResult {
+async fn missing(survey: &AccountInspector, config: &State, own: Option<String>) -> CheckResult {
     // Two streams can't capture the same subjects.
     if let Some(own) = own
         && let Some(other) = survey.captured_by(own, LOOKUP_TIMEOUT).await
@@ -221,7 +222,7 @@ async fn missing(survey: &Survey, config: &State, own: Option<String>) -> CheckR
 fn max_bytes(config: &State, account: &AccountFacts) -> Option<u64> {
     config
         .max_bytes
-        .or_else(|| account.wants_max_bytes.then(|| account.state_bytes(config.replicas.into(), config.storage)))
+        .or_else(|| account.requires_max_bytes.then(|| account.state_bytes(config.replicas.into(), config.storage)))
 }
 
 /// Why an account rejects the state stream as it is configured.
@@ -248,7 +249,7 @@ fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
         return CheckResult::fail(format!("{what}, so it is read-only"), "set nats.state.stream to another stream");
     }
     let limited = found.max_messages.is_some()
-        || (found.max_bytes.is_some() && !found.refuses_when_full)
+        || (found.max_bytes.is_some() && !found.discards_new)
         || found.max_messages_per_subject.is_some()
         || found.max_age.is_some()
         || found.retention != Retention::Limits;
@@ -287,7 +288,7 @@ mod tests {
             cause(None, AccountFacts { lacks_replicas: true, ..account.clone() }),
             Some(ErrorCode::StateReplicas)
         );
-        let limited = AccountFacts { wants_max_bytes: true, max_stream_bytes: Some(50), ..account };
+        let limited = AccountFacts { requires_max_bytes: true, max_stream_bytes: Some(50), ..account };
         assert_eq!(cause(None, limited.clone()), None);
         assert_eq!(cause(Some(51), limited.clone()), Some(ErrorCode::StateMaxBytes));
         assert_eq!(cause(Some(50), limited), None);

@@ -8,7 +8,7 @@ use rhio_api::model::{Check, CheckState, NodeStatus, Peer, Side};
 use rhio_config::{Config, NodeEndpoint, PeerRef};
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
-use rhio_net::connection::{Connection, Ended};
+use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::NetworkError;
 use rhio_net::stream::close;
 use rhio_router::ErrorCode;
@@ -306,7 +306,8 @@ async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
             Err(_) => Err(format!("{endpoint}: DNS lookup timed out")),
         }
     });
-    let (mut addresses, mut unresolved) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut unresolved = Vec::new();
     for found in futures_util::future::join_all(lookups).await {
         match found {
             Ok(found) => addresses.extend(found),
@@ -326,7 +327,7 @@ async fn connected(world: &World, connection: &Connection, addresses: &str, took
             round_trip(took.as_secs_f64())
         ));
     };
-    let Ended::ByPeer(code) = reason else {
+    let CloseReason::ByPeer(code) = reason else {
         return CheckResult::fail(format!("at {addresses}: connection lost: {reason}"), "try again");
     };
     match code {
@@ -350,8 +351,8 @@ fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {
         NetworkError::Unresolved(reason) => {
             CheckResult::fail(format!("no address: {reason}"), "check 'endpoints' and DNS")
         }
-        NetworkError::Silent => timed_out(addresses),
-        NetworkError::Foreign => CheckResult::fail(
+        NetworkError::Timeout => timed_out(addresses),
+        NetworkError::ProtocolMismatch => CheckResult::fail(
             format!("the endpoint at {addresses} does not belong to network '{}'", world.config.network_id),
             "use the same network_id and compatible rhio versions on both nodes",
         ),

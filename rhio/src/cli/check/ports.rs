@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use rhio_net::buffers::{ENOUGH, granted};
-use rhio_net::endpoint::{NetworkError, claim};
+use rhio_net::endpoint::{NetworkError, check_port};
+use rhio_net::udp::buffers::{RECOMMENDED_SIZE, granted};
 
 use super::world::World;
 use super::{CheckResult, Item, Plan};
@@ -26,7 +26,7 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 
 async fn udp(world: &World) -> CheckResult {
     let port = world.config.bind_port;
-    let reason = match claim(world.config.bind_address, port) {
+    let reason = match check_port(world.config.bind_address, port) {
         Ok(_) if port == 0 => {
             return CheckResult::ok(
                 "0: a free port is picked at each start; set a fixed bind_port if peers dial this node",
@@ -66,7 +66,7 @@ fn buffers() -> CheckResult {
     let detail = format!("receive buffer {}, send buffer {}", bytes(receive as u64), bytes(send as u64));
     let remedy = "for high throughput at high RTT: sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032 on the \
                   host, and restart rhio";
-    let is_small = receive.min(send) < ENOUGH;
+    let is_small = receive.min(send) < RECOMMENDED_SIZE;
     CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }
 }
 

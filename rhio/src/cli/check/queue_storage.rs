@@ -5,8 +5,9 @@
 //! protect it from a stream without one.
 
 use rhio_config::{Nats, State, Storage};
-use rhio_nats::account::AccountFacts;
-use rhio_nats::survey::{Retention, StreamFacts, Survey};
+use rhio_nats::client::inspector::AccountInspector;
+use rhio_nats::jetstream::account::AccountFacts;
+use rhio_nats::jetstream::facts::{Retention, StreamFacts};
 
 use super::finding::{CheckResult, stream_edit};
 use crate::cli::render::numbers::bytes;
@@ -17,7 +18,7 @@ const STATE_HEADROOM: u64 = 1 << 20;
 const RISK: &str = "which can block the state stream and keep rhio from draining the queue";
 
 /// `None` unless the source is a queue with the state stream's storage type. Never a failure.
-pub(super) async fn check(survey: &Survey, config: &Nats, source: &StreamFacts) -> Option<CheckResult> {
+pub(super) async fn check(survey: &AccountInspector, config: &Nats, source: &StreamFacts) -> Option<CheckResult> {
     if source.retention == Retention::Limits {
         return None;
     }

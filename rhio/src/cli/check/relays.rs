@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use data_encoding::BASE64;
 use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url, header};
-use rhio_net::relay_login::ProtocolVersion;
+use rhio_net::relay::login::ProtocolVersion;
 use tokio::time::Instant;
 
 use super::world::World;
@@ -19,7 +19,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     for relay in &world.config.network.relays {
-        let (shared, url) = (Arc::clone(world), relay.clone());
+        let shared = Arc::clone(world);
+        let url = relay.clone();
         plan.add(Item::named("relay", "relay", relay), async move { check(&shared, &url).await });
     }
 }

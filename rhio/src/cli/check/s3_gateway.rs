@@ -54,7 +54,8 @@ async fn is_own_gateway(world: &World, port: u16) -> bool {
 
 /// Only a warning, because without a daemon the names of joined peers are unknown.
 async fn mapping(world: Arc<World>, GatewayBucket { node, bucket }: GatewayBucket) -> CheckResult {
-    let (config, keys) = (&world.config, keys_by_name(&world).await);
+    let config = &world.config;
+    let keys = keys_by_name(&world).await;
     let is_published = config.publish.s3_buckets.iter().any(|entry| entry.bucket == bucket);
     let mut subscriptions = config.subscribe.s3_buckets.iter().filter(|entry| entry.remote_bucket == bucket);
     if (is_published && is_author(&keys, &node, "self"))

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rhio_nats::limits::MESSAGE_OVERHEAD;
-use rhio_nats::survey::{StreamError, StreamFacts, Survey};
+use rhio_nats::client::inspector::{AccountInspector, StreamError};
+use rhio_nats::jetstream::facts::StreamFacts;
+use rhio_nats::jetstream::limits::MESSAGE_OVERHEAD;
 
 use super::nats::{NO_NATS, REQUEST_TIMEOUT};
 use super::world::World;
@@ -25,7 +26,7 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
 
 async fn check(world: &World, name: &str) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    match Survey::new(client, REQUEST_TIMEOUT).stream(name).await {
+    match AccountInspector::new(client, REQUEST_TIMEOUT).stream(name).await {
         Ok(stream) => schedules(&stream).into_iter().fold(capacity(&stream), CheckResult::and),
         Err(StreamError::Missing) => CheckResult::advice(
             "does not exist yet, and 'create' would give it other settings than the source's",

@@ -7,10 +7,11 @@ use p2panda_core::SigningKey;
 use rhio_config::{Publish, PublishSubject, SubscribeSubject};
 use rhio_core::messages::subscriber::write_strategy::Contention;
 use rhio_core::subject::Filter;
-use rhio_nats::limits;
+use rhio_nats::client::inspector::AccountInspector;
+use rhio_nats::jetstream::facts::{Retention, StreamFacts};
+use rhio_nats::jetstream::limits;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_nats::survey::{Retention, StreamFacts, Survey};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::time::timeout;
 
@@ -73,7 +74,8 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
                 return CheckResult::fail(format!("{about}: {conflict}"), conflict.remedy());
             }
             let storage =
-                queue_storage::check(&Survey::new(client, REQUEST_TIMEOUT), &world.config.nats, &stream).await;
+                queue_storage::check(&AccountInspector::new(client, REQUEST_TIMEOUT), &world.config.nats, &stream)
+                    .await;
             storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
         }
         Ok(Err(SourceError::Missing(_))) if is_created(world, &entry.stream) => {
@@ -104,8 +106,8 @@ fn is_created(world: &World, stream: &str) -> bool {
     world.config.subscribe.nats_subjects.iter().any(|entry| entry.stream == stream && entry.create.is_some())
 }
 
-async fn to_be_created(about: &str, survey: &Survey, stream: &str) -> CheckResult {
-    match survey.refusal(format!("STREAM.CREATE.{stream}")).await {
+async fn to_be_created(about: &str, survey: &AccountInspector, stream: &str) -> CheckResult {
+    match survey.find_denial(format!("STREAM.CREATE.{stream}")).await {
         Some(error) => {
             CheckResult::fail(format!("{about}: cannot be created: {error}"), ErrorCode::from(&error).remedy())
         }
@@ -162,7 +164,7 @@ fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
             "unless one is rhio's, raise max_consumers or delete an unused consumer (nats consumer ls)",
         );
     }
-    if let Some(diagnostic) = Diagnostic::foreseen(config) {
+    if let Some(diagnostic) = Diagnostic::inactive_threshold(config) {
         return CheckResult::warn(format!("{about}: {diagnostic}"), diagnostic.remedy());
     }
     let held = format!("{about}: captured, {}", counted(config.messages, "message"));
@@ -193,14 +195,13 @@ fn limits(config: &StreamFacts) -> String {
 
 async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let (name, author) = (named(entry.name.as_deref()), world.config.title(&entry.author));
+    let name = named(entry.name.as_deref());
+    let author = world.config.title(&entry.author);
     let mapped = if entry.subjects.is_identity() { String::new() } else { format!(" as '{}'", entry.local_subject()) };
     let about = format!("{name}receives '{}' from {author}{mapped}", entry.subject);
     // Nothing is written, so the author's key does not matter.
-    let (any_key, entry) = (
-        SigningKey::from_bytes(&[0; 32]).verifying_key().into(),
-        &SubscribeSubject { subject: entry.local_subject(), ..entry.clone() },
-    );
+    let any_key = SigningKey::from_bytes(&[0; 32]).verifying_key().into();
+    let entry = &SubscribeSubject { subject: entry.local_subject(), ..entry.clone() };
     match timeout(OPEN_TIMEOUT, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
         Ok(Ok(sink)) => {
             let stream = sink.info();
@@ -223,7 +224,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
             evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
         }
         Ok(Err(SinkError::Missing(_))) if is_created(world, &entry.stream) => {
-            to_be_created(&about, &Survey::new(client, REQUEST_TIMEOUT), &entry.stream).await
+            to_be_created(&about, &AccountInspector::new(client, REQUEST_TIMEOUT), &entry.stream).await
         }
         Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
         Ok(Err(SinkError::NotCaptured { subjects, .. })) => {
@@ -249,7 +250,8 @@ fn sink_remarks(
         // A stream's subjects must not overlap, so a narrower one is replaced by the filter that covers it.
         let replaceable = config.subjects.iter().all(|s| Filter::parse(s).is_ok_and(|s| entry.subject.covers(&s)));
         let remedy = if replaceable {
-            let (name, subject) = (quoted(&config.name), quoted(entry.subject.as_str()));
+            let name = quoted(&config.name);
+            let subject = quoted(entry.subject.as_str());
             format!("nats stream edit {name} --subjects {subject}, or narrow the subscription")
         } else {
             "add the missing subjects to the stream, or narrow the subscription".to_owned()
@@ -281,7 +283,7 @@ fn sink_remarks(
     if queue {
         return CheckResult::ok(format!("{about}: captured, queue retention"));
     }
-    if let Some(most) = config.max_message {
+    if let Some(most) = config.max_message_size {
         return CheckResult::warn(
             format!(
                 "{about}: captured, but max_msg_size is {}; larger messages are eventually skipped and counted as lost, \
@@ -291,8 +293,8 @@ fn sink_remarks(
             format!("nats stream edit {} --max-msg-size -1", quoted(&config.name)),
         );
     }
-    let refuses = config.refuses_when_full
-        && (config.max_messages.is_some() || config.max_bytes.is_some() || config.refuses_when_subject_full);
+    let refuses = config.discards_new
+        && (config.max_messages.is_some() || config.max_bytes.is_some() || config.discards_new_per_subject);
     if refuses {
         return CheckResult::warn(
             format!("{about}: captured, but it rejects new messages when full (discard: new)"),
@@ -371,11 +373,11 @@ mod tests {
         assert_eq!((fine.outcome, fine.detail.as_str()), (Outcome::Ok, "x: captured, 3 messages (write not tested)"));
         let part = result("s.>", StreamFacts { subjects: vec!["s.a".into()], ..stream() }, None);
         assert!(part.outcome == Outcome::Warn && part.detail.contains("only a part"), "{part:?}");
-        let full = result("s.>", StreamFacts { refuses_when_full: true, max_messages: Some(5), ..stream() }, None);
+        let full = result("s.>", StreamFacts { discards_new: true, max_messages: Some(5), ..stream() }, None);
         assert!(full.outcome == Outcome::Warn && full.detail.contains("discard: new"), "{full:?}");
-        let subject = StreamFacts { refuses_when_full: true, refuses_when_subject_full: true, ..stream() };
+        let subject = StreamFacts { discards_new: true, discards_new_per_subject: true, ..stream() };
         assert_eq!(result("s.>", subject, None).outcome, Outcome::Warn);
-        let small = result("s.>", StreamFacts { max_message: Some(1000), ..stream() }, None);
+        let small = result("s.>", StreamFacts { max_message_size: Some(1000), ..stream() }, None);
         assert!(small.outcome == Outcome::Warn && small.detail.contains("max_msg_size"), "{small:?}");
         let idle = result("s.>", StreamFacts { retention: Retention::Interest, ..stream() }, None);
         assert!(idle.outcome == Outcome::Warn && idle.detail.contains("keeps nothing"), "{idle:?}");

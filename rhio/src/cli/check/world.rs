@@ -8,7 +8,7 @@ use rhio_api::model::NodeStatus;
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
-use rhio_nats::connect::{ConnectError, ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
 use rhio_net::endpoint::Network;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;

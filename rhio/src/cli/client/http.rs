@@ -155,7 +155,8 @@ impl Http {
         let sending = client(&url, self.trust(), Policy::none()).map_err(no_response)?.request(method, url);
         let response =
             sending.headers(headers).body(body).timeout(COMMAND_TIMEOUT).send().await.map_err(no_response)?;
-        let (status, body) = (response.status(), self.body(response).await.map_err(|error| error.to_string())?);
+        let status = response.status();
+        let body = self.body(response).await.map_err(|error| error.to_string())?;
         decode_outcome(&self.name, status, &body)
     }
 }

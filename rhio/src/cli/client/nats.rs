@@ -9,8 +9,8 @@ use rhio_api::model::{CommandResult, NodeIdentity, NodeStatus, Outcome};
 use rhio_api::operations::{NatsOp, node_subject, shared_subject};
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
+use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::client::{Client, RequestError};
-use rhio_nats::connect::{ConnectSettings, connect};
 use rhio_nats::service::{CallError, call};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -49,7 +49,7 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
             Ok(Ok(reply)) => reply,
             // Another node's status is better than none.
             _ if found.is_some() => break,
-            Ok(Err(RequestError::NobodyServes)) => {
+            Ok(Err(RequestError::NoResponders)) => {
                 return Err(no_response("no responders".to_owned()));
             }
             Ok(Err(error @ RequestError::Failed(_))) => return Err(no_response(error.to_string())),
@@ -217,7 +217,8 @@ async fn is_unresponsive(client: &Client, key: &str, deadline: Instant) -> bool 
 /// For a daemon or a NATS user without the per-node subjects. Any node of the account may get the request, so it is repeated
 /// while the name is unknown.
 async fn over_shared_subject(client: &Client, request: &Request) -> Result<Outcome, SendError> {
-    let (subject, mut refusal) = (shared_subject(request.verb.name()), String::new());
+    let subject = shared_subject(request.verb.name());
+    let mut refusal = String::new();
     for _ in 0..ATTEMPTS {
         match call(client, &subject, request.payload.clone(), COMMAND_TIMEOUT).await {
             Ok(reply) if reply.code == Some(404) => refusal = text(&reply.payload),

@@ -3,7 +3,7 @@
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
-use rhio_nats::connect::{ConnectSettings, connect};
+use rhio_nats::client::connect::{ConnectSettings, connect};
 
 use super::http::Http;
 use super::nats::leader_status;

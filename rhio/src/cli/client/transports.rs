@@ -12,8 +12,8 @@ use rhio_api::model::{Failure, Outcome};
 use rhio_api::operations::{HttpOp, Method};
 use rhio_client::datasets::{Body, HttpTransport, Sending, Transport, Trust};
 use rhio_config::{Config, Secret};
-use rhio_nats::client::Client;
-use rhio_nats::connect::{self, ConnectSettings};
+use rhio_nats::client::connect::ConnectSettings;
+use rhio_nats::client::{Client, connect};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::reply::{

@@ -76,7 +76,8 @@ fn verify(args: &Args) -> Result<Proof, String> {
         };
         let (hash, size) = hash_file(path).map_err(|error| unreadable(path, &error))?;
         if (hash, size) != (put.hash, put.size) {
-            let (path, object) = (path.display(), format!("{} bytes with hash {}", put.size, put.hash));
+            let path = path.display();
+            let object = format!("{} bytes with hash {}", put.size, put.hash);
             return Err(format!("{path} has {size} bytes with hash {hash}, but the object has {object}"));
         }
     }

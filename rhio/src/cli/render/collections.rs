@@ -24,7 +24,8 @@ pub(super) fn collections(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
 pub(super) fn validation(status: &ValidationStatus) -> String {
     let voters = counted(status.voters as u64, "voter");
     let Some(subject) = &status.subject else { return format!("{voters}; this node votes only by command") };
-    let (pending, recorded) = (counted(status.pending as u64, "object"), counted(status.recorded, "vote"));
+    let pending = counted(status.pending as u64, "object");
+    let recorded = counted(status.recorded, "vote");
     format!("{voters}; validator at {subject}: {pending} pending, {recorded} recorded")
 }
 

@@ -51,7 +51,9 @@ pub fn duration(seconds: f64) -> String {
         return "< 1 s".to_owned();
     }
     let seconds = seconds as u64;
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86_400;
     let pair = |large: u64, unit: &str, small: u64, below: &str| match small {
         0 => format!("{} {unit}", count(large)),
         small => format!("{} {unit} {small} {below}", count(large)),

@@ -211,7 +211,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             notes.push((Tone::Plain, format!("→ rhio confirm-deletes {}", rhio_core::shell::operand(bucket))));
         }
         if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
-            let (undecided, invalid) = (count(held.undecided), count(held.invalid));
+            let undecided = count(held.undecided);
+            let invalid = count(held.invalid);
             notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
         failed_objects(&entry.errors, &mut notes);

@@ -41,7 +41,8 @@ pub struct BadLine {
 pub async fn run(collection: &Collection, body: &[u8], keep_newest: bool) -> Result<BatchResult, Error> {
     let writes = lines::numbered(body)
         .map(|(number, line)| (number, decode_line(line).map(|write| Write { keep_newest, ..write })));
-    let (mut batch, mut result) = (collection.batch(writes), BatchResult::default());
+    let mut batch = collection.batch(writes);
+    let mut result = BatchResult::default();
     while let Some((line, outcome)) = batch.next().await {
         match outcome {
             Ok(Written { delta: None, .. }) => result.unchanged += 1,

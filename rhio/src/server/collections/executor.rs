@@ -68,7 +68,8 @@ impl Executor {
     ) -> Result<Output, Error> {
         let started = Instant::now();
         let _turn = acquire(&self.batches, 1, started).await?;
-        let (lines, collection) = (body.await?, self.collection(collection)?);
+        let lines = body.await?;
+        let collection = self.collection(collection)?;
         // Only here is it certain that nothing has changed.
         collection.ready().await?;
         let running = timeout_at(started + COLLECTION_TIMEOUT, batch::run(&collection, &lines, keep_newest)).await;
@@ -89,7 +90,8 @@ impl Executor {
     ) -> Result<Output, Error> {
         let started = Instant::now();
         let turn = acquire(&self.budget, len + OVERHEAD, started).await?;
-        let (collection, request) = (self.collection(collection)?, decode()?);
+        let collection = self.collection(collection)?;
+        let request = decode()?;
         let _turn = if request.is_scan() {
             // Scans that wait must not hold up writes.
             drop(turn);

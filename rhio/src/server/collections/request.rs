@@ -177,7 +177,8 @@ pub fn check_names(kind: &str, fields: &Fields, known: &[&[&str]]) -> Result<(),
     let Some(name) = fields.keys().find(|name| !known.iter().any(|names| names.contains(&name.as_str()))) else {
         return Ok(());
     };
-    let (quoted, known) = (name.chars().take(MAX_QUOTED).collect::<String>(), known.concat().join(", "));
+    let quoted = name.chars().take(MAX_QUOTED).collect::<String>();
+    let known = known.concat().join(", ");
     let expected = if known.is_empty() { "this request takes none".to_owned() } else { format!("expected {known}") };
     Err(invalid_field(name, format!("unknown {kind} '{quoted}'; {expected}")))
 }

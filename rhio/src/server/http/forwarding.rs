@@ -198,7 +198,8 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
     let mut forwarded = parts.clone();
     forwarded.uri = report.map_or(forwarded.uri, Report::source);
     let outcome = forwarding.forward(&forwarded, access, class, &mut payload).await;
-    let (is_command, path) = (!parts.method.is_safe(), parts.uri.path());
+    let is_command = !parts.method.is_safe();
+    let path = parts.uri.path();
     match (outcome, report) {
         (Outcome::Buffered(response), Some(report))
             if parts.method == Method::GET && response.status() == StatusCode::OK =>
@@ -265,7 +266,8 @@ impl Forwarding {
             if let (Role::Standby, Some(leader), Some((client, key))) = (role.role, role.leader, overview.standby()) {
                 let permit = OptionFuture::from(permits.map(Semaphore::acquire));
                 let Ok(_permit) = timeout_at(reach_by, permit).await else { return Outcome::Busy };
-                let (watched, called) = (Arc::clone(overview), Some(leader.clone()));
+                let watched = Arc::clone(overview);
+                let called = Some(leader.clone());
                 let is_leader = Arc::new(move || watched.role.get().leader == called);
                 let call = Call { client: &client, key: &key, leader: Some(&leader.replica_id), is_leader, reach_by };
                 if let Some(connection) = call.connect(access, class).await {
@@ -290,7 +292,8 @@ impl Forwarding {
             Report::Status => Json(status().await?).into_response(),
             Report::Health(HealthFormat::Original) => report.of(serde_json::from_value(status().await?).ok()?),
             Report::Health(HealthFormat::Rhio) => {
-                let (leader, replica) = (serde_json::from_slice(body).ok()?, overview.role.get().replica);
+                let leader = serde_json::from_slice(body).ok()?;
+                let replica = overview.role.get().replica;
                 Json(standby::health(leader, &overview.health(), &replica)).into_response()
             }
         })

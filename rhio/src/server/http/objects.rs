@@ -114,7 +114,8 @@ async fn content(
     let router = command::router(overview)?;
     let object = router.stat(reference).await?;
     let unreadable = || CommandError::conflict("the author cannot read this object, so it has no content");
-    let (etag, size) = (format!("\"{}\"", object.hash.ok_or_else(unreadable)?), object.size);
+    let etag = format!("\"{}\"", object.hash.ok_or_else(unreadable)?);
+    let size = object.size;
     let selection = preconditions::select(method, headers, &etag, size);
     let validators = [(header::ETAG, etag), (header::ACCEPT_RANGES, "bytes".to_owned())];
     let (status, content_range, range) = match selection {
@@ -212,7 +213,8 @@ async fn upload(
     }
     let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     let hash = text(HASH_HEADER).map(|hash| parse_hash(&hash, "X-Rhio-Hash must be 64 hex digits")).transpose()?;
-    let (size, content_type) = (body.size_hint().exact(), text(header::CONTENT_TYPE));
+    let size = body.size_hint().exact();
+    let content_type = text(header::CONTENT_TYPE);
     let request = PutRequest { bucket: bucket.filter(|name| !name.is_empty()), key, size, content_type, hash };
     // The first read of the body sends `100 Continue`, so the router can refuse before the client sends anything.
     let chunks = body.into_data_stream().map_err(|error| io::Error::other(cause(&error))).boxed();

@@ -183,7 +183,8 @@ async fn exchange(
     if outbound.send(Message::Accepted, &[]).await.is_err() {
         return;
     }
-    let ((local, mut remote), mut link) = (pipe(), Link::new(outbound));
+    let (local, mut remote) = pipe();
+    let mut link = Link::new(outbound);
     let frames = stream::poll_fn(|context| queue.poll_recv(context));
     let respond = async {
         connection::serve_tunnelled(local, routes, access).await;

@@ -59,7 +59,9 @@ pub async fn serve(
         budget: Arc::new(Semaphore::new(BUDGET)),
         in_flight: in_flight.clone(),
     });
-    let (mut names, mut served, mut reported) = (node.collections.names(), BTreeMap::new(), Vec::new());
+    let mut names = node.collections.names();
+    let mut served = BTreeMap::new();
+    let mut reported = Vec::new();
     loop {
         let wanted = names.borrow_and_update().clone();
         served.retain(|name, _| wanted.contains(name));
@@ -106,7 +108,8 @@ impl Server {
                     refuse(&request, &Error::unavailable("too many requests are in flight; try again later")).await;
                 }
                 (Ok(operation), Ok(permit)) => {
-                    let (server, collection) = (Arc::clone(&self), Arc::clone(&collection));
+                    let server = Arc::clone(&self);
+                    let collection = Arc::clone(&collection);
                     self.in_flight.spawn(async move {
                         if let Err(error) = server.respond(&collection, operation, &request).await {
                             refuse(&request, &error).await;
@@ -132,7 +135,7 @@ impl Server {
             self.executor.execute(collection, payload.len(), decode).await?
         };
         let json = encode(operation, output, self.client.max_payload().saturating_sub(HEADER_LEN))?;
-        if let Err(error) = request.answer("application/json", json).await {
+        if let Err(error) = request.respond("application/json", json).await {
             debug!(%error, "failed to reply to a NATS request");
         }
         Ok(())
@@ -167,12 +170,12 @@ fn encode(operation: CollectionOp, output: Output, max_len: usize) -> Result<Byt
 async fn refuse(request: &service::Request, error: &Error) {
     let summary: String = error.message.chars().take(MAX_ERROR_HEADER).collect();
     let json = serde_json::to_vec(&ErrorBody::from(error)).unwrap_or_default();
-    if request.refuse_with_json(error.status, &summary, json.into()).await.is_ok() {
+    if request.respond_error_json(error.status, &summary, json.into()).await.is_ok() {
         return;
     }
     // A long property name makes the message and the path exceed a small `max_payload`.
     let json = serde_json::json!({ "error": summary }).to_string();
-    if let Err(error) = request.refuse_with_json(error.status, &summary, json.into()).await {
+    if let Err(error) = request.respond_error_json(error.status, &summary, json.into()).await {
         debug!(%error, "failed to reply to a NATS request");
     }
 }

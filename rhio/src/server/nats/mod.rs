@@ -42,7 +42,8 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Serves requests until stopped.
 pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
-    let (mut pending, in_flight) = (JoinSet::new(), TaskTracker::new());
+    let mut pending = JoinSet::new();
+    let in_flight = TaskTracker::new();
     let register = async {
         loop {
             if let Err(error) = serve(&node, &overview, &mut pending, &in_flight).await {
@@ -63,7 +64,8 @@ async fn serve(
     in_flight: &TaskTracker,
 ) -> Result<(), ClientError> {
     let description = "rhio: replicates subjects and buckets between clusters";
-    let (version, key) = (env!("CARGO_PKG_VERSION"), overview.public_key().to_string());
+    let version = env!("CARGO_PKG_VERSION");
+    let key = overview.public_key().to_string();
     let mut optional = endpoints::optional(&key);
     let subjects: Vec<_> = optional.iter().map(|endpoint| endpoint.subject.as_str()).collect();
     let denied = denied_subjects(&node.client, &subjects).await;
@@ -71,7 +73,7 @@ async fn serve(
     log_denied(&denied);
     overview.set_denied_subjects(denied.clone());
 
-    let service = Service::offer(&node.client, NAME, version, description, key).await?;
+    let service = Service::register(&node.client, NAME, version, description, key).await?;
     let mut requests = SelectAll::new();
     for Endpoint { name, subject, handler } in endpoints::required().into_iter().chain(optional) {
         let source = service.endpoint(name, &subject).await?;
@@ -90,7 +92,7 @@ async fn serve(
         if let Some(reason) = authorized::denial(overview, &request) {
             if matches!(found, Ok(Handler::Op(NatsOp::Status))) {
                 reply_identity(&request, overview).await;
-            } else if let Err(error) = request.refuse(authorized::UNAUTHORIZED, reason.to_owned()).await {
+            } else if let Err(error) = request.respond_error(authorized::UNAUTHORIZED, reason.to_owned()).await {
                 debug!(%error, "failed to reply to a NATS request");
             }
             continue;
@@ -103,7 +105,9 @@ async fn serve(
             reply_text(&request, Err(busy)).await;
             continue;
         }
-        let (router, overview, imports) = (Arc::clone(&node.router), Arc::clone(overview), Arc::clone(&imports));
+        let router = Arc::clone(&node.router);
+        let overview = Arc::clone(overview);
+        let imports = Arc::clone(&imports);
         pending.spawn(async move {
             match found {
                 Ok(Handler::Op(NatsOp::Import)) => {
@@ -160,8 +164,8 @@ async fn reply_votes(request: &Request, outcome: Result<Votes, CommandError>) {
 
 async fn reply_text(request: &Request, outcome: Result<String, CommandError>) {
     let replied = match outcome {
-        Ok(text) => request.answer("text/plain", Bytes::from(text)).await,
-        Err(failure) => request.refuse(failure.kind.status(), failure.reason).await,
+        Ok(text) => request.respond("text/plain", Bytes::from(text)).await,
+        Err(failure) => request.respond_error(failure.kind.status(), failure.reason).await,
     };
     if let Err(error) = replied {
         debug!(%error, "failed to reply to a NATS request");
@@ -202,6 +206,6 @@ async fn reply_json(request: &Request, value: &(impl serde::Serialize + Sync)) -
             return false;
         }
     };
-    let replied = request.answer("application/json", Bytes::from(json)).await;
+    let replied = request.respond("application/json", Bytes::from(json)).await;
     replied.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
 }

@@ -77,8 +77,10 @@ impl Call<'_> {
     }
 
     async fn reach(&self) -> Option<(Connection, Ticket)> {
-        let (id, prefix) = (fastrand::u128(..), self.client.inbox_prefix());
-        let (subject, from) = (leader_subject(prefix, self.key), reply_subject(prefix, id));
+        let id = fastrand::u128(..);
+        let prefix = self.client.inbox_prefix();
+        let subject = leader_subject(prefix, self.key);
+        let from = reply_subject(prefix, id);
         let replies = self.client.subscribe(&from).await.ok()?;
         let outbound = Outbound { client: self.client.clone(), cipher: Arc::new(Cipher::new(self.key)), subject, id };
         let mut connection = Connection { outbound, from, replies, is_leader: Arc::clone(&self.is_leader) };
@@ -117,7 +119,8 @@ impl Connection {
         let (local, mut remote) = pipe();
         let (mut sender, http) =
             hyper::client::conn::http1::handshake(TokioIo::new(local)).await.map_err(io::Error::other)?;
-        let (cancel, broken) = (CancellationToken::new(), Arc::new(OnceLock::<LinkError>::new()));
+        let cancel = CancellationToken::new();
+        let broken = Arc::new(OnceLock::<LinkError>::new());
         let guard = cancel.clone().drop_guard();
         let explain = {
             let broken = Arc::clone(&broken);

@@ -37,7 +37,8 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let (fields, level) = (Fields::of(event), *event.metadata().level());
+        let fields = Fields::of(event);
+        let level = *event.metadata().level();
         // Events bridged from the `log` crate carry their target in a field.
         let target = terminal::line(fields.text("log.target").unwrap_or(event.metadata().target()));
         let colour = match level {

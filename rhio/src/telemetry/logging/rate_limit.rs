@@ -49,7 +49,8 @@ impl RateLimitLayer {
             loop {
                 std::thread::sleep(PERIOD);
                 for (metadata, suppressed_code, lines) in self.end_period() {
-                    let (module, line) = (metadata.target(), metadata.line());
+                    let module = metadata.target();
+                    let line = metadata.line();
                     info!(
                         code = "log_rate_limited",
                         suppressed_code, lines, module, line, "suppressed repeated log lines in the last minute"

@@ -133,7 +133,8 @@ impl SharedListener {
     pub(crate) async fn reply(&self, reply: &Publish<'_>) -> Result<(), WriteError> {
         let mut current = self.task().writer.clone();
         let send = async {
-            let is_open = |writer: &Option<WriteHalf>| writer.as_ref().is_some_and(|writer| writer.why().is_none());
+            let is_open =
+                |writer: &Option<WriteHalf>| writer.as_ref().is_some_and(|writer| writer.close_reason().is_none());
             let writer = current.wait_for(is_open).await.ok().and_then(|writer| writer.clone());
             writer.ok_or(Lost::GivenUp)?.publish(reply).await
         };
@@ -176,7 +177,7 @@ impl Worker {
     fn log(&self, error: &AskError) {
         match error {
             AskError::Connect(ConnectError::Crowded { .. }) => {
-                if let Some(again) = self.listener.servers.due(&error.to_string()) {
+                if let Some(again) = self.listener.servers.throttle(&error.to_string()) {
                     warn!(
                         code = "nats_service_connection_limit",
                         %error,
@@ -203,7 +204,7 @@ impl Worker {
                     Some(Command::Unsubscribe(sid)) => {
                         self.queues.remove(&sid);
                         self.listener.interests.remove(&sid);
-                        writer.forget(sid);
+                        writer.unsubscribe_now(sid);
                     }
                     Some(Command::Confirm(confirmed)) => {
                         // The PONG follows messages, which this loop has to read meanwhile.
@@ -226,7 +227,7 @@ impl Worker {
         if let Some(queue) = self.queues.get(&sid)
             && let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(message)
             && let Some(Interest { subject, .. }) = self.listener.interests.get(&sid)
-            && let Some(again) = self.listener.servers.due(&format!("slow consumer on {subject}"))
+            && let Some(again) = self.listener.servers.throttle(&format!("slow consumer on {subject}"))
         {
             warn!(
                 code = "nats_slow_consumer",

@@ -143,8 +143,7 @@ impl Outbox {
     }
 
     /// `SUB` in a queue group: each message goes to one of its members.
-    // rename: queue_subscribe
-    pub fn join(&mut self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), EncodeError> {
+    pub fn queue_subscribe(&mut self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), EncodeError> {
         self.sub(&[subject, group], sid)
     }
 

@@ -235,7 +235,9 @@ impl Head {
             return Err(ParseError::HeaderLength);
         }
         // Both fit: they are at most MAX_MESSAGE.
-        let (headers, header_len, total) = (line.len() + 2, header_len as usize, total as usize);
+        let headers = line.len() + 2;
+        let header_len = header_len as usize;
+        let total = total as usize;
         Ok(Self {
             sid: number(&fields[1])?,
             subject: fields[0].clone(),

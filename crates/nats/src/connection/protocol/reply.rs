@@ -18,7 +18,6 @@ pub fn mark(subject: &[u8]) -> Option<u64> {
 }
 
 /// Whether this is the status 503 that the server sends when a request's subject has no subscriber.
-// rename: is_no_responders
-pub fn is_nobody(reply: &Message) -> bool {
+pub fn is_no_responders(reply: &Message) -> bool {
     reply.payload().is_empty() && headers::status(reply.headers()).is_some_and(|status| status.code == 503)
 }

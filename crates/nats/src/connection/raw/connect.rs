@@ -27,7 +27,7 @@ use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{ParseError, Parser, ServerOp};
 use crate::connection::servers::Servers;
 use crate::connection::tls;
-use crate::fault::{is_crowded, is_refusal};
+use crate::fault::{is_auth_error, is_connection_limit};
 
 /// The timeout for resolving a name, and for the TCP connection to each of its addresses.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -117,16 +117,14 @@ impl From<AuthError> for ConnectError {
 ///
 /// Of several failures it reports the least transient: credentials, then TLS, then a limit, then an unreachable server.
 pub async fn connect(servers: &Arc<Servers>, purpose: &str) -> Result<(WriteHalf, ReadHalf), ConnectError> {
-    connect_with(servers, purpose, Needs::default()).await
+    connect_with(servers, purpose, Requirements::default()).await
 }
 
 /// Requirements for a connection.
 #[derive(Clone, Copy, Debug, Default)]
-// rename: Requirements
-pub(crate) struct Needs {
+pub(crate) struct Requirements {
     /// The `max_payload` to look for, in bytes. If no server has it, the one with the largest is used.
-    // rename: max_payload
-    pub room: u64,
+    pub max_payload: u64,
     /// Small socket buffers with high availability, so that it is cheap to evict. Not for reading in bulk.
     pub small_buffers: bool,
 }
@@ -135,7 +133,7 @@ pub(crate) struct Needs {
 pub(crate) async fn connect_with(
     servers: &Arc<Servers>,
     purpose: &str,
-    mut needs: Needs,
+    mut needs: Requirements,
 ) -> Result<(WriteHalf, ReadHalf), ConnectError> {
     needs.small_buffers &= servers.replica.get().is_some();
     // Unusable files are reported first, whatever the state of the servers.
@@ -172,7 +170,7 @@ pub(crate) async fn connect_with(
 struct Search<'a> {
     servers: &'a Arc<Servers>,
     purpose: &'a str,
-    needs: Needs,
+    needs: Requirements,
     failures: Vec<(&'a Endpoint, EndpointFailure)>,
     /// The best connection whose `max_payload` is too small, with that limit.
     fallback: Option<(u64, (WriteHalf, ReadHalf))>,
@@ -191,7 +189,7 @@ impl<'a> Search<'a> {
                 Ok(connected) => {
                     // The field is absent if there is no limit.
                     let max = Some(connected.0.info().max_payload).filter(|max| *max > 0).unwrap_or(u64::MAX);
-                    if max >= self.needs.room {
+                    if max >= self.needs.max_payload {
                         return Ok(Some(connected));
                     }
                     if self.fallback.as_ref().is_none_or(|(largest, _)| max > *largest) {
@@ -266,9 +264,11 @@ impl From<ParseError> for EndpointFailure {
 
 fn summarize(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
     let worst = failures.iter().map(|(_, failure)| failure.rank()).max().unwrap_or_default();
-    let (mut servers, mut reasons) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut reasons = Vec::new();
     for (endpoint, failure) in failures.iter().filter(|(_, failure)| failure.rank() == worst) {
-        let (server, reason) = (endpoint.to_string(), failure.to_string());
+        let server = endpoint.to_string();
+        let reason = failure.to_string();
         if !servers.contains(&server) {
             servers.push(server);
         }
@@ -276,7 +276,8 @@ fn summarize(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
             reasons.push(reason);
         }
     }
-    let (servers, reason) = (servers.join(", "), reasons.join("; "));
+    let servers = servers.join(", ");
+    let reason = reasons.join("; ");
     match worst {
         3 => ConnectError::Refused { servers, reason },
         2 => ConnectError::Tls { servers, reason },
@@ -290,7 +291,7 @@ async fn connect_to(
     endpoint: &Endpoint,
     address: SocketAddr,
     purpose: &str,
-    needs: Needs,
+    needs: Requirements,
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let is_required = servers.tls.is_some() || endpoint.tls;
     let (mut session, info) = open(servers, endpoint, address, is_required, needs).await?;
@@ -315,7 +316,7 @@ async fn open(
     endpoint: &Endpoint,
     address: SocketAddr,
     is_required: bool,
-    needs: Needs,
+    needs: Requirements,
 ) -> Result<(Handshake, ServerInfo), EndpointFailure> {
     let info_first = || async { Handshake::new(dial(address, needs).await?, false).info().await };
     let tls_first = || async {
@@ -371,7 +372,7 @@ async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailu
     Ok(found)
 }
 
-async fn dial(address: SocketAddr, needs: Needs) -> Result<Socket, EndpointFailure> {
+async fn dial(address: SocketAddr, needs: Requirements) -> Result<Socket, EndpointFailure> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let socket = socket.map_err(|error| EndpointFailure::io(&error))?;
     if needs.small_buffers
@@ -441,9 +442,9 @@ fn client_info(name: &str, tls_required: bool, login: Login) -> ClientInfo<'_> {
 }
 
 fn server_error(text: &str) -> EndpointFailure {
-    if is_refusal(text) {
+    if is_auth_error(text) {
         EndpointFailure::Refused(text.into())
-    } else if is_crowded(text) {
+    } else if is_connection_limit(text) {
         EndpointFailure::Crowded(text.into())
     } else {
         EndpointFailure::Unreachable(format!("server error: {text}"))
@@ -567,7 +568,7 @@ mod tests {
         let mut search = Search {
             servers: &servers,
             purpose: "test",
-            needs: Needs::default(),
+            needs: Requirements::default(),
             failures: Vec::new(),
             fallback: None,
         };

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
-use super::connect::{ConnectError, Needs, connect_with};
-use super::{Incoming, Lost, ROUND_TRIP, ReadHalf, WriteError, WriteHalf};
+use super::connect::{ConnectError, Requirements, connect_with};
+use super::{Incoming, Lost, ROUND_TRIP_TIMEOUT, ReadHalf, WriteError, WriteHalf};
 use crate::connection::eviction::GROUP;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::{inbox, is_nobody, mark};
+use crate::connection::protocol::reply::{inbox, is_no_responders, mark};
 use crate::connection::servers::Servers;
 
 /// The subscription id of the inbox.
@@ -75,11 +75,15 @@ pub struct Exchange {
 impl Exchange {
     /// Connects and subscribes to a new inbox. It prefers a server whose `max_payload` is at least the given bytes.
     pub async fn open(servers: &Arc<Servers>, purpose: &str, max_payload: u64) -> Result<Self, AskError> {
-        Self::open_with(servers, purpose, Needs { room: max_payload, small_buffers: false }).await
+        Self::open_with(servers, purpose, Requirements { max_payload, small_buffers: false }).await
     }
 
     /// Like [`open`](Self::open), with further requirements.
-    pub(crate) async fn open_with(servers: &Arc<Servers>, purpose: &str, needs: Needs) -> Result<Self, AskError> {
+    pub(crate) async fn open_with(
+        servers: &Arc<Servers>,
+        purpose: &str,
+        needs: Requirements,
+    ) -> Result<Self, AskError> {
         let (writer, reader) = connect_with(servers, purpose, needs).await?;
         let inbox = inbox(servers);
         writer.subscribe(format!("{inbox}.*").as_bytes(), INBOX_SID).await?;
@@ -108,8 +112,7 @@ impl Exchange {
     }
 
     /// The reply subject for a mark.
-    // rename: reply_subject
-    pub fn answer_subject(&self, mark: u64) -> String {
+    pub fn reply_subject(&self, mark: u64) -> String {
         format!("{}.{mark}", self.inbox)
     }
 
@@ -120,27 +123,23 @@ impl Exchange {
     }
 
     /// Records a timeout, so that the pool does not reuse the connection.
-    // rename: record_timeout
-    pub fn doubt(&mut self) {
+    pub fn record_timeout(&mut self) {
         self.has_timed_out = true;
     }
 
     /// Treats messages on any subject as responses with this mark, until
     /// [`unsubscribe_reply`](Self::unsubscribe_reply). The first one may be an application's.
-    // rename: subscribe_reply
-    pub async fn expect_answer(&self, subject: &str, mark: u64) -> Result<(), WriteError> {
+    pub async fn subscribe_reply(&self, subject: &str, mark: u64) -> Result<(), WriteError> {
         self.writer.subscribe(subject.as_bytes(), MARK_SID_BASE + mark).await
     }
 
     /// Undoes [`subscribe_reply`](Self::subscribe_reply).
-    // rename: unsubscribe_reply
-    pub fn forget_answer(&self, mark: u64) {
-        self.writer.forget(MARK_SID_BASE + mark);
+    pub fn unsubscribe_reply(&self, mark: u64) {
+        self.writer.unsubscribe_now(MARK_SID_BASE + mark);
     }
 
     /// The mark of a response; `None` for any other message.
-    // rename: reply_mark
-    pub fn answered(message: &Message) -> Option<u64> {
+    pub fn reply_mark(message: &Message) -> Option<u64> {
         match message.sid() {
             INBOX_SID => mark(message.subject()),
             sid => sid.checked_sub(MARK_SID_BASE),
@@ -153,15 +152,14 @@ impl Exchange {
     }
 
     /// Joins rhio's queue group on a subject, and returns the subscription id.
-    // rename: join_group
-    pub async fn occupy(&mut self, subject: &str) -> Result<u64, WriteError> {
+    pub async fn join_group(&mut self, subject: &str) -> Result<u64, WriteError> {
         self.add_subscription(subject.as_bytes(), Some(GROUP)).await
     }
 
     async fn add_subscription(&mut self, subject: &[u8], group: Option<&[u8]>) -> Result<u64, WriteError> {
         self.sid += 1;
         match group {
-            Some(group) => self.writer.join(subject, group, self.sid).await?,
+            Some(group) => self.writer.queue_subscribe(subject, group, self.sid).await?,
             None => self.writer.subscribe(subject, self.sid).await?,
         }
         self.subscriptions.push(self.sid);
@@ -180,12 +178,13 @@ impl Exchange {
             }
             // The server echoes this after the probes.
             let mark = self.next_mark();
-            self.writer.publish(&Publish { subject: self.answer_subject(mark).as_bytes(), ..probe }).await?;
-            let (deadline, mut returned) = (Instant::now() + ROUND_TRIP, 0);
+            self.writer.publish(&Publish { subject: self.reply_subject(mark).as_bytes(), ..probe }).await?;
+            let deadline = Instant::now() + ROUND_TRIP_TIMEOUT;
+            let mut returned = 0;
             loop {
                 let incoming = timeout_at(deadline, self.reader.next()).await;
-                match incoming.map_err(|_| AskError::TimedOut(ROUND_TRIP))?? {
-                    Incoming::Message(message) if Self::answered(&message) == Some(mark) => break,
+                match incoming.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))?? {
+                    Incoming::Message(message) if Self::reply_mark(&message) == Some(mark) => break,
                     Incoming::Message(message) if message.sid() == sid && message.payload() == ours => returned += 1,
                     Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
                     Incoming::Message(_) | Incoming::Info(_) => {}
@@ -201,28 +200,26 @@ impl Exchange {
     /// Ends the latest subscription.
     pub(crate) fn unsubscribe_last(&mut self) {
         if let Some(sid) = self.subscriptions.pop() {
-            self.writer.forget(sid);
+            self.writer.unsubscribe_now(sid);
         }
     }
 
     /// Ends all subscriptions except the inbox and those for single marks.
     pub fn unsubscribe_all(&mut self) {
-        self.subscriptions.drain(..).for_each(|sid| self.writer.forget(sid));
+        self.subscriptions.drain(..).for_each(|sid| self.writer.unsubscribe_now(sid));
         if std::mem::take(&mut self.is_evictable) {
             self.writer.end_eviction();
         }
     }
 
     /// Sends one request. Other messages are dropped meanwhile.
-    // rename: request
-    pub async fn ask(&mut self, subject: &str, request: Bytes, timeout: Duration) -> Result<Message, AskError> {
-        let mut responses = self.ask_all(subject, std::iter::once(request), timeout).await?;
+    pub async fn request(&mut self, subject: &str, request: Bytes, timeout: Duration) -> Result<Message, AskError> {
+        let mut responses = self.request_all(subject, std::iter::once(request), timeout).await?;
         responses.pop().ok_or(AskError::TimedOut(timeout))
     }
 
     /// Pipelines requests to one subject, as [`request_each`](Self::request_each) does.
-    // rename: request_all
-    pub async fn ask_all(
+    pub async fn request_all(
         &mut self,
         subject: &str,
         requests: impl Iterator<Item = Bytes>,
@@ -230,13 +227,12 @@ impl Exchange {
     ) -> Result<Vec<Message>, AskError> {
         let payloads: Vec<Bytes> = requests.collect();
         let request = |payload| Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload };
-        self.ask_each(payloads.iter().map(request), timeout).await
+        self.request_each(payloads.iter().map(request), timeout).await
     }
 
     /// Pipelines requests, and returns the first response to each, in their order. The timeout is for all of them.
     /// Other messages are dropped meanwhile.
-    // rename: request_each
-    pub async fn ask_each<'a>(
+    pub async fn request_each<'a>(
         &mut self,
         requests: impl Iterator<Item = Publish<'a>>,
         timeout: Duration,
@@ -245,7 +241,7 @@ impl Exchange {
         let deadline = Instant::now() + timeout;
         for request in requests {
             self.last_mark += 1;
-            let reply = self.answer_subject(self.last_mark);
+            let reply = self.reply_subject(self.last_mark);
             let request = Publish { reply: Some(reply.as_bytes()), ..request };
             timeout_at(deadline, self.writer.publish(&request)).await.map_err(|_| AskError::TimedOut(timeout))??;
         }
@@ -258,7 +254,7 @@ impl Exchange {
             };
             match incoming? {
                 Incoming::Message(message) => {
-                    let slot = Self::answered(&message).and_then(|mark| mark.checked_sub(first));
+                    let slot = Self::reply_mark(&message).and_then(|mark| mark.checked_sub(first));
                     let slot = slot.and_then(|at| responses.get_mut(usize::try_from(at).ok()?));
                     if let Some(slot @ None) = slot {
                         *slot = Some(message);
@@ -276,17 +272,18 @@ impl Exchange {
     pub(crate) fn is_reusable(&mut self) -> bool {
         // Discards stale events.
         while self.reader.next_ready().is_some() {}
-        let is_open = self.writer.why().is_none() && !self.writer.info().lame_duck;
+        let is_open = self.writer.close_reason().is_none() && !self.writer.info().lame_duck;
         is_open && !self.has_timed_out && !self.reader.was_denied()
     }
 
     /// Sends an empty request, and passes the payload of each response to `is_enough`, until that returns `true` or the
     /// timeout. Other messages are dropped meanwhile.
-    // rename: scatter_gather
-    pub async fn ask_all_round(&mut self, subject: &str, timeout: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
+    pub async fn scatter_gather(&mut self, subject: &str, timeout: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
         self.last_mark += 1;
-        let (mark, reply) = (self.last_mark, self.answer_subject(self.last_mark));
-        let (reply, payload) = (Some(reply.as_bytes()), Bytes::new());
+        let mark = self.last_mark;
+        let reply = self.reply_subject(self.last_mark);
+        let reply = Some(reply.as_bytes());
+        let payload = Bytes::new();
         let request = Publish { subject: subject.as_bytes(), reply, headers: &[], payload: &payload };
         let deadline = Instant::now() + timeout;
         if !matches!(timeout_at(deadline, self.writer.publish(&request)).await, Ok(Ok(()))) {
@@ -294,8 +291,8 @@ impl Exchange {
         }
         while let Ok(Ok(incoming)) = timeout_at(deadline, self.reader.next()).await {
             match incoming {
-                Incoming::Message(message) if Self::answered(&message) == Some(mark) => {
-                    if is_nobody(&message) || is_enough(message.payload()) {
+                Incoming::Message(message) if Self::reply_mark(&message) == Some(mark) => {
+                    if is_no_responders(&message) || is_enough(message.payload()) {
                         return;
                     }
                 }

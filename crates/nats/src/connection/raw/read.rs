@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
-use super::{Batch, FLOOD_SID, Incoming, Lost, MAX_READ_AHEAD, PRESENCE_SID, SILENCE, Shared};
+use super::{Batch, FLOOD_SID, Incoming, KEEPALIVE, Lost, MAX_READ_AHEAD, PRESENCE_SID, Shared};
 use crate::connection::idle::MAX_IDLE_INTERVAL;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::protocol::info::ServerInfo;
@@ -94,13 +94,13 @@ async fn read<S: AsyncRead + Unpin>(
 async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, shared: &Shared) -> Result<usize, Lost> {
     let written = shared.written.notified();
     let keepalive = async {
-        sleep(SILENCE).await;
-        let backoff = (2 * shared.servers.idle_interval()).min(MAX_IDLE_INTERVAL).saturating_sub(SILENCE);
+        sleep(KEEPALIVE).await;
+        let backoff = (2 * shared.servers.idle_interval()).min(MAX_IDLE_INTERVAL).saturating_sub(KEEPALIVE);
         if !backoff.is_zero() {
             let _ = timeout(backoff, written).await;
         }
         shared.ping();
-        sleep(SILENCE).await;
+        sleep(KEEPALIVE).await;
     };
     tokio::select! {
         biased;

@@ -18,7 +18,7 @@ use crate::connection::listener::shared::SharedListener;
 use crate::connection::raw::connect::ConnectError;
 use crate::connection::servers::Servers;
 use crate::connection::{auth, handshake, tls};
-use crate::fault::{is_crowded, is_refusal};
+use crate::fault::{is_auth_error, is_connection_limit};
 
 /// The backoff between rounds of attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
@@ -199,8 +199,8 @@ fn classify(config: &Nats, error: &async_nats::ConnectError) -> ConnectError {
         }
         ConnectErrorKind::Tls => ConnectError::Tls { servers, reason },
         _ if causes.any(is_tls) => ConnectError::Tls { servers, reason },
-        _ if is_refusal(&reason) => ConnectError::Refused { servers, reason },
-        _ if is_crowded(&reason) => ConnectError::Crowded { servers, reason },
+        _ if is_auth_error(&reason) => ConnectError::Refused { servers, reason },
+        _ if is_connection_limit(&reason) => ConnectError::Crowded { servers, reason },
         _ => ConnectError::Unreachable { servers, reason },
     }
 }

@@ -12,7 +12,7 @@ use crate::connection::handshake;
 use crate::connection::listener::shared::SharedListener;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::servers::Servers;
-use crate::fault::is_refusal;
+use crate::fault::is_auth_error;
 
 /// After a connection that lasted less than this, the next attempt backs off.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
@@ -46,7 +46,9 @@ struct State {
 
 impl Monitor {
     pub fn new(shared: Arc<Servers>, purpose: &str, owner: &Arc<SharedListener>, pins_server: bool) -> Self {
-        let (servers, purpose, owner) = (addresses(&shared), purpose.into(), Arc::downgrade(owner));
+        let servers = addresses(&shared);
+        let purpose = purpose.into();
+        let owner = Arc::downgrade(owner);
         Self { servers, purpose, shared, server_errors: Arc::default(), owner, pins_server, state: Mutex::default() }
     }
 
@@ -59,7 +61,8 @@ impl Monitor {
     }
 
     pub fn event(&self, event: &Event) {
-        let (servers, purpose) = (&self.servers, &self.purpose);
+        let servers = &self.servers;
+        let purpose = &self.purpose;
         match event {
             Event::Disconnected if self.is_dropped() => {}
             Event::Connected => {
@@ -99,7 +102,7 @@ impl Monitor {
                 "NATS server entered lame duck mode; rhio reconnects when it closes the connection"
             ),
             Event::SlowConsumer(id) => {
-                if let Some(again) = self.shared.due("slow consumer") {
+                if let Some(again) = self.shared.throttle("slow consumer") {
                     tracing::warn!(
                         code = "nats_slow_consumer",
                         %servers,
@@ -119,7 +122,7 @@ impl Monitor {
             Event::ServerError(error) => self.log_error(&error.to_string()),
             // `attempt` logs failed attempts with their reasons, but does not see this one.
             Event::ClientError(ClientError::Other(text)) if *text == ConnectErrorKind::Dns.to_string() => {
-                if let Some(again) = self.shared.due(text) {
+                if let Some(again) = self.shared.throttle(text) {
                     tracing::warn!(
                         code = "nats_dns_failed",
                         %servers,
@@ -134,8 +137,9 @@ impl Monitor {
     }
 
     fn log_error(&self, text: &str) {
-        let (servers, purpose) = (&self.servers, &self.purpose);
-        if let Some(again) = self.shared.due(text) {
+        let servers = &self.servers;
+        let purpose = &self.purpose;
+        if let Some(again) = self.shared.throttle(text) {
             tracing::warn!(
                 code = "nats_server_error",
                 %servers,
@@ -164,7 +168,7 @@ impl Monitor {
             return;
         }
         let purpose = &self.purpose;
-        if is_refusal(&failure) {
+        if is_auth_error(&failure) {
             self.server_errors.set_auth_error(Some(&failure));
             tracing::error!(
                 code = "nats_login_failed",

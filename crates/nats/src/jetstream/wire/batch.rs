@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::{AnswerError, ErrorBody};
 use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::is_nobody;
+use crate::connection::protocol::reply::is_no_responders;
 
 /// The subscription for the replies to all batches of an inbox.
 pub fn replies(inbox: &str) -> String {
@@ -46,8 +46,7 @@ impl ReplySubjects {
 }
 
 /// The batch id and the message's index in a reply subject.
-// rename: parse_reply_subject
-pub fn place(subject: &[u8]) -> Option<(u64, usize)> {
+pub fn parse_reply_subject(subject: &[u8]) -> Option<(u64, usize)> {
     let mut tokens = subject.rsplit(|byte| *byte == b'.');
     let index = usize::try_from(decimal(tokens.nth(2)?)?).ok()?.checked_sub(1)?;
     Some((decimal(tokens.nth(2)?)?, index))
@@ -95,7 +94,7 @@ struct Body<'a> {
 
 impl<'a> BatchReply<'a> {
     pub fn read(message: &'a Message) -> Self {
-        if is_nobody(message) {
+        if is_no_responders(message) {
             return Self::Rejected { stream: Cow::default(), error: AnswerError::Nobody };
         }
         match serde_json::from_slice(message.payload()).unwrap_or_default() {

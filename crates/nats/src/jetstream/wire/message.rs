@@ -46,8 +46,7 @@ impl LastRequest<'_> {
 
 /// A stored message that was requested singly.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: StoredMessage
-pub struct Single {
+pub struct StoredMessage {
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
     pub time: u64,
@@ -76,7 +75,7 @@ struct GetMessage<'a> {
     time: String,
 }
 
-impl Single {
+impl StoredMessage {
     /// Parses a response from [`Api::get`](super::Api::get); `None` if there is no such message.
     pub fn read(message: &Message) -> Result<Option<Self>, AnswerError> {
         const NO_MESSAGE: u32 = 10037;

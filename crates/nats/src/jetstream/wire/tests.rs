@@ -109,7 +109,7 @@ fn a_single_message_is_read_with_its_bytes() {
         let text = format!(
             r#"{{"type":"x","message":{{"subject":"{subject}","seq":3,"hdrs":"{headers}","data":"{data}","time":"2026-01-01T00:00:00Z"}}}}"#
         );
-        Single::read(&received("i", "", "", &text)).unwrap().unwrap()
+        StoredMessage::read(&received("i", "", "", &text)).unwrap().unwrap()
     };
     let single = parse_with("s.a");
     assert_eq!((single.seq, single.subject.as_deref().ok()), (3, Some(&b"s.a"[..])));
@@ -117,15 +117,15 @@ fn a_single_message_is_read_with_its_bytes() {
     assert_eq!(single.time, 1_767_225_600_000_000_000);
     assert_eq!(parse_with("s.\u{FFFD}").subject, Err("s.\u{FFFD}".to_owned()));
     let none = r#"{"error":{"code":404,"err_code":10037,"description":"no message found"}}"#;
-    assert_eq!(Single::read(&received("i", "", "", none)), Ok(None));
-    assert_eq!(Single::read(&received("i", "", "", "{}")), Err(AnswerError::Unreadable));
+    assert_eq!(StoredMessage::read(&received("i", "", "", none)), Ok(None));
+    assert_eq!(StoredMessage::read(&received("i", "", "", "{}")), Err(AnswerError::Unreadable));
 }
 
 #[test]
 fn direct_get_strips_the_servers_headers() {
     let added =
         "Nats-Stream: S\r\nNats-Subject: s.a\r\nNats-Sequence: 3\r\nNats-Time-Stamp: 2026-01-01T00:00:00.5Z\r\n";
-    let read = |block: &str| Single::read_direct(&received("i", "", block, "x"));
+    let read = |block: &str| StoredMessage::read_direct(&received("i", "", block, "x"));
     let headers_of = |sent: &str| {
         let single = read(&format!("{sent}{added}\r\n")).unwrap().unwrap();
         assert_eq!((single.seq, single.time), (3, 1_767_225_600_500_000_000));
@@ -139,7 +139,7 @@ fn direct_get_strips_the_servers_headers() {
     assert_eq!(read("NATS/1.0 404 Message Not Found\r\n\r\n"), Ok(None));
     assert!(matches!(read("NATS/1.0 408 Bad Request\r\n\r\n"), Err(AnswerError::Server { code: 408, .. })));
     assert_eq!(read("NATS/1.0\r\n\r\n"), Err(AnswerError::Unreadable));
-    assert_eq!(Single::read_direct(&received("i", "", "NATS/1.0 503\r\n\r\n", "")), Err(AnswerError::Nobody));
+    assert_eq!(StoredMessage::read_direct(&received("i", "", "NATS/1.0 503\r\n\r\n", "")), Err(AnswerError::Nobody));
 }
 
 #[test]

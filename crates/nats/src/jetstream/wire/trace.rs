@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use super::QUESTION;
+use super::PROBE_HEADERS;
 use crate::connection::protocol::headers::CRLF;
 
 /// The most reports of one trace that are read.
@@ -13,7 +13,7 @@ const MAX_REPORTS: usize = 4096;
 /// The reports that have arrived about one traced message.
 #[derive(Debug, Default)]
 pub struct Trace {
-    streams: Vec<Reached>,
+    streams: Vec<TracedStream>,
     /// Hops that servers have forwarded it over.
     forwarded: BTreeSet<String>,
     /// Hops whose server has reported; the first server's is empty.
@@ -24,8 +24,7 @@ pub struct Trace {
 
 /// A stream that a traced message has reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: TracedStream
-pub struct Reached {
+pub struct TracedStream {
     pub name: String,
     /// Its JetStream domain; empty for none.
     pub domain: String,
@@ -81,7 +80,7 @@ impl Trace {
     /// The headers of a message that is traced to `inbox` and not delivered. A stream without trace support rejects it
     /// too.
     pub fn headers(inbox: &str) -> Vec<u8> {
-        let probe = QUESTION.strip_suffix(CRLF).unwrap_or(QUESTION);
+        let probe = PROBE_HEADERS.strip_suffix(CRLF).unwrap_or(PROBE_HEADERS);
         [probe, format!("Nats-Trace-Only: true\r\nNats-Trace-Dest: {inbox}\r\n\r\n").as_bytes()].concat()
     }
 
@@ -96,8 +95,9 @@ impl Trace {
                 "js" => {
                     let last = event.error.strip_prefix("last sequence mismatch: ");
                     let last = last.and_then(|numbers| numbers.rsplit(' ').next()?.parse().ok());
-                    let (domain, cluster) = (server.domain.clone(), server.cluster.clone());
-                    self.streams.push(Reached { name: event.stream, domain, cluster, last });
+                    let domain = server.domain.clone();
+                    let cluster = server.cluster.clone();
+                    self.streams.push(TracedStream { name: event.stream, domain, cluster, last });
                 }
                 "eg" if event.error.contains("does not support message tracing") => self.is_cut = true,
                 "eg" if event.error.is_empty() && !event.hop.is_empty() => _ = self.forwarded.insert(event.hop),
@@ -108,7 +108,7 @@ impl Trace {
     }
 
     /// The streams that it has reached so far.
-    pub fn streams(&self) -> &[Reached] {
+    pub fn streams(&self) -> &[TracedStream] {
         &self.streams
     }
 
@@ -148,7 +148,7 @@ mod tests {
                 trace.add(reports[index].as_bytes());
             }
             assert!(trace.is_complete() && !trace.is_cut());
-            let far = Reached { name: "S".into(), domain: "far".into(), cluster: String::new(), last: Some(17) };
+            let far = TracedStream { name: "S".into(), domain: "far".into(), cluster: String::new(), last: Some(17) };
             assert_eq!(trace.streams(), [far]);
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::protocol::encode::Publish;
-use crate::connection::protocol::reply::is_nobody;
+use crate::connection::protocol::reply::is_no_responders;
 use crate::connection::raw::exchange::{AskError, Exchange};
 
 /// How long a probe waits for "no responders". Owners never respond.
@@ -70,7 +70,7 @@ pub(crate) async fn is_vacant(exchange: &mut Exchange, subject: &str) -> Result<
 /// Takes the claim unless another connection has it. Joining comes before checking, so of two that race, at least one sees the
 /// other, however long either is suspended in between.
 pub(crate) async fn try_acquire(exchange: &mut Exchange, subject: &str) -> Result<bool, AskError> {
-    let sid = exchange.occupy(subject).await?;
+    let sid = exchange.join_group(subject).await?;
     let is_alone = exchange.is_alone(subject, sid).await?;
     if !is_alone {
         exchange.unsubscribe_last();
@@ -99,8 +99,8 @@ pub(crate) async fn flood(exchange: &mut Exchange, subject: &str, bytes: usize) 
 }
 
 async fn has_subscribers(exchange: &mut Exchange, subject: &str) -> Result<bool, AskError> {
-    match exchange.ask(subject, Bytes::new(), PROBE_TIMEOUT).await {
-        Ok(response) => Ok(!is_nobody(&response)),
+    match exchange.request(subject, Bytes::new(), PROBE_TIMEOUT).await {
+        Ok(response) => Ok(!is_no_responders(&response)),
         Err(AskError::TimedOut(_)) => Ok(true),
         Err(error) => Err(error),
     }

@@ -34,7 +34,7 @@ async fn exceeded_limit(
     if let Some(max) = stream.max_messages_per_subject
         && destination.client.stored_count(destination.name(), &String::from_utf8_lossy(&parts.subject)).await? >= max
     {
-        if stream.refuses_when_subject_full {
+        if stream.discards_new_per_subject {
             return Ok(Some((Limit::PerSubject, "max_msgs_per_subject")));
         }
         // The record replaces the subject's oldest message. Only a queue checks its other limits first.

@@ -65,11 +65,11 @@ impl ControlLines {
         mark: u64,
     ) -> Result<String, SinkError> {
         if !self.needs_short_reply(destination, subject) {
-            return Ok(exchange.answer_subject(mark));
+            return Ok(exchange.reply_subject(mark));
         }
         let token: String = std::iter::repeat_with(fastrand::alphanumeric).take(SHORT_REPLY_TOKEN_LEN).collect();
         let reply = format!("{}.{token}", destination.client.inbox_prefix());
-        Box::pin(exchange.expect_answer(&reply, mark)).await?;
+        Box::pin(exchange.subscribe_reply(&reply, mark)).await?;
         self.short_replies.insert(mark);
         Ok(reply)
     }
@@ -77,15 +77,15 @@ impl ControlLines {
     /// Unsubscribes from a mark's short reply subject, if it has one.
     pub fn release_reply_subject(&mut self, exchange: &Exchange, mark: u64) {
         if self.short_replies.remove(&mark) {
-            exchange.forget_answer(mark);
+            exchange.unsubscribe_reply(mark);
         }
     }
 
     /// Returns whether the server accepts a line of `len` bytes.
     async fn probe_len(&mut self, destination: &Destination, len: usize) -> Result<bool, SinkError> {
         if len > self.longest_accepted && !self.is_rejected(len) {
-            let mut pooled = Box::pin(destination.client.pool.lend()).await?;
-            if pooled.exchange()?.writer.takes_line(len).await? {
+            let mut pooled = Box::pin(destination.client.pool.checkout()).await?;
+            if pooled.exchange()?.writer.accepts_control_line(len).await? {
                 self.longest_accepted = len;
             } else {
                 self.shortest_rejected = Some(len);

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::control_line::SHORT_SUBJECT_LEN;
 use crate::connection::raw::exchange::AskError;
-use crate::jetstream::wire::{AnswerError, Reached, Trace};
+use crate::jetstream::wire::{AnswerError, Trace, TracedStream};
 use crate::sink::acks::{Acks, StreamId};
 use crate::sink::destination::Destination;
 use crate::sink::error::{Overlap, OverlapKind, SinkError};
@@ -73,7 +73,7 @@ impl LoopGuard {
         // Every stream that captures the subject rejects a probe, so count the rejections under the other stream's name.
         let expected = 1 + usize::from(earlier.other.name == destination.name());
         let subject = destination.publish_subject(&earlier.subject).into_owned();
-        let mut pooled = destination.client.pool.lend().await?;
+        let mut pooled = destination.client.pool.checkout().await?;
         let mut probe = Probe::on_idle(pooled.exchange()?, &subject, REQUEST_TIMEOUT);
         let rejections = probe.rejections(&earlier.other.name, expected).await?;
         if rejections.iter().filter(|rejection| **rejection != AnswerError::Nobody).count() < expected {
@@ -189,7 +189,7 @@ impl LoopGuard {
         position: Position,
     ) -> Result<Option<Trace>, SinkError> {
         let publish_subject = destination.publish_subject(subject);
-        let mut pooled = destination.client.pool.lend().await?;
+        let mut pooled = destination.client.pool.checkout().await?;
         let trace = match Probe::on_idle(pooled.exchange()?, &publish_subject, REQUEST_TIMEOUT).trace(|_| false).await {
             Ok(Some(trace)) => trace,
             // The write will report what is wrong with the subject.
@@ -205,7 +205,7 @@ impl LoopGuard {
         {
             return Err(self.twin(destination, subject, position).into());
         }
-        for Reached { name, domain, last, .. } in others {
+        for TracedStream { name, domain, last, .. } in others {
             if !same_id.is_empty() {
                 acks.add_neighbour(name);
             }

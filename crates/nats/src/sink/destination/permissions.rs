@@ -57,19 +57,19 @@ impl PublishPermissions {
     /// Requests the rules that overlap `wanted`; allows everything if they are unavailable. A failed request is not repeated
     /// for a while, because the server may log each one as a permissions violation.
     pub async fn request(client: &Client, wanted: &Filter) -> Self {
-        if !client.pool.may_ask_for_rights() {
+        if !client.pool.may_request_permissions() {
             return Self::default();
         }
-        let Ok(mut pooled) = client.pool.lend().await else { return Self::default() };
+        let Ok(mut pooled) = client.pool.checkout().await else { return Self::default() };
         let Ok(exchange) = pooled.exchange() else { return Self::default() };
-        let permissions = match exchange.ask(USER_INFO_SUBJECT, Bytes::new(), REQUEST_TIMEOUT).await {
+        let permissions = match exchange.request(USER_INFO_SUBJECT, Bytes::new(), REQUEST_TIMEOUT).await {
             // Across a leaf node connection, another server may respond.
             Ok(response) => Self::parse(response.payload(), &exchange.writer.info().server_id, wanted),
             Err(AskError::Lost(_)) => return Self::default(),
             Err(_) => None,
         };
         if permissions.is_none() {
-            client.pool.note_silence_about_rights();
+            client.pool.record_permissions_unavailable();
         }
         permissions.unwrap_or_default()
     }

@@ -21,11 +21,11 @@ const ROUND_TRIPS: usize = 40;
 /// Whether the account has had MQTT clients, in the streams' domain or the connected server's. `false` if that is unknown.
 pub async fn is_used(client: &Client) -> bool {
     has_sessions(client, &client.jetstream).await
-        || client.is_far() && has_sessions(client, &client.jetstream.in_domain(None)).await
+        || client.is_remote_domain() && has_sessions(client, &client.jetstream.in_domain(None)).await
 }
 
 async fn has_sessions(client: &Client, jetstream: &JetStream) -> bool {
-    let Ok(mut pooled) = client.pool.lend().await else { return false };
+    let Ok(mut pooled) = client.pool.checkout().await else { return false };
     let Ok(exchange) = pooled.exchange() else { return false };
     jetstream.over(exchange, INFO_TIMEOUT).stream_info(SESSION_STREAM).await.is_ok()
 }
@@ -51,7 +51,7 @@ pub async fn flush(destination: &Destination, timeout: Duration) -> Result<bool,
     };
     let Ok(consumer) = stream.create_consumer(config).await else { return Ok(false) };
     let round_trips = async {
-        let mut pooled = client.pool.lend().await?;
+        let mut pooled = client.pool.checkout().await?;
         let mut jetstream = client.jetstream.over(pooled.exchange()?, timeout);
         for _ in 0..ROUND_TRIPS {
             if !jetstream.ping_consumer(&consumer.stream_name, &consumer.name).await.map_err(SinkError::from_raw)? {

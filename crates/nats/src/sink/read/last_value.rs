@@ -7,7 +7,7 @@ use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::{LastValue, ValueVersion};
 
-use crate::jetstream::wire::{LastRequest, Single};
+use crate::jetstream::wire::{LastRequest, StoredMessage};
 use crate::read::single::checkout;
 use crate::sink::destination::Destination;
 use crate::sink::error::SinkError;
@@ -17,8 +17,7 @@ const MAX_IN_FLIGHT: usize = 64;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a request can name exactly this subject: JSON needs UTF-8, and a wildcard token would match other subjects.
-// rename: is_queryable
-pub fn can_be_asked_for(subject: &[u8]) -> bool {
+pub fn is_queryable(subject: &[u8]) -> bool {
     std::str::from_utf8(subject).is_ok_and(|subject| !subject.split('.').any(|token| matches!(token, "*" | ">")))
 }
 
@@ -28,7 +27,7 @@ pub(super) async fn read<'a>(
     subjects: impl IntoIterator<Item = &'a [u8]>,
     local_node: PublicKey,
 ) -> Result<HashMap<&'a [u8], (LocalSeq, LastValue)>, SinkError> {
-    let subjects = subjects.into_iter().filter(|subject| can_be_asked_for(subject));
+    let subjects = subjects.into_iter().filter(|subject| is_queryable(subject));
     let requests: Vec<LastRequest<'a>> =
         subjects.filter_map(|subject| Some(LastRequest { filter: std::str::from_utf8(subject).ok()? })).collect();
     let mut found = HashMap::new();
@@ -51,7 +50,7 @@ pub(super) async fn read<'a>(
 }
 
 /// Classifies a message by its writer: the sink's author, another author, or an application at `local_node`.
-fn origin(message: &Single, sink_author: PublicKey, local_node: PublicKey) -> LastValue {
+fn origin(message: &StoredMessage, sink_author: PublicKey, local_node: PublicKey) -> LastValue {
     if is_expiry_marker(message) {
         return LastValue::End;
     }
@@ -66,7 +65,7 @@ fn origin(message: &Single, sink_author: PublicKey, local_node: PublicKey) -> La
 }
 
 /// Whether it is the marker that a server, here or at the source, leaves when a value reaches `max_age`.
-fn is_expiry_marker(message: &Single) -> bool {
+fn is_expiry_marker(message: &StoredMessage) -> bool {
     let source_headers = headers::restore(&message.headers).map(|(block, _)| block);
     headers::is_max_age_marker(source_headers.as_ref().unwrap_or(&message.headers), &message.payload)
 }

@@ -13,9 +13,9 @@ use rhio_core::wire::Floor;
 
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
-use crate::read::range::{BinarySubjects, Range, Walk};
+use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::scan::{Scan, peek};
-use crate::read::single::glance;
+use crate::read::single::get_lossy;
 use crate::read::{Scanned, first_stored_after};
 use crate::sink::destination::Destination;
 use crate::sink::error::SinkError;
@@ -24,20 +24,17 @@ use crate::sink::error::SinkError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
     /// It has the checkpoint's record, or has removed it by retention or a delete.
-    // rename: Present
-    Held,
+    Present,
     /// It ends before the checkpoint's sequence, or has reused that sequence.
     Lost,
 }
 
 /// The source positions of records that the stream has stored under transformed subjects.
 #[derive(Debug, Default)]
-// rename: TransformedRecords
-pub struct Renamed(BTreeSet<Position>);
+pub struct TransformedRecords(BTreeSet<Position>);
 
-impl Renamed {
-    // rename: contains
-    pub fn has(&self, position: Position) -> bool {
+impl TransformedRecords {
+    pub fn contains(&self, position: Position) -> bool {
         self.0.contains(&position)
     }
 }
@@ -54,7 +51,7 @@ impl StoredRecords<'_> {
     pub async fn presence(self, local: LocalSeq, through: Position, committed: u64) -> Result<Presence, SinkError> {
         let destination = self.destination;
         if local.0 == 0 {
-            return Ok(Presence::Held);
+            return Ok(Presence::Present);
         }
         if destination.last_seq().await? < local && self.confirmed_last_seq().await? < local {
             return Ok(Presence::Lost);
@@ -63,15 +60,15 @@ impl StoredRecords<'_> {
             let is_same = self
                 .position(&message)
                 .is_some_and(|position| destination.capabilities.confirms(position, message.time, through, committed));
-            return Ok(if is_same { Presence::Held } else { Presence::Lost });
+            return Ok(if is_same { Presence::Present } else { Presence::Lost });
         }
         // The message may have been consumed, expired or deleted, which is no loss. But if the stream was truncated, a
         // message stored after the checkpoint has a sequence that the checkpoint covers.
         if destination.is_work_queue() {
-            return Ok(Presence::Held);
+            return Ok(Presence::Present);
         }
         let later = first_stored_after(&destination.client, &destination.stream, committed).await?;
-        Ok(if later.is_some_and(|seq| seq <= local.0) { Presence::Lost } else { Presence::Held })
+        Ok(if later.is_some_and(|seq| seq <= local.0) { Presence::Lost } else { Presence::Present })
     }
 
     /// Reads under `filter` after sequence `after`, and collects the records under `covered` that no watermark covers. Also
@@ -92,9 +89,9 @@ impl StoredRecords<'_> {
         let range = Range::new(filter.as_str(), after.next().0..=u64::MAX, BinarySubjects::Empty).headers_only(true);
         // A work queue refuses consumers that do not acknowledge.
         let mut reader = if destination.is_work_queue() {
-            Walk::singly(&destination.client, destination.name(), range)
+            RangeReader::singly(&destination.client, destination.name(), range)
         } else {
-            Walk::snapshot(&destination.client, &destination.stream, range).await?
+            RangeReader::snapshot(&destination.client, &destination.stream, range).await?
         };
         while let Some(message) = reader.next().await? {
             let Some(position) = self.position(&message) else { continue };
@@ -118,9 +115,9 @@ impl StoredRecords<'_> {
 
     /// The records after sequence `after` whose subjects the stream does not capture. They lie among the `found` ones of
     /// [`Self::find`], or directly after `after`. Finds none in a queue, a stream with sources, or one at its consumer limit.
-    pub async fn find_transformed(self, after: LocalSeq, found: usize) -> Result<Renamed, SinkError> {
+    pub async fn find_transformed(self, after: LocalSeq, found: usize) -> Result<TransformedRecords, SinkError> {
         let destination = self.destination;
-        let mut transformed = Renamed::default();
+        let mut transformed = TransformedRecords::default();
         let end = destination.info_at_open().state.last_sequence;
         let is_all_found = end.saturating_sub(after.0) <= found as u64;
         if is_all_found || destination.capabilities.is_queue || destination.config().sources.is_some() {
@@ -160,7 +157,7 @@ impl StoredRecords<'_> {
     /// Has the server match a message against a filter. It cannot report a subject that is not UTF-8, but can compare it.
     async fn server_matches(self, filter: &Filter, seq: u64) -> Result<bool, SinkError> {
         let request = GetRequest { seq, filter: Some(filter.as_str()) };
-        let first = glance(&self.destination.client, self.destination.name(), request).await?;
+        let first = get_lossy(&self.destination.client, self.destination.name(), request).await?;
         Ok(first.is_some_and(|first| first.seq == seq))
     }
 }

@@ -9,7 +9,7 @@ use crate::client::Client;
 use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::wire::GetRequest;
 use crate::read::Scanned;
-use crate::read::single::{checkout, glance, last_over};
+use crate::read::single::{checkout, get_lossy, last_over};
 use crate::sink::error::SinkError;
 
 /// Timeout of one page of subjects.
@@ -43,7 +43,7 @@ impl Client {
 
     /// The first message under a filter, at or after sequence `from`.
     pub async fn next_stored(&self, stream: &str, filter: &Filter, from: u64) -> Result<Option<Scanned>, SinkError> {
-        Ok(glance(self, stream, GetRequest { seq: from, filter: Some(filter.as_str()) }).await?.map(Scanned::from))
+        Ok(get_lossy(self, stream, GetRequest { seq: from, filter: Some(filter.as_str()) }).await?.map(Scanned::from))
     }
 }
 

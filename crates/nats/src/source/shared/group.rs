@@ -142,7 +142,7 @@ impl Group {
             let release_at = (self.round.messages > 0).then_some(self.release_at);
             let check_at = self.behind_since.map(|_| self.check_at);
             let deadline = [release_at, check_at, self.regroup_at].into_iter().flatten().min();
-            let reading = self.shared.as_mut().filter(|_| !is_blocked).map(|(reader, _)| reader.next_unbroken());
+            let reading = self.shared.as_mut().filter(|_| !is_blocked).map(|(reader, _)| reader.next_contiguous());
             tokio::select! {
                 biased;
                 request = requests.recv() => match request {
@@ -183,7 +183,7 @@ impl Group {
 
     fn update_lag(&mut self, is_blocked: bool) {
         let has_caught_up = std::mem::take(&mut self.round.has_caught_up);
-        let is_behind = is_blocked || self.shared.as_ref().is_some_and(|(reader, _)| reader.left() > 0);
+        let is_behind = is_blocked || self.shared.as_ref().is_some_and(|(reader, _)| reader.pending() > 0);
         let since = self.behind_since.filter(|_| !has_caught_up);
         self.behind_since = is_behind.then(|| since.unwrap_or_else(Instant::now));
         let is_lagging = self.behind_since.is_some_and(|since| since.elapsed() >= LAG);
@@ -193,7 +193,8 @@ impl Group {
     }
 
     fn read_burst(&mut self, mut read: Result<Option<Scanned>, ReadError>) {
-        let (limit, is_lingering) = (self.round_limit(), Instant::now() < self.release_at);
+        let limit = self.round_limit();
+        let is_lingering = Instant::now() < self.release_at;
         for count in 1.. {
             let Some((reader, _)) = &mut self.shared else { return };
             let message = match read {
@@ -209,7 +210,7 @@ impl Group {
                 }
             };
             self.round.messages += 1;
-            self.round.has_caught_up |= reader.left() == 0;
+            self.round.has_caught_up |= reader.pending() == 0;
             let mut is_wanted = false;
             for index in self.routes.matching(&message.subject) {
                 is_wanted = true;
@@ -227,15 +228,18 @@ impl Group {
             if count == MAX_BURST || self.round.bytes >= limit {
                 return;
             }
-            let Some(next) = reader.next_unbroken().now_or_never() else { return };
+            let Some(next) = reader.next_contiguous().now_or_never() else { return };
             read = next;
         }
     }
 
     /// Ends the round. `is_lagging`: no member counts as caught up.
     fn release(&mut self, is_lagging: bool) {
-        let (now, left) = (Instant::now(), self.shared.as_ref().map_or(0, |(reader, _)| reader.left()));
-        let (all, mut messages, mut served) = (std::mem::take(&mut self.round.messages), 0, 0);
+        let now = Instant::now();
+        let left = self.shared.as_ref().map_or(0, |(reader, _)| reader.pending());
+        let all = std::mem::take(&mut self.round.messages);
+        let mut messages = 0;
+        let mut served = 0;
         self.round.bytes = 0;
         for member in &mut self.members {
             let own = member.round.len();
@@ -286,7 +290,8 @@ impl Group {
     /// Gives their own reader to the members that block the group, and to quiet ones whose next message would wait for the
     /// others' backlog. Where most members block it, they stay and the others leave.
     async fn evict_delayed(&mut self, now: Instant) {
-        let (is_blocked, is_old) = (self.is_blocked(), |since: Instant| now.duration_since(since) >= MAX_DELAY);
+        let is_blocked = self.is_blocked();
+        let is_old = |since: Instant| now.duration_since(since) >= MAX_DELAY;
         let is_far_behind = self.behind_since.is_some_and(is_old);
         let is_busy =
             2 * self.members.iter().filter(|member| member.mailbox.oldest().is_some()).count() > self.members.len();
@@ -320,7 +325,7 @@ impl Group {
     /// Takes an offer. `started`: how many publications of the stream have started.
     fn gather(&mut self, offer: Offer, started: usize) {
         let now = Instant::now();
-        if now < self.refused_until || self.is_lagging && offer.reader.left() == 0 {
+        if now < self.refused_until || self.is_lagging && offer.reader.pending() == 0 {
             return offer.decline();
         }
         if self.offers.is_empty() {
@@ -377,15 +382,17 @@ impl Group {
         }
         let is_continuous = join_all(offers.iter().map(|offer| offer.reader.has_consumer())).await;
         self.members.iter_mut().for_each(|member| member.next = member.next.max(shared.unwrap_or(0)));
-        let (now, decided) = (Instant::now(), std::mem::take(offers).into_iter().zip(starts));
+        let now = Instant::now();
+        let decided = std::mem::take(offers).into_iter().zip(starts);
         for ((offer, start), is_continuous) in decided.zip(is_continuous) {
             let Some(next) = start.filter(|_| is_continuous) else {
                 offers.push(offer);
                 continue;
             };
-            let backlog = offer.reader.left();
+            let backlog = offer.reader.pending();
             let Offer { source, mailbox, .. } = offer;
-            let (round, pending) = (Vec::new(), u64::MAX);
+            let round = Vec::new();
+            let pending = u64::MAX;
             self.members.push(Member { source, mailbox, next, round, backlog, pending, served_at: now });
         }
         self.routes = Routes::new(self.members.iter().map(|member| &member.source.filter));
@@ -396,7 +403,8 @@ impl Group {
 
 /// Gives a member its own reader, from the first message that it has not taken.
 async fn reopen(node: PublicKey, member: Member, shared: &StreamReader) {
-    let (source, start) = (&member.source, Start::At(member.mailbox.clear().unwrap_or(member.next)));
+    let source = &member.source;
+    let start = Start::At(member.mailbox.clear().unwrap_or(member.next));
     debug!(stream = source.name, subject = %source.filter, "publication leaves the shared consumer");
     let names = reader_names(node, Some(&source.filter));
     match StreamReader::follow(&source.client, &source.stream, source.filter.as_str(), start, &names).await {
@@ -419,7 +427,7 @@ async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) ->
 }
 
 fn next_seq(reader: &StreamReader) -> u64 {
-    match reader.place() {
+    match reader.resume_point() {
         Start::At(seq) => seq.max(1),
         Start::After(_) => 1,
     }

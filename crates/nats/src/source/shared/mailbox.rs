@@ -84,7 +84,8 @@ impl Mailbox {
 
     /// Adds messages, after which `pending` more remain.
     pub fn push(&self, messages: &mut Vec<Delivered>, pending: u64, now: Instant) {
-        let (messages, mut content) = (std::mem::take(messages), self.content.lock());
+        let messages = std::mem::take(messages);
+        let mut content = self.content.lock();
         if !content.is_closed {
             self.backpressure.bytes.fetch_add(messages.iter().map(size).sum(), Relaxed);
             content.messages.extend(messages.into_iter().map(|delivered| (delivered, now)));

@@ -24,7 +24,7 @@ const CREATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl StateStream {
     /// Creates the stream if it is missing, and adds the node's subjects if it does not capture them.
     pub async fn open(client: &Client, settings: &nats::State, node: PublicKey) -> Result<Self, StateError> {
-        client.look_home().await;
+        client.refresh_domain_server().await;
         let jetstream = &client.jetstream;
         let wanted = stream_config(settings, node);
         let stream = open_when_created(jetstream, &wanted).await?;
@@ -46,8 +46,8 @@ impl StateStream {
 
     /// Recreates the stream if it was deleted.
     pub async fn ensure(&self) -> Result<(), StateError> {
-        self.client.hear_again().await;
-        self.client.look_home().await;
+        self.client.reconnect_if_denied().await;
+        self.client.refresh_domain_server().await;
         let stream = match self.client.jetstream.get_stream(self.name()).await {
             Err(error) if error.is_missing() => {
                 warn!(
@@ -127,7 +127,7 @@ async fn diagnose(jetstream: &JetStream, name: &str, error: Error, verb: &str) -
     if error.fault() == ServerFault::Silent {
         let requests = ["INFO", verb].map(|verb| format!("STREAM.{verb}.{name}"));
         if let Some(error) = jetstream.find_denial(&requests).await {
-            return StateError::Ask { stream: name.to_owned(), error };
+            return StateError::Request { stream: name.to_owned(), error };
         }
     }
     failed(name, error)

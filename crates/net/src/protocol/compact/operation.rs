@@ -52,7 +52,8 @@ pub(super) struct Fields {
 
 /// `None` when [`decode`] would not give the same bytes.
 pub(super) fn encode(operation: &Operation, slots: &[Slot], previous: Option<&Previous>) -> Option<Fields> {
-    let (manifest, raw) = (operation.body().manifest()?, operation.raw());
+    let manifest = operation.body().manifest()?;
+    let raw = operation.raw();
     let link = Link {
         author: *operation.author().as_bytes(),
         log: *operation.log().as_bytes(),
@@ -66,7 +67,9 @@ pub(super) fn encode(operation: &Operation, slots: &[Slot], previous: Option<&Pr
         return None;
     }
 
-    let (mut flags, mut numbers, mut opaque) = (0, Vec::new(), signature.to_vec());
+    let mut flags = 0;
+    let mut numbers = Vec::new();
+    let mut opaque = signature.to_vec();
     if previous.is_none_or(|previous| previous.link != link) {
         flags |= HAS_LINK;
         [link.seq, link.before.items, link.before.bytes].into_iter().for_each(|n| put_varint(&mut numbers, n));
@@ -109,7 +112,8 @@ pub(super) fn decode(
     } else {
         let seq = numbers.varint("operation number")?;
         let before = Total { items: numbers.varint("items before")?, bytes: numbers.varint("bytes before")? };
-        let (author, log) = (opaque.array32("author")?, opaque.array32("log")?);
+        let author = opaque.array32("author")?;
+        let log = opaque.array32("log")?;
         Link { author, log, seq, backlink: (seq > 0).then(|| opaque.array32("backlink")).transpose()?, before }
     };
     let mut losses = [0; 4];

@@ -105,7 +105,8 @@ fn compress(plain: &[u8], prefix: &[u8], effort: Effort) -> Option<Vec<u8>> {
 
 /// Reads a section, and returns it with the bytes that compression saved.
 pub(super) fn read(reader: &mut Decoder, prefix: &[u8]) -> Result<(Bytes, usize), DecodeError> {
-    let (len, compressed_len) = (read_len(reader)?, read_len(reader)?);
+    let len = read_len(reader)?;
+    let compressed_len = read_len(reader)?;
     if compressed_len == 0 {
         return Ok((reader.take(len, "section")?, 0));
     }
@@ -115,7 +116,8 @@ pub(super) fn read(reader: &mut Decoder, prefix: &[u8]) -> Result<(Bytes, usize)
 }
 
 fn read_len(reader: &mut Decoder) -> Result<usize, DecodeError> {
-    let (what, max) = ("section length", MAX_PLAIN_LEN as u64);
+    let what = "section length";
+    let max = MAX_PLAIN_LEN as u64;
     match reader.varint(what)? {
         got if got > max => Err(DecodeError::TooLarge { what, got, max }),
         len => Ok(len as usize),

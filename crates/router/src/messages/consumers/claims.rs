@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::ownership::Claim;
 use rhio_core::messages::consumers::roles::Role;
-use rhio_nats::survey::Survey;
+use rhio_nats::client::inspector::AccountInspector;
 use serde_json::Value;
 
 use super::config;
@@ -39,7 +39,7 @@ async fn check_targets(destination: &Destination<'_>, cache: &mut Cache) {
     let consumers = cache.streams().iter().flat_map(|stream| &stream.consumers);
     let targets = consumers.filter_map(|consumer| config::target(&consumer.config));
     let due: BTreeSet<String> = targets.filter(|it| !cache.targets.contains_key(*it)).map(str::to_owned).collect();
-    let survey = Survey::new(&destination.cx.client, TARGET_TIMEOUT);
+    let survey = AccountInspector::new(&destination.cx.client, TARGET_TIMEOUT);
     let checks: Vec<_> = due.iter().map(|target| survey.captured_by(target.clone(), TARGET_TIMEOUT)).collect();
     let streams = join_all(checks).await;
     cache.targets.extend(due.into_iter().zip(streams).map(|(target, stream)| (target, (now_millis(), stream))));

@@ -51,8 +51,8 @@ impl<'a> Destination<'a> {
             Some(known) => known,
             None => cx.state.inherited_record(record.stored.subject()).await?.unwrap_or_default(),
         };
-        let (mut listing, patterns) =
-            (consumers::listing(&cx.client, &subscription.stream).await?, subscription.consumers());
+        let mut listing = consumers::listing(&cx.client, &subscription.stream).await?;
+        let patterns = subscription.consumers();
         listing.durable.retain(|consumer| patterns.matches(&consumer.name));
         listing.unavailable.retain(|name| patterns.matches(name));
         if let Some(name) = listing.unavailable.iter().find(|name| ownership.entries.contains_key(*name)) {
@@ -61,7 +61,8 @@ impl<'a> Destination<'a> {
         let stream = SourceStream::open(&cx.client, &subscription.stream, &subscription.local_filter).await?;
         ownership.set_created(stream.created());
         let consumers = listing.durable.into_iter().map(|consumer| (consumer.name.clone(), consumer)).collect();
-        let (key, unavailable) = (subscription.status.state_key(), listing.unavailable);
+        let key = subscription.status.state_key();
+        let unavailable = listing.unavailable;
         Ok(Self { cx, subscription, key, stream, consumers, unavailable, ownership, stored, guard, record })
     }
 
@@ -163,7 +164,8 @@ impl<'a> Destination<'a> {
 
     /// Changes a consumer and waits until the change shows. Only a consumer on standby is moved, updated or deleted.
     pub async fn apply(&mut self, name: &str, change: Change<'_>) -> Result<()> {
-        let (client, stream) = (&self.cx.client, self.subscription.stream.as_str());
+        let client = &self.cx.client;
+        let stream = self.subscription.stream.as_str();
         if matches!(change, Change::Reset(_) | Change::Update(..) | Change::Delete) {
             ensure!(consumers::info(client, stream, name).await?.is_standby, "it is no longer paused");
         }

@@ -225,7 +225,7 @@ async fn coverage(cx: &Context, stream: &str) -> Result<Vec<Coverage>> {
                 Some(start)
             }
         };
-        for replica in subscription.held.all() {
+        for replica in subscription.replicas.all() {
             let tail = *replica.end().borrow();
             let log = LogState {
                 descriptor: replica.descriptor.clone(),
@@ -250,7 +250,7 @@ async fn coverage(cx: &Context, stream: &str) -> Result<Vec<Coverage>> {
 
 /// Whether retention explains why a covered message is gone. Only `published` subjects are looked up.
 async fn explain_absence(stream: &SourceStream, published: &Filter, query: &Query) -> Result<Location> {
-    if stream.range().0 > stream.first_ever() && stream.oldest().is_none_or(|oldest| query.time < oldest) {
+    if stream.range().0 > stream.configured_first_seq() && stream.oldest().is_none_or(|oldest| query.time < oldest) {
         return Ok(Location::Dropped);
     }
     let subject = Filter::parse(&query.subject).ok().filter(|subject| published.covers(subject));

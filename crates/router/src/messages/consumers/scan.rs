@@ -8,8 +8,8 @@ use rhio_core::id::LogId;
 use rhio_core::messages::consumers::cursor::{Cursor, Location, Visitor};
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
-use rhio_nats::scan::walk::Walk;
+use rhio_nats::read::Scanned;
+use rhio_nats::read::range::RangeReader;
 use tokio::time::Instant;
 
 use super::destination::Destination;
@@ -65,7 +65,8 @@ impl<'a> Scanner<'a> {
         cursors.retain(|cursor| !cursor.is_done());
         cursors.sort_by_key(|cursor| std::cmp::Reverse(cursor.start()));
         let groups: Vec<_> = cursors.chunk_by_mut(|a, b| a.start() - b.start() <= MAX_GAP).collect();
-        let (started, mut left) = (Instant::now(), u32::try_from(groups.len())?);
+        let started = Instant::now();
+        let mut left = u32::try_from(groups.len())?;
         for group in groups {
             self.advance_group(group, budget.saturating_sub(started.elapsed()) / left).await?;
             left -= 1;
@@ -74,7 +75,8 @@ impl<'a> Scanner<'a> {
     }
 
     async fn advance_group<V: Visitor>(&self, cursors: &mut [&mut V], budget: Duration) -> Result<()> {
-        let (stream, started) = (&self.destination.stream, Instant::now());
+        let stream = &self.destination.stream;
+        let started = Instant::now();
         let first = cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1);
         let last = stream.extent().last;
         let mut walk = stream.walk(&Filter::parse(">")?, (first, last), true);
@@ -97,7 +99,8 @@ impl<'a> Scanner<'a> {
 
     /// Continues a backward scan, and moves the cursor back to the first unacknowledged message that it finds.
     pub async fn look_back(&self, lookback: &mut Lookback, cursor: &mut Cursor, deadline: Instant) -> Result<()> {
-        let (start, mut width) = (self.destination.stream.extent().first.max(1), FIRST_WINDOW);
+        let start = self.destination.stream.extent().first.max(1);
+        let mut width = FIRST_WINDOW;
         while !lookback.is_done && lookback.checked > start {
             let first = lookback.checked.saturating_sub(width).max(start);
             if Instant::now() >= deadline || !self.check_window(first, lookback, cursor).await? {
@@ -140,8 +143,9 @@ impl<'a> Scanner<'a> {
         Ok(true)
     }
 
-    async fn read(&self, walk: &mut Walk, len: usize) -> Result<Vec<Message>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+    async fn read(&self, walk: &mut RangeReader, len: usize) -> Result<Vec<Message>> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < len && bytes < MAX_SUBJECT_BYTES {
             let Some(message) = walk.next().await? else { break };
             let (location, query) = match self.stamped_sequence(&message) {
@@ -187,7 +191,8 @@ impl<'a> Scanner<'a> {
 
     /// Asks the source about the messages that a cursor needs. Without an answer they stay unknown.
     async fn locate<V: Visitor>(&self, batch: &mut [Message], cursors: &[&mut V]) {
-        let (mut queries, mut slots) = (Vec::new(), Vec::new());
+        let mut queries = Vec::new();
+        let mut slots = Vec::new();
         for message in batch {
             if let Some(query) = message.query.take()
                 && cursors.iter().any(|cursor| cursor.wants(message.seq, &message.subject))
@@ -207,7 +212,7 @@ impl<'a> Scanner<'a> {
 /// A source that has lost its tail starts a new log and reuses sequences. So floors say nothing about the messages of
 /// earlier logs, nor about any message once a later log has replaced a `live` one.
 fn comparable_after(subscription: &Subscription, incarnation: &str, live: &[LogId]) -> u64 {
-    let held = subscription.held.all().into_iter().filter(|held| held.descriptor.incarnation() == incarnation);
+    let held = subscription.replicas.all().into_iter().filter(|held| held.descriptor.incarnation() == incarnation);
     let (current, others): (Vec<_>, Vec<_>) = held.partition(|held| live.contains(&held.log));
     let is_replaced = others.iter().any(|other| {
         current.iter().any(|live| {

@@ -7,7 +7,7 @@ use rhio_core::log::query::{MAX_HOPS, MAX_OPERATIONS, Query, QueryKind, decode_l
 use rhio_core::subject::Filter;
 
 use crate::replication::context::Context;
-use crate::replication::upstream::Upstream;
+use crate::replication::forwarding::upstream::Upstream;
 
 /// The omissions for one group of operations.
 #[derive(Default)]
@@ -55,7 +55,8 @@ impl OmissionCache {
     }
 
     fn find(&self, operation: &Operation, filter: &Filter) -> Option<&SignedOmission> {
-        let (author, hash) = (operation.author(), operation.hash());
+        let author = operation.author();
+        let hash = operation.hash();
         self.omissions.iter().find(|signed| signed.by() == author && signed.statement().concerns(hash, filter))
     }
 

@@ -12,13 +12,13 @@ use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::select::Selected;
 use rhio_core::subject::Filter;
-use rhio_nats::replicas::{ReplicaReader, Replicas};
+use rhio_nats::sink::forwarded::{ForwardedReader, ForwardedRecords};
 use rhio_nats::source::SourceError;
 use rhio_nats::state::{StateError, StateStore};
 
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 use crate::replication::session_error::SessionError;
 
 /// How long to wait for an operation that another subscription already has.
@@ -28,7 +28,7 @@ const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Part {
     pub(super) subscription: Arc<Subscription>,
     pub(super) replica: Arc<LogReplica>,
-    replicas: Replicas,
+    replicas: ForwardedRecords,
 }
 
 impl Part {
@@ -39,7 +39,7 @@ impl Part {
         replica: Arc<LogReplica>,
         covered: &Filter,
     ) -> Result<Option<Self>, SourceError> {
-        match Replicas::open(
+        match ForwardedRecords::open(
             &cx.client,
             &subscription.stream,
             &subscription.local_filter,
@@ -94,7 +94,7 @@ impl Part {
     pub(super) async fn records(
         &self,
         state: &StateStore,
-        reader: &mut Option<ReplicaReader>,
+        reader: &mut Option<ForwardedReader>,
         operation: &Operation,
         wanted: &[ManifestEntry],
     ) -> Result<Vec<SourceRecord>, SessionError> {

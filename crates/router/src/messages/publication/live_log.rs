@@ -203,7 +203,8 @@ impl LiveLog {
 
     /// Records that a session has sent everything before `next`, or starts there.
     pub fn record_sent(&self, next: OpSeq) {
-        let (now, stall_timeout) = (Instant::now(), self.ring.lock().stall_timeout());
+        let now = Instant::now();
+        let stall_timeout = self.ring.lock().stall_timeout();
         {
             let mut pace = self.pace.lock();
             match pace.as_mut().filter(|pace| pace.advanced_at.elapsed() < stall_timeout) {
@@ -274,7 +275,8 @@ impl LiveLog {
 
     /// Records that a subscriber has committed an operation of this log, or of a closed one before it.
     pub fn record_commit(&self, commit: Acknowledged) {
-        let (filter, offset) = (&commit.subjects.filter, commit.offset);
+        let filter = &commit.subjects.filter;
+        let offset = commit.offset;
         if offset.epoch == self.descriptor.epoch && self.descriptor.filter().is_some_and(|all| filter.covers(all)) {
             self.delivered.fetch_max(offset.operation.next().0, Ordering::Relaxed);
         }

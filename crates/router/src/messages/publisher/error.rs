@@ -43,7 +43,7 @@ impl From<&PublishError> for ErrorCode {
 impl From<StateError> for PublishError {
     fn from(error: StateError) -> Self {
         match error {
-            StateError::Refused { .. } => Self::OtherWriter,
+            StateError::Conflict { .. } => Self::OtherWriter,
             error => Self::State(error),
         }
     }

@@ -12,8 +12,8 @@ use rhio_core::log::start::next_epoch;
 use rhio_core::messages::headers;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::publisher::signer::{Signer, Tail};
-use rhio_nats::reader::Scanned;
-use rhio_nats::replicas::restore;
+use rhio_nats::read::Scanned;
+use rhio_nats::sink::forwarded::restore;
 use rhio_nats::source::{SourceError, SourceStream};
 use tracing::info;
 
@@ -149,9 +149,13 @@ impl Backfill<'_> {
 
     /// Signs the messages of one incarnation that no log lists. Returns whether any log covers them now.
     async fn sign(&mut self, returned: &Returned) -> Result<bool, PublishError> {
-        let (me, tails, id) = (self.cx.me.to_string(), self.tails(returned), self.stream_id(returned).await);
+        let me = self.cx.me.to_string();
+        let tails = self.tails(returned);
+        let id = self.stream_id(returned).await;
         let mut walk = self.source.walk(&self.publication.filter, (returned.first, returned.last), false);
-        let (mut signing, mut started_logs, mut count) = (None::<Signing>, 0, 0_u64);
+        let mut signing = None::<Signing>;
+        let mut started_logs = 0;
+        let mut count = 0_u64;
         while let Some(message) = walk.next().await.map_err(SourceError::from)? {
             let is_unlisted = |(incarnation, position): (&[u8], Position)| {
                 incarnation == returned.incarnation.as_bytes() && !tails.iter().any(|tail| precedes(position, *tail))
@@ -218,7 +222,7 @@ impl Backfill<'_> {
 
     async fn flush(&self, log: &mut Signing) -> Result<(), PublishError> {
         let state = &self.cx.state;
-        let subject = state.own(log.signer.log());
+        let subject = state.own_subject(log.signer.log());
         while let Some(operation) = log.signer.sign_batch(now_micros()) {
             let commit = Commit::own(operation.raw().clone());
             log.state_seq = state.append_own(log.signer.descriptor(), &subject, &commit, log.state_seq).await?;

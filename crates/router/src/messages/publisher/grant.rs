@@ -20,15 +20,15 @@ use super::recovery::SourceStreamEnd;
 use crate::messages::context::Context;
 use crate::messages::publication::live_log::LiveLog;
 use crate::messages::publication::{Logs, Publication};
-use crate::replication::grant_issuer::{GrantIssuer, Terms};
+use crate::replication::forwarding::grant_issuer::{GrantIssuer, Terms};
 use crate::runtime::poll_timer::max_maintenance_delay;
-use crate::runtime::supervisor::Job;
+use crate::runtime::supervisor::BoxedTask;
 
 /// Caches the last record of each closed log that the source has not lost. That never changes.
 type RetainedEnds = BTreeMap<LogId, SourceSeq>;
 
 /// Keeps a publication's grant up to date until the publication stops.
-pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> Job {
+pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> BoxedTask {
     Box::pin(async move {
         tokio::select! {
             () = publication.stop.cancelled() => {}
@@ -39,7 +39,8 @@ pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> Job {
 
 async fn maintain(cx: &Context, publication: &Publication) {
     cx.replication.grants.loaded().await;
-    let (stream, filter) = (publication.stream.clone(), publication.filter.clone());
+    let stream = publication.stream.clone();
+    let filter = publication.filter.clone();
     let mut issuer = GrantIssuer::new(&cx.replication, Offer::Messages { stream, filter });
     let mut changes = publication.logs();
     let mut refreshes = cx.replication.grants.refresh_requests();
@@ -66,7 +67,7 @@ async fn maintain(cx: &Context, publication: &Publication) {
         let grant = match terms {
             Some(terms) => issuer.issue(&cx.replication, terms),
             // A removed subscriber must lose access at replicas too, even while NATS is unreachable.
-            None => issuer.amend(&cx.replication, publication.charter(), &publication.readership.rule()),
+            None => issuer.amend(&cx.replication, publication.grant(), &publication.readership.allowed()),
         };
         if let Some(grant) = grant {
             publication.set_grant(grant);
@@ -116,7 +117,7 @@ async fn terms(
         all.push(log_terms(cx, &closed.descriptor, Some(closed.head), from, to).await?);
     }
     all.push(log_terms(cx, &live.descriptor, None, first, SourceSeq(u64::MAX)).await?);
-    Ok(Terms { readers: publication.readership.rule(), logs: all })
+    Ok(Terms { readers: publication.readership.allowed(), logs: all })
 }
 
 /// The last record of a closed log that the source has not lost in a rollback.
@@ -148,7 +149,7 @@ async fn log_terms(
     to: SourceSeq,
 ) -> Result<LogTerms, PublishError> {
     let created = descriptor.source().map_or(0, |source| source.created);
-    let oldest = cx.state.first(&cx.state.own(descriptor.id()), 1).await?;
+    let oldest = cx.state.first(&cx.state.own_subject(descriptor.id()), 1).await?;
     let oldest = oldest.map(|stored| stored.operations(&cx.state)).transpose()?;
     let first = oldest.and_then(|operations| operations.first().map(Operation::seq)).unwrap_or_default();
     Ok(LogTerms { epoch: descriptor.epoch, created, closed, trimmed: RetainedRange { first, from, to } })

@@ -11,7 +11,7 @@ use rhio_core::messages::headers;
 use rhio_core::messages::identity::source::{Listing, SourceEvidence, fits_before, precedes};
 use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_nats::state::Note;
+use rhio_nats::state::RecordHandle;
 use rhio_nats::state::subject::StateSubject;
 use tracing::info;
 
@@ -55,7 +55,8 @@ pub(super) struct StreamHead {
 
 impl StreamHead {
     pub async fn read(source: &SourceStream, filter: &Filter, me: PublicKey) -> Result<Self, SourceError> {
-        let (mut head, me) = (Self::default(), me.to_string());
+        let mut head = Self::default();
+        let me = me.to_string();
         let mut walk = source.walk(filter, (1, source.range().1.0), true);
         for _ in 0..HEAD_LEN {
             let Some(message) = walk.next().await? else { break };
@@ -74,7 +75,7 @@ pub(super) async fn own_logs(cx: &Context, stream: &str) -> Result<Vec<KnownLog>
     let mut logs = Vec::new();
     for descriptor in cx.state.descriptors(cx.me).await?.into_iter().rev() {
         if descriptor.source().is_some_and(|source| source.stream == stream)
-            && let Some(last) = cx.state.last(&cx.state.own(descriptor.id())).await?
+            && let Some(last) = cx.state.last(&cx.state.own_subject(descriptor.id())).await?
             && let Some(through) = last.operations(&cx.state)?.last().map(Operation::through)
         {
             logs.push(KnownLog { descriptor, through });
@@ -100,7 +101,7 @@ pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) ->
 /// The id that is stored for a stream's `Created` time.
 pub(super) struct StoredAlias {
     subject: StateSubject,
-    handle: Note,
+    handle: RecordHandle,
     pub id: Option<u64>,
 }
 
@@ -151,9 +152,10 @@ async fn compare(
     log: &KnownLog,
     is_latest: bool,
 ) -> Result<SourceEvidence, PublishError> {
-    let ((first, last), tail) = (source.range(), log.through);
+    let (first, last) = source.range();
+    let tail = log.through;
     let mut evidence = SourceEvidence { tail, is_latest, first, last, samples: Vec::new(), has_returned: false };
-    let subject = cx.state.own(log.descriptor.id());
+    let subject = cx.state.own_subject(log.descriptor.id());
     let oldest = cx.state.first(&subject, 1).await?.map(|stored| stored.operations(&cx.state)).transpose()?;
     let oldest = oldest.and_then(|operations| operations.into_iter().next());
     for listed in [tail].into_iter().chain(oldest.as_ref().map(Operation::first)) {

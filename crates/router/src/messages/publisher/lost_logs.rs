@@ -41,7 +41,7 @@ pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream
     let newest = known.iter().filter(ours).map(|log| log.epoch).max();
     let mut is_confirmed = false;
     for log in known.iter().filter(ours) {
-        is_confirmed |= cx.state.noted_server(log.id()).await?.is_some_and(|(server, _)| server == cx.keeper());
+        is_confirmed |= cx.state.log_storage(log.id()).await?.is_some_and(|(server, _)| server == cx.state_host_id());
     }
     if is_confirmed || newest.is_none() {
         // Either nothing was lost since the last check, or everything was and a new log starts.
@@ -85,7 +85,8 @@ async fn restore(
     previous: Tail,
     descriptor: LogDescriptor,
 ) -> Result<Option<KnownLog>, PublishError> {
-    let (log, span) = (descriptor.id(), publication.status.span());
+    let log = descriptor.id();
+    let span = publication.status.span();
     if let Some(first) = first_position(cx, publication, log).await {
         if has_gap(source, &publication.filter, previous, first).await? {
             debug!(parent: span, log = %log.short(), "a lost log starts behind a gap; signing its messages again");
@@ -103,7 +104,7 @@ async fn restore(
             );
             return Ok(Some(found));
         }
-        cx.state.forget(&found.descriptor, &cx.state.own(log), None).await?;
+        cx.state.delete_log(&found.descriptor, &cx.state.own_subject(log), None).await?;
     }
     info!(
         parent: span,
@@ -147,7 +148,7 @@ fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = 
 pub(super) async fn query_subscribers(cx: &Context, publication: &Publication, timeout: Duration) -> Vec<LogState> {
     let responses = join_all(subscribers(cx, publication).map(|peer| async move {
         let interest = Interest::Messages(publication.filter.clone());
-        let query = async { query_logs(&cx.replication.links.reach(&peer).await, cx.me, interest).await };
+        let query = async { query_logs(&cx.replication.links.connect(&peer).await, cx.me, interest).await };
         tokio::time::timeout(timeout, query).await.ok().and_then(Result::ok).unwrap_or_default()
     }));
     responses.await.into_iter().flatten().collect()

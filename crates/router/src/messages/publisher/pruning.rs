@@ -23,7 +23,7 @@ pub(super) async fn free_storage(
         let is_ours = log.source().is_some_and(|about| {
             about.stream == publication.stream && about.filter == publication.filter && about.created == id
         });
-        let subject = cx.state.own(log.id());
+        let subject = cx.state.own_subject(log.id());
         let last = if is_ours { cx.state.last(&subject).await? } else { None };
         let head = last.map(|stored| stored.operations(&cx.state)).transpose()?;
         if let Some(head) = head.and_then(|operations| operations.last().map(|operation| operation.seq())) {
@@ -50,7 +50,9 @@ pub(super) async fn prune_log(
         return Ok(());
     }
     // Invariant: everything at or before `low` is prunable, `high` is kept.
-    let (mut low, mut high, mut keep) = (first.0, head.0, None);
+    let mut low = first.0;
+    let mut high = head.0;
+    let mut keep = None;
     while low + 1 < high {
         let middle = low + (high - low) / 2;
         match read(OpSeq(middle)).await? {

@@ -41,7 +41,7 @@ impl Evidence for Streams {
     }
 
     async fn seek(&self, log: LogId, seq: SourceSeq) -> Result<StateReader, PublishError> {
-        let subject = self.state.own(log);
+        let subject = self.state.own_subject(log);
         let start = self.state.find_by(&subject, |last| last.through().seq >= seq).await?;
         Ok(self.state.read(&subject, start.ok_or(Recovery::LogTruncated)?.seq).await?)
     }

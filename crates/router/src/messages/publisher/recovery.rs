@@ -39,11 +39,13 @@ pub async fn find_log(
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
     let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
-    let (doubt, max_closed) = (cause.mismatch(), if is_rolled_back { 0 } else { cause.max_closed() });
+    let doubt = cause.mismatch();
+    let max_closed = if is_rolled_back { 0 } else { cause.max_closed() };
     let wanted = signer::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
-    let logs = Logs { cx, publication, server: cx.keeper(), is_queue: source.is_queue() };
+    let logs = Logs { cx, publication, server: cx.state_host_id(), is_queue: source.is_queue() };
     let found = signer::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
-    let (status, log) = (&publication.status, found.descriptor.id());
+    let status = &publication.status;
+    let log = found.descriptor.id();
     let origin = if is_rolled_back { Origin::Begun(RolloverReason::SourceForgot) } else { found.origin };
     match origin {
         Origin::Continued => {}
@@ -124,12 +126,12 @@ impl OwnLogs for Logs<'_> {
     }
 
     async fn noted(&self, log: LogId) -> Result<Option<Position>, PublishError> {
-        let noted = self.cx.state.noted_server(log).await?;
+        let noted = self.cx.state.log_storage(log).await?;
         Ok(noted.filter(|(server, _)| *server == self.server).map(|(_, after)| after))
     }
 
     async fn note(&self, log: LogId, after: Position) -> Result<(), PublishError> {
-        if let Err(error) = self.cx.state.note_server(log, &self.server, after).await {
+        if let Err(error) = self.cx.state.put_log_storage(log, &self.server, after).await {
             // Only serving the log drains a queue and frees storage. An earlier record of this server still holds.
             let is_optional = self.is_queue && is_full(&error) && self.noted(log).await?.is_some();
             if !is_optional {
@@ -147,7 +149,7 @@ impl OwnLogs for Logs<'_> {
     }
 
     async fn forget(&self, log: &LogDescriptor) -> Result<(), PublishError> {
-        Ok(self.cx.state.forget(log, &self.cx.state.own(log.id()), None).await?)
+        Ok(self.cx.state.delete_log(log, &self.cx.state.own_subject(log.id()), None).await?)
     }
 
     async fn take_back(&self, log: &mut KnownLog) -> Result<bool, PublishError> {
@@ -157,18 +159,19 @@ impl OwnLogs for Logs<'_> {
 
 /// The end of one of this node's logs, and the state sequence of its last commit; `None` if it is empty.
 pub(super) async fn own_end(cx: &Context, log: &LogDescriptor) -> Result<Option<(Tail, u64)>, PublishError> {
-    let Some(last) = cx.state.last(&cx.state.own(log.id())).await? else { return Ok(None) };
+    let Some(last) = cx.state.last(&cx.state.own_subject(log.id())).await? else { return Ok(None) };
     Ok(last.operations(&cx.state)?.last().map(|operation| (Tail::after(operation), last.seq)))
 }
 
 /// Whether a subscriber may have lost access since the last grant.
 async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
-    let (stream, filter) = (publication.stream.clone(), publication.filter.clone());
+    let stream = publication.stream.clone();
+    let filter = publication.filter.clone();
     if tokio::time::timeout(REACH_TIMEOUT, cx.replication.grants.loaded()).await.is_err() {
         return true;
     }
     let previous_grant = cx.replication.grants.get(cx.me, Offer::Messages { stream, filter }.name());
-    previous_grant.is_some_and(|grant| !grant.statement().admission.is_kept_by(&publication.readership.rule()))
+    previous_grant.is_some_and(|grant| !grant.statement().admission.is_kept_by(&publication.readership.allowed()))
 }
 
 /// Requests from every subscriber the operations that this node has signed and lost, and appends them again. Returns
@@ -184,7 +187,7 @@ pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut K
     // Unlisted and removed subscribers cannot be queried, and may have operations that were lost here.
     let mut all_responded = !publication.readership.is_open() && !has_revoked_access(cx, publication).await;
     let links: Vec<_> = futures_util::future::join_all(subscribers.iter().map(|peer| async move {
-        (*peer, tokio::time::timeout(REACH_TIMEOUT, cx.replication.links.reach(peer)).await.ok())
+        (*peer, tokio::time::timeout(REACH_TIMEOUT, cx.replication.links.connect(peer)).await.ok())
     }))
     .await;
     let started = Instant::now();
@@ -220,7 +223,7 @@ async fn reclaim_from(
     peer: PublicKey,
     reader: &mut RecoverySource,
 ) -> Result<bool, PublishError> {
-    let subject = cx.state.own(log.descriptor.id());
+    let subject = cx.state.own_subject(log.descriptor.id());
     let mut appender = LogAppender { cx, subject: &subject, last: &mut log.state_seq, appended: 0 };
     let outcome = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appender).await?;
     let appended = appender.appended;

@@ -14,7 +14,7 @@ use tracing::info;
 
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
-use crate::replication::redirect::{Introduced, candidates, grant_delay, introduce};
+use crate::replication::forwarding::redirect::{Introduced, candidates, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
@@ -46,14 +46,15 @@ impl RedirectCheck {
         if self.next.is_none_or(|next| Instant::now() < next) {
             return Ok(false);
         }
-        let (peer, scope) = (incoming.peer, filter.as_str());
+        let peer = incoming.peer;
+        let scope = filter.as_str();
         // A subscriber that returns has found no replica, and stays for the whole session.
         let is_back = publications.iter().any(|of| of.redirects.with(|policy, now| policy.is_direct(peer, scope, now)));
         self.next = (!is_back).then(|| Instant::now() + REDIRECT_INTERVAL);
         let targets: Option<Vec<_>> = publications.iter().map(|of| replicas(cx, of, peer, filter)).collect();
         let Some(targets) = targets.filter(|targets| !targets.is_empty()) else { return Ok(false) };
 
-        let delays = publications.iter().filter_map(|of| of.charter()).map(|grant| grant_delay(&grant));
+        let delays = publications.iter().filter_map(|of| of.grant()).map(|grant| grant_delay(&grant));
         tokio::time::sleep(delays.max().unwrap_or_default()).await;
         for (publication, (log, replicas)) in publications.iter().zip(targets) {
             publication.redirects.with(|policy, now| policy.fall_back(peer, scope, now));
@@ -91,10 +92,10 @@ fn replicas(
     let whole = live.progress().borrow().tail.total;
     let readership = &publication.readership;
     let readers = candidates(&cx.replication, readership, live.log, |other, advertised| {
-        let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.gets_all(&other.peer, wanted));
+        let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.covers(&other.peer, wanted));
         if covers { Coverage::of_stream(advertised, whole) } else { Coverage::Lacking }
     });
-    let is_granted = publication.charter().is_some_and(|grant| grant.statement().admits(&reader, now_millis()));
+    let is_granted = publication.grant().is_some_and(|grant| grant.statement().admits(&reader, now_millis()));
     let request =
         Request { subscriber: reader, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
     let replicas = publication.redirects.with(|policy, now| policy.replicas(request, readers, now));

@@ -10,7 +10,7 @@ use rhio_core::messages::queue::sent::{Payload, Sent, Wanted};
 use rhio_core::messages::queue::{Acknowledged, LogOffset};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::{StatePattern, StateSubject};
-use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::{receipts, skipped};
 use tokio::sync::{Mutex, watch};
@@ -20,7 +20,7 @@ use super::error::is_full;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::records;
-use crate::replication::format1;
+use crate::replication::logs::format1;
 use crate::replication::server::Prepared;
 
 /// The number of write conflicts after which the pull ends. Another pull of the same subscriber causes them.
@@ -50,7 +50,7 @@ pub(super) async fn inherit_format1(
         let is_ours = log.source().is_some_and(|of| of.stream == publication.stream && of.filter == publication.filter);
         let Some(mut listed) = Sent::new(&log).filter(|_| is_ours && cx.state.is_format1(log.id())) else { continue };
         let (handle, None) = cx.state.record::<Sent>(&records::sent_in_format1(&log)).await? else { continue };
-        let mut commits = cx.state.read(&cx.state.own(log.id()), 1).await?;
+        let mut commits = cx.state.read(&cx.state.own_subject(log.id()), 1).await?;
         while let Some(commit) = commits.next().await? {
             for operation in format1::operations(&cx.state, &commit)? {
                 listed.add_listed(&operation, source.range().0);
@@ -74,7 +74,7 @@ pub(super) struct SentStore {
     is_only_reader: bool,
     trusted_from: Option<LogOffset>,
     subject: StateSubject,
-    handle: Mutex<Note>,
+    handle: Mutex<RecordHandle>,
     current: watch::Sender<Arc<Sent>>,
     /// The subscription's records of earlier logs, whose messages this one may list again.
     earlier: Vec<Arc<Sent>>,
@@ -105,7 +105,7 @@ impl SentStore {
             }
             match cx.state.record::<Sent>(&other).await? {
                 (mut handle, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
-                    cx.state.drop_note(&mut handle).await?;
+                    cx.state.drop_record(&mut handle).await?;
                 }
                 (_, Some(listed)) if *other_peer == cx.me => earlier.push(Arc::new(listed.below_watermarks(&wanted))),
                 (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
@@ -167,7 +167,7 @@ impl SentStore {
             }
             match self.state.update_record(&mut handle, &sent).await {
                 Ok(()) => {}
-                Err(StateError::Refused { .. }) if conflicts < MAX_CONFLICTS => {
+                Err(StateError::Conflict { .. }) if conflicts < MAX_CONFLICTS => {
                     conflicts += 1;
                     let (reloaded, stored) = self.state.record(&self.subject).await?;
                     *handle = reloaded;

@@ -20,7 +20,7 @@ use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
 use rhio_nats::lease::Lease;
-use rhio_nats::replicas::{ReplicaReader, Replicas};
+use rhio_nats::sink::forwarded::{ForwardedReader, ForwardedRecords};
 use rhio_nats::source::{History, SourceError, SourceStream};
 use rhio_nats::state::LogSubject;
 use rhio_net::connection::Connection;
@@ -32,7 +32,7 @@ use crate::messages::context::Context;
 use crate::messages::publication::lineage::Returned;
 use crate::messages::publication::live_log::{LiveLog, LogProgress};
 use crate::messages::publication::{Logs, Publication};
-use crate::replication::readership::Readership;
+use crate::replication::server::readership::Readership;
 use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, LogAccess, Prepared, ServedLog};
 use crate::replication::session_error::SessionError;
 use crate::status::diagnostic::Diagnostic;
@@ -64,7 +64,7 @@ pub struct ServedMessages {
     /// `None` if the log's stream no longer exists, so that all its records are gone.
     source: Option<SourceStream>,
     /// The records of a closed log that a failback has copied back.
-    returned: Option<Replicas>,
+    returned: Option<ForwardedRecords>,
     /// The cached result of [`Self::first_retained`], and when it was read.
     first_retained: Mutex<Option<(SourceSeq, Instant)>>,
     /// Set for a queue.
@@ -86,7 +86,7 @@ pub struct MessagePull<'a> {
 /// Reads the records of consecutive operations.
 pub struct Payloads {
     history: Option<History>,
-    returned: Option<ReplicaReader>,
+    returned: Option<ForwardedReader>,
     /// The records of the operations that are loaded next.
     prefetched: Vec<SourceRecord>,
 }
@@ -100,7 +100,7 @@ impl ServedMessages {
     ) -> Result<Self, SessionError> {
         let MessagePull { peer, connection, log, next, filter, floors } = pull;
         let logs = publication.logs().borrow().clone();
-        let subject = cx.state.own(log);
+        let subject = cx.state.own_subject(log);
         let is_new = next == OpSeq(0) && floors.is_empty();
         let is_shared = publication.is_shared();
         let request = Request { peer, connection, next, wanted: Wanted::new(&filter, &floors) };
@@ -141,7 +141,7 @@ impl ServedMessages {
         let source = (about.created == logs.lineage.id).then_some(stream);
         let returned = match logs.lineage.returned_in(&closed.descriptor) {
             Some(Returned { incarnation, first, last, .. }) => {
-                let replicas = Replicas::open(
+                let replicas = ForwardedRecords::open(
                     &cx.client,
                     &publication.stream,
                     &about.filter,
@@ -162,7 +162,9 @@ impl ServedMessages {
         let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0), is_signing: false });
         let covered = about.filter.clone();
         let selection = Selection::new(filter, floors, &covered);
-        let (live, first_retained, epoch) = (None, Mutex::default(), closed.descriptor.epoch);
+        let live = None;
+        let first_retained = Mutex::default();
+        let epoch = closed.descriptor.epoch;
         Ok(Self {
             absence: AbsenceRule::new(is_new, closed.head, source.as_ref().is_some_and(removes)),
             publication,
@@ -206,7 +208,7 @@ impl ServedMessages {
     /// Adds the records that the stream holds as returned messages and not at their own sequences.
     async fn add_returned(
         &self,
-        reader: &mut Option<ReplicaReader>,
+        reader: &mut Option<ForwardedReader>,
         operation: &Operation,
         records: &mut Vec<SourceRecord>,
     ) -> Result<(), SourceError> {
@@ -249,7 +251,7 @@ impl ServedMessages {
     /// Reports that the stream has another message than the signed one.
     fn altered(&self, position: Position) -> SessionError {
         let error = SessionError::Altered { stream: self.publication.stream.clone(), position };
-        self.publication.status.diagnostic(&Diagnostic::from(&error));
+        self.publication.status.report_error(&Diagnostic::from(&error));
         error
     }
 }
@@ -357,9 +359,9 @@ impl ServedLog for ServedMessages {
         let gone = selected.iter().filter(|slot| matches!(slot, Selected::Gone | Selected::Dropped)).count() as u64;
         let gone = Lost { unfetched: gone, ..Lost::default() };
         match self.selection.is_whole() {
-            true => self.publication.status.missing(gone, self.absence.of(operation.seq())),
+            true => self.publication.status.count_absent(gone, self.absence.of(operation.seq())),
             false if self.absence.of(operation.seq()) == Absence::History => {}
-            false => self.publication.status.may_have_lost(gone),
+            false => self.publication.status.count_possibly_lost(gone),
         }
         let frame = self.frame(operation, &selected, &records);
         Ok(EncodedBatch { frame, count: count(&selected, &records), selected })

@@ -10,7 +10,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_nats::source::{SourceError, SourceStream};
 
 use super::error::PublishError;
@@ -82,7 +82,8 @@ impl Stamps {
 
     /// Records a message. Returns the sequence of an earlier one with the same source position.
     fn remember(&mut self, position: Position, seq: u64) -> Option<u64> {
-        let (key, [current, previous]) = ((position.seq, position.time), &mut self.recent);
+        let key = (position.seq, position.time);
+        let [current, previous] = &mut self.recent;
         if let Some(earlier) = current.get(&key).or_else(|| previous.get(&key)) {
             return Some(*earlier).filter(|earlier| *earlier < seq);
         }

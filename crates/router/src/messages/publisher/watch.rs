@@ -40,8 +40,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(
 }
 
 /// Like [`serve`], for a redirected subscriber that monitors whether its replica keeps up.
-// rename: serve_without_redirect
-pub async fn tell(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
+pub async fn serve_without_redirect(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
     run(cx, incoming, filter, RedirectCheck::NEVER).await
 }
 
@@ -65,9 +64,9 @@ async fn run(
         if !is_refused && check.redirect(cx, &mut incoming, &admitted, &filter).await? {
             return Ok(());
         }
-        let mut grants: Vec<_> = admitted.iter().filter_map(|publication| publication.charter()).collect();
+        let mut grants: Vec<_> = admitted.iter().filter_map(|publication| publication.grant()).collect();
         // Replicas must also learn that a publication has ended or has other subscribers now.
-        let mut ended = cx.replication.grants.ended(&Interest::Messages(filter.clone()), &peer);
+        let mut ended = cx.replication.grants.revocations(&Interest::Messages(filter.clone()), &peer);
         ended.retain(|grant| !grants.contains(grant));
         grants.append(&mut ended);
         // While NATS is unreachable, the stored grant still admits a removed subscriber.
@@ -75,7 +74,7 @@ async fn run(
             let stored = cx.replication.grants.get(cx.me, grant.statement().offer.name());
             stored.is_some_and(|stored| stored.statement().admission.admits(&peer))
         };
-        grants.extend(refused.iter().filter_map(|publication| publication.charter()).filter(was_reader));
+        grants.extend(refused.iter().filter_map(|publication| publication.grant()).filter(was_reader));
         for grant in grants.iter().filter(|grant| !sent_grants.contains(grant.raw())) {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;

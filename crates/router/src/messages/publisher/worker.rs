@@ -11,11 +11,13 @@ use super::error::PublishError;
 use super::session::Session;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
-use crate::runtime::supervisor::{self, Job, RetryAction, Supervised, Worker, WriteConflicts};
+use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 
 /// Publishes until the publication is stopped.
-pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> Job {
-    let (state, losses, conflicts) = (State::START, LossHistory::default(), WriteConflicts::default());
+pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> BoxedTask {
+    let state = State::START;
+    let losses = LossHistory::default();
+    let conflicts = WriteConflicts::default();
     Box::pin(supervisor::run(MessagePublisher { cx, publication, state, losses, conflicts }))
 }
 

@@ -8,16 +8,17 @@ use rhio_core::messages::identity::index::{Entry, Index, Lookup};
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{Audit, MAX_RANGES, Spans, has_losses};
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 
 use crate::messages::subscriber::resync::source_position;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.
 pub fn stamp_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
-    let (author, incarnation) = (replica.descriptor.author.to_string(), replica.descriptor.incarnation());
+    let author = replica.descriptor.author.to_string();
+    let incarnation = replica.descriptor.incarnation();
     move |message| {
         let is_authors = headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes());
         let (of, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
@@ -39,7 +40,8 @@ pub async fn run(
     end: OpSeq,
     since: u64,
 ) -> Result<(Ranges, bool)> {
-    let (mut stored, mut is_ordered) = (Ranges::default(), true);
+    let mut stored = Ranges::default();
+    let mut is_ordered = true;
     let Some(first) = state.find_by(&replica.subject, |operation| operation.seq().0 >= from.operation).await? else {
         return Ok((stored, true));
     };
@@ -51,7 +53,9 @@ pub async fn run(
     });
     let is_pruned =
         |at: &Position| pruned_end.is_some_and(|(seq, time)| at.seq.0 < seq && at.time <= time && at.time > since);
-    let (mut index, stamp, mut previous) = (Index::default(), stamp_reader(replica), LocalSeq(0));
+    let mut index = Index::default();
+    let stamp = stamp_reader(replica);
+    let mut previous = LocalSeq(0);
     let mut walk = stream.walk(filter, (from.local + 1, stream.extent().last), true);
     while let Some(message) = walk.next().await? {
         index.survey(LocalSeq(message.seq), source_position(&message));
@@ -65,7 +69,8 @@ pub async fn run(
     if index.newest().is_none() {
         return Ok((stored, true));
     }
-    let (mut commits, mut spans) = (state.read(&replica.subject, first.seq).await?, Spans::default());
+    let mut commits = state.read(&replica.subject, first.seq).await?;
+    let mut spans = Spans::default();
     let mut next = OpSeq(from.operation);
     while let Some(commit) = commits.next().await? {
         for operation in commit.operations(state)? {

@@ -50,11 +50,13 @@ impl Listed {
     }
 
     async fn read_to(&self, state: &StateStore, tail: Tail, first: u64, last: u64) -> Result<(Ranges, (u64, u64))> {
-        let (subject, end) = (state.own(self.log), (tail.through.seq.0, tail.total.items));
+        let subject = state.own_subject(self.log);
+        let end = (tail.through.seq.0, tail.total.items);
         let is_dense =
             |(seq, items): (u64, u64)| end.0.checked_sub(seq).is_some_and(|n| end.1.checked_sub(items) == Some(n));
         let is_open = |at: (u64, u64)| at.0 < last.min(end.0) && !is_dense(at);
-        let (mut read, mut cursor) = (Ranges::default(), self.cursor);
+        let mut read = Ranges::default();
+        let mut cursor = self.cursor;
         if cursor.is_none_or(is_open) {
             let next = SourceSeq(cursor.map_or(first, |(seq, _)| first.max(seq + 1)));
             let mut commit = state.find_by(&subject, |operation| operation.through().seq >= next).await?;
@@ -84,7 +86,7 @@ impl Listed {
     /// so the newest record that matters is compared with its message.
     async fn common_end(&self, state: &StateStore, source: &SourceStream, newest: u64, horizon: u64) -> Result<u64> {
         let seq = SourceSeq(newest);
-        let commit = state.find_by(&state.own(self.log), |operation| operation.through().seq >= seq).await?;
+        let commit = state.find_by(&state.own_subject(self.log), |operation| operation.through().seq >= seq).await?;
         let operations = commit.map(|commit| commit.operations(state)).transpose()?.unwrap_or_default();
         let mut positions = operations.iter().flat_map(Operation::records).map(|record| record.position);
         let Some(signed) = positions.rfind(|position| position.seq <= seq) else { return Ok(newest + 1) };

@@ -25,8 +25,8 @@ use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::messages::verify;
 use crate::replication::audit_queue::{Requesters, respond};
+use crate::replication::logs::replica::LogReplica;
 use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};
-use crate::replication::replica::LogReplica;
 use crate::runtime::poll_timer::IdleBackoff;
 use crate::status::State;
 use crate::status::diagnostic::ErrorCode;
@@ -85,7 +85,8 @@ impl Log {
             self.coverage.move_to(head);
             return Ok(());
         }
-        let (subject, mut replay) = (&self.replica.subject, Replay::new(now.created));
+        let subject = &self.replica.subject;
+        let mut replay = Replay::new(now.created);
         if let Some(first) = Box::pin(state.find(subject, OpSeq(unreported.start))).await? {
             let mut commits = Box::pin(state.read(subject, first.seq)).await?;
             // Reads to the end, because a rewind may follow the checkpoint.
@@ -122,12 +123,13 @@ struct Task<'a> {
 
 impl Task<'_> {
     async fn run(&mut self) {
-        let (journal, started) = (&self.subscription.journal, Instant::now());
+        let journal = &self.subscription.journal;
+        let started = Instant::now();
         loop {
             let _ = timeout(TICK_INTERVAL.max(self.backoff.current()), journal.changed.notified()).await;
             sleep(DEBOUNCE).await;
             sleep_until(self.next_post).await;
-            let replicas = self.subscription.held.all();
+            let replicas = self.subscription.replicas.all();
             if replicas.is_empty() && started.elapsed() < RECOVERY_GRACE {
                 continue;
             }
@@ -186,7 +188,8 @@ impl Task<'_> {
 
     /// Matches the logs to the subscription's replicas. Returns whether they differed.
     async fn follow(&mut self, replicas: Vec<Arc<LogReplica>>) -> Result<bool> {
-        let (state, mut has_changed) = (&self.cx.state, false);
+        let state = &self.cx.state;
+        let mut has_changed = false;
         let is_held = |log: &Log| replicas.iter().any(|replica| replica.subject == log.replica.subject);
         while let Some(index) = self.logs.iter().position(|log| !is_held(log)) {
             let subject = Log::subject(&self.logs.remove(index).replica);
@@ -200,7 +203,7 @@ impl Task<'_> {
                 continue;
             }
             let coverage: Coverage = match state.record(&Log::subject(&replica)).await {
-                Err(StateError::Damaged { .. }) => Coverage::default(),
+                Err(StateError::Corrupt { .. }) => Coverage::default(),
                 stored => stored?.1.unwrap_or_default(),
             };
             self.logs.push(Log { replica, head: None, stored: (coverage.clone(), None), coverage });
@@ -211,7 +214,8 @@ impl Task<'_> {
 
     /// Applies the deltas, and removes what the destination has lost. An error may drop the deltas.
     async fn check(&mut self, ends: Vec<Option<Head>>, mut deltas: HashMap<String, Vec<Delta>>) -> Result<()> {
-        let (cx, subscription) = (self.cx, self.subscription);
+        let cx = self.cx;
+        let subscription = self.subscription;
         let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::parse(">")?).await?;
         self.polled = Some(Instant::now());
         Box::pin(self.detect_purge(&stream)).await;
@@ -237,8 +241,8 @@ impl Task<'_> {
             self.post();
             for log in &mut self.logs {
                 let Some(from) = log.coverage.audit() else { continue };
-                let (filter, end) =
-                    (local_filter(log, subscription), log.head.map_or(OpSeq(0), |head| head.seq.next()));
+                let filter = local_filter(log, subscription);
+                let end = log.head.map_or(OpSeq(0), |head| head.seq.next());
                 let since = earlier_end(&log.replica, subscription);
                 let (found, is_ordered) =
                     Box::pin(audit::run(&cx.state, &log.replica, &stream, &filter, from, end, since)).await?;
@@ -348,7 +352,8 @@ fn local_filter(log: &Log, subscription: &Subscription) -> Filter {
 
 /// The source timestamp at which the earlier logs of the same messages end.
 fn earlier_end(of: &LogReplica, subscription: &Subscription) -> u64 {
-    let (log, mut replicas) = (&of.descriptor, subscription.held.all());
+    let log = &of.descriptor;
+    let mut replicas = subscription.replicas.all();
     replicas.retain(|other| {
         other.descriptor.epoch < log.epoch && other.descriptor.same_origin(log) && other.descriptor.overlaps(log)
     });

@@ -54,11 +54,14 @@ impl StreamWait {
     /// Takes a snapshot, or resumes from one.
     pub async fn begin(cx: &Context, stream: &str, nodes: usize, resumed: Option<Snapshot>) -> Result<Self> {
         let source = open(cx, stream).await?;
-        let (mut extent, mut holes) = (source.extent(), Vec::new());
+        let mut extent = source.extent();
+        let mut holes = Vec::new();
         if (1..=MAX_LISTED_HOLES).contains(&extent.holes()) {
             (extent, holes) = source.holes().await?;
         }
-        let (first, last, messages) = (extent.first, extent.last, extent.messages);
+        let first = extent.first;
+        let last = extent.last;
+        let messages = extent.messages;
         let snapshot =
             resumed.unwrap_or(Snapshot { first, last, messages, horizon: extent.last_time.max(now_nanos()) });
         let whole = snapshot.first..snapshot.last.saturating_add(1);
@@ -69,8 +72,8 @@ impl StreamWait {
             present = if extent.holes() == holes.len() as u64 {
                 present.within(first..last + 1).minus(&holes.into_iter().map(|seq| seq..seq + 1).collect())
             } else {
-                let (mut found, mut walk) =
-                    (Ranges::default(), source.walk(&Filter::parse(">")?, (whole.start, snapshot.last), true));
+                let mut found = Ranges::default();
+                let mut walk = source.walk(&Filter::parse(">")?, (whole.start, snapshot.last), true);
                 while let Some(message) = walk.next().await? {
                     found.insert_one(message.seq);
                 }
@@ -144,7 +147,8 @@ impl StreamWait {
         nodes: &[PublicKey],
         audits: &Audits,
     ) -> Result<(Ranges, Vec<Ranges>)> {
-        let (mut listed, mut signed) = (Ranges::default(), vec![Ranges::default(); nodes.len()]);
+        let mut listed = Ranges::default();
+        let mut signed = vec![Ranges::default(); nodes.len()];
         for publication in publications {
             let logs = publication.logs().borrow().clone();
             let Some(live) = logs.live else {

@@ -36,9 +36,9 @@ pub async fn apply(
                 "replicating history that the author copied from another stream; other subscriptions into this \
                  stream wait until it completes"
             );
-            (CancellationToken::new(), None, Some(wait(subscription, cx.writers.hold(stream)).await))
+            (CancellationToken::new(), None, Some(wait(subscription, cx.writers.write(stream)).await))
         } else {
-            let (preempted, guard) = wait(subscription, cx.writers.enter(stream)).await;
+            let (preempted, guard) = wait(subscription, cx.writers.read(stream)).await;
             (preempted, Some(guard), None)
         };
         match Box::pin(session::run(cx, subscription, assignment, retry, recheck, preempted.clone())).await {

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
+use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
-use rhio_nats::limits::{self, Eviction};
-use rhio_nats::survey::{Retention, StreamFacts, Survey};
+use rhio_nats::jetstream::facts::{Retention, StreamFacts};
+use rhio_nats::jetstream::limits;
+use rhio_nats::jetstream::limits::Eviction;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -26,7 +28,7 @@ pub(super) async fn watch(
     subscription: &Subscription,
     mut logs: watch::Receiver<Vec<LogState>>,
 ) -> Infallible {
-    let inspector = Survey::new(&cx.client, REQUEST_TIMEOUT);
+    let inspector = AccountInspector::new(&cx.client, REQUEST_TIMEOUT);
     let mut timer = PollTimer::new(&cx.client, POLL_INTERVAL);
     let mut inspected = None;
     loop {
@@ -110,7 +112,7 @@ async fn without_interest(
         Ok(listing) => listing.durable,
         Err(error) => {
             let message = format!("cannot check which subjects interest stream '{}' keeps: {error}", stream.name);
-            subscription.status.diagnostic(&Diagnostic::new(ErrorCode::StreamRefuses, message));
+            subscription.status.report_error(&Diagnostic::new(ErrorCode::StreamRefuses, message));
             return None;
         }
     };

@@ -19,5 +19,3 @@ pub mod superseded;
 pub mod unmatched;
 pub mod worker;
 mod writer;
-
-pub use recovery::start; // alias

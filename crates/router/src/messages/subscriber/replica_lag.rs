@@ -12,7 +12,7 @@ use super::error::{ApplyError, MAX_REPLICA_LAG};
 use super::session::LogList;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
-use crate::replication::log_watch::LogWatch;
+use crate::replication::client::log_watch::LogWatch;
 use crate::runtime::supervisor::MAX_BACKOFF;
 
 /// Returns when the replica, which lists `replica_logs`, falls behind the author. Never while the author is offline.
@@ -25,7 +25,8 @@ pub(super) async fn falls_behind(cx: &Context, subscription: &Subscription, mut 
 
 async fn compare(cx: &Context, subscription: &Subscription, replica_logs: &mut LogList) -> Result<(), ApplyError> {
     let max_lag = failpoint::setting("RHIO_TEST_BEHIND_SECONDS").map_or(MAX_REPLICA_LAG, Duration::from_secs);
-    let (author, interest) = (subscription.author, Interest::Messages(subscription.filter.clone()));
+    let author = subscription.author;
+    let interest = Interest::Messages(subscription.filter.clone());
     let connection = cx.replication.links.wait(&author).await;
     let mut watch = LogWatch::listen::<ApplyError>(&cx.replication, &connection, author, interest).await?;
     let mut newest = None;

@@ -16,9 +16,9 @@ use rhio_core::messages::subscriber::backfill::{Backfill, Retained, Usage};
 use rhio_core::messages::verify::content::is_marker;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
-use rhio_nats::reader::Scanned;
+use rhio_nats::jetstream::facts::StreamFacts;
+use rhio_nats::read::Scanned;
 use rhio_nats::sink::{Sink, SinkError};
-use rhio_nats::survey::StreamFacts;
 use rhio_net::connection::Connection;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -84,12 +84,12 @@ pub async fn run(
     let log = target.log;
     // A queue deletes what this node has committed.
     let has_any = !log.consumed && !subscription.scope.is_covered();
-    let Some(replica) = subscription.held.find(log.descriptor.id()).filter(|_| has_any) else { return Ok(report) };
+    let Some(replica) = subscription.replicas.find(log.descriptor.id()).filter(|_| has_any) else { return Ok(report) };
     let committed = replica.end().borrow().head;
     let Some(end) = committed.zip(log.head).map(|(committed, listed)| committed.seq.min(listed.seq)) else {
         return Ok(report);
     };
-    let (preempted, _access) = access::wait(subscription, cx.writers.enter(subscription.stream.clone())).await;
+    let (preempted, _access) = access::wait(subscription, cx.writers.read(subscription.stream.clone())).await;
     let mut sink = session::connect(cx, subscription, &log.descriptor, target.destination, retry).await?;
     if sink.capabilities().is_queue {
         return Ok(report);
@@ -97,7 +97,7 @@ pub async fn run(
     session::claim(cx, &mut sink, &replica.subject).await?;
     let exclusive =
         Box::pin(Exclusive::open(cx, subscription, &log.descriptor, target.destination.id, &mut sink)).await?;
-    sink.settle(&subscription.local_filter).await?;
+    sink.drain_ingest_queue(&subscription.local_filter).await?;
     let (index, retained) = index_destination(&sink, &subscription.local_filter).await?;
     let budget = Backfill::new(retained, now_nanos());
     let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
@@ -154,8 +154,9 @@ pub fn source_position(message: &Scanned) -> Position {
 }
 
 async fn index_destination(sink: &Sink, filter: &Filter) -> Result<(Index, Retained), SinkError> {
-    let (mut index, mut oldest) = (Index::default(), None);
-    let mut walk = sink.walk(filter, LocalSeq(1), sink.last().await?);
+    let mut index = Index::default();
+    let mut oldest = None;
+    let mut walk = sink.read_headers(filter, LocalSeq(1), sink.last_seq().await?);
     while let Some(message) = walk.next().await? {
         let position = source_position(&message);
         index.survey(LocalSeq(message.seq), position);
@@ -221,7 +222,9 @@ impl Resync<'_> {
     async fn is_stored(&mut self, position: Position) -> Result<bool, SinkError> {
         loop {
             let mut walk = match self.index.lookup(position) {
-                Lookup::Load(first, last) => self.writer.sink().walk(&self.subscription.local_filter, first, last),
+                Lookup::Load(first, last) => {
+                    self.writer.sink().read_headers(&self.subscription.local_filter, first, last)
+                }
                 lookup => return Ok(lookup != Lookup::Absent),
             };
             while let Some(message) = walk.next().await? {
@@ -232,8 +235,10 @@ impl Resync<'_> {
 
     /// Pulls payloads from `gap` on while messages are missing. Returns the last operation that it has handled.
     async fn fill(&mut self, gap: &Operation) -> Result<Head, ApplyError> {
-        let (Target { log, connection, .. }, subscription) = (&self.target, self.subscription);
-        let (connection, filter) = (*connection, log.descriptor.filter().unwrap_or(&subscription.filter).clone());
+        let Target { log, connection, .. } = &self.target;
+        let subscription = self.subscription;
+        let connection = *connection;
+        let filter = log.descriptor.filter().unwrap_or(&subscription.filter).clone();
         let head = gap.seq().0.checked_sub(1).zip(gap.backlink()).map(|(seq, hash)| Head { seq: OpSeq(seq), hash });
         let cursor = Cursor { head, total: gap.before(), ..Cursor::default() };
         let chain = (subscription.author, gap.log(), filter);
@@ -280,7 +285,8 @@ impl Resync<'_> {
         }
         self.writer.skip_superseded(&mut write.records, keys).await?;
         let kept: HashSet<usize> = write.records.iter().map(|record| record.index).collect();
-        let (stream, author) = (self.writer.sink().info(), self.subscription.author.to_string());
+        let stream = self.writer.sink().info();
+        let author = self.subscription.author.to_string();
         // If retention has removed a message, it has also removed the older ones of its subject.
         let mut explained: HashSet<Vec<u8>> = HashSet::new();
         for (index, subject, position) in newest_first {
@@ -318,7 +324,7 @@ impl Resync<'_> {
             self.writer.drain().await?;
             self.writer.pop_stored();
             self.report.restored += count.messages;
-            self.subscription.status.progress(count);
+            self.subscription.status.count_done(count);
             failpoint::hit("resync-written");
         }
         Ok(())

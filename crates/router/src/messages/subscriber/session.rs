@@ -19,7 +19,7 @@ use rhio_core::messages::subscriber::write_strategy::SessionEnd;
 use rhio_core::messages::subscriber::writer::ACK_TIMEOUT;
 use rhio_core::sources::providers::Gap;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
-use rhio_nats::sink::{Renamed, SinkError};
+use rhio_nats::sink::{SinkError, TransformedRecords};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
@@ -32,10 +32,10 @@ use super::writer::StreamWriter;
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
+use crate::replication::client::source_selection::Provider;
 use crate::replication::coalescing::DelayedAck;
 use crate::replication::control::DRAIN_TIMEOUT;
-use crate::replication::replica::LogReplica;
-use crate::replication::source_selection::Provider;
+use crate::replication::logs::replica::LogReplica;
 use crate::status::AbsenceRule;
 use crate::status::traces::Received;
 
@@ -99,7 +99,7 @@ struct Session<'a> {
     /// The applier skips the messages that the provider, a replica, lacks, although the author may have them.
     skips_missing: bool,
     /// Stored messages that a subject transform hides from the applier.
-    renamed: Renamed,
+    renamed: TransformedRecords,
     /// Checks batches while the destination may have their messages from another origin.
     guard: Option<Guard>,
     /// Where the original rhio may have delivered messages.
@@ -142,7 +142,7 @@ fn replica_may_lag(cx: &Context, provider: &Provider, subscription: &Subscriptio
     let advertiser = cx.replication.gossip.advertiser().filter(|_| provider.is_replica());
     advertiser
         .and_then(|advertiser| advertiser.author_total(&subscription.author, log, ADVERTISEMENT_TTL))
-        .map_or_else(|| !subscription.held.reaches_author(), |end| end.items > applied.items)
+        .map_or_else(|| !subscription.replicas.reaches_author(), |end| end.items > applied.items)
 }
 
 impl Session<'_> {
@@ -399,7 +399,7 @@ impl Session<'_> {
             // Keeps commits for one more interval: receipts need their summaries until the coverage is stored.
             std::mem::swap(&mut last, &mut self.last_prune_seq);
         }
-        let polling = self.writer.sink().look();
+        let polling = self.writer.sink().poll_state();
         let Cursor { total, local, .. } = self.applier.durable();
         let journal = Arc::clone(&self.subscription.journal);
         let paused = self.pause.take().map(|(_, local)| (local, self.writer.sink().is_overwritten(local)));
@@ -415,7 +415,7 @@ impl Session<'_> {
             };
             journal.polled(&stream);
             // Some NATS versions keep the Created time when an older backup is restored.
-            if !stream.alike || stream.last < local {
+            if !stream.is_unchanged || stream.last < local {
                 return Err(ApplyError::Changed);
             }
             if prune {

@@ -14,7 +14,7 @@ use rhio_net::protocol::skipped;
 use rhio_net::stream::FrameWriter;
 
 use super::error::ApplyError;
-use crate::messages::records::{self, Mark};
+use crate::messages::records::{self, StoredPosition};
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 
 /// Records a skip in or before this operation. This must precede its commit.
@@ -24,10 +24,10 @@ pub async fn store(
     filter: &Filter,
     operation: &Operation,
 ) -> Result<(), StateError> {
-    let (record, stored) = state.record::<Mark>(&records::skipped(log, filter)).await?;
+    let (record, stored) = state.record::<StoredPosition>(&records::skipped(log, filter)).await?;
     let later = |a: Position, b: Position| Position { seq: a.seq.max(b.seq), time: a.time.max(b.time) };
     let through = operation.records().iter().map(|entry| entry.position).fold(stored.unwrap_or_default().into(), later);
-    state.write_record(record, &Mark::from(through)).await
+    state.write_record(record, &StoredPosition::from(through)).await
 }
 
 /// Sends the record, if there is one. This must precede the pull's first acknowledgement.
@@ -38,7 +38,9 @@ pub async fn notify(
     author: &Connection,
     pull: &mut FrameWriter,
 ) -> Result<(), ApplyError> {
-    let (_, Some(through)) = state.record::<Mark>(&records::skipped(log, filter)).await? else { return Ok(()) };
+    let (_, Some(through)) = state.record::<StoredPosition>(&records::skipped(log, filter)).await? else {
+        return Ok(());
+    };
     if !author.try_supports(skipped::CAPABILITY).await.ok_or(PeerTimeout)? {
         return Ok(());
     }

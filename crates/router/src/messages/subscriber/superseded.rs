@@ -4,15 +4,15 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, HeaderFlags};
 use rhio_core::messages::verify::content::{is_marker, is_versioned};
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
-use rhio_nats::sink::{SinkError, can_be_asked_for};
-use rhio_nats::survey::StreamFacts;
+use rhio_nats::jetstream::facts::StreamFacts;
+use rhio_nats::read::Scanned;
+use rhio_nats::sink::{SinkError, is_queryable};
 
 use crate::messages::context::Context;
 
 /// The filter that matches only this subject, if there is one.
 pub fn literal(subject: &[u8]) -> Option<Filter> {
-    Filter::parse(std::str::from_utf8(subject).ok()?).ok().filter(|_| can_be_asked_for(subject))
+    Filter::parse(std::str::from_utf8(subject).ok()?).ok().filter(|_| is_queryable(subject))
 }
 
 /// Whether an application wrote the message to a subject that this node only subscribes to.

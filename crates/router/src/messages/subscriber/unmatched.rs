@@ -24,7 +24,7 @@ pub async fn run(cx: Arc<Context>, subscription: Arc<Subscription>) {
     loop {
         sleep(CHECK_INTERVAL.max(cx.client.idle_interval())).await;
         let report = subscription.status.report();
-        let mut logs = subscription.held.all();
+        let mut logs = subscription.replicas.all();
         logs.retain(|log| log.end().borrow().total.items > 0);
         let is_covered = logs.iter().filter_map(|log| log.descriptor.filter()).any(|of| subscription.filter.covers(of));
         if report.verified.messages > 0 || is_covered {

@@ -28,13 +28,13 @@ use super::session::{self, Assignment};
 use super::{access, create, discards, replica_lag, resync};
 use crate::messages::context::Context;
 use crate::messages::subscription::{ResyncReport, Subscription};
+use crate::replication::client::log_watch::LogWatch;
+use crate::replication::client::source_selection::Provider;
 use crate::replication::client::{self, Compared, Fault, LogConsumer, Subscriber};
 use crate::replication::control::{Control, DRAIN_TIMEOUT, Permit, Requests};
-use crate::replication::log_watch::LogWatch;
-use crate::replication::replica::LogReplicas;
-use crate::replication::source_selection::Provider;
+use crate::replication::logs::replica::LogReplicas;
 use crate::runtime::clock::now_nanos;
-use crate::runtime::supervisor::{self, Job, Supervised};
+use crate::runtime::supervisor::{self, BoxedTask, Supervised};
 use crate::status::Lag;
 use crate::status::diagnostic::Diagnostic;
 
@@ -51,9 +51,10 @@ const MAX_RESYNC_FAILURES: u32 = 8;
 const MAX_RETRY_STATES: usize = 256;
 
 /// Runs one subscription until it is stopped.
-pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> Job {
+pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> BoxedTask {
     Box::pin(async move {
-        let (replication, worker) = (Arc::clone(&cx.replication), Mutex::default());
+        let replication = Arc::clone(&cx.replication);
+        let worker = Mutex::default();
         let consumer = MessageSubscriber { cx, subscription, started: now_nanos(), worker: &worker };
         supervisor::run(Subscriber::new(replication, consumer)).await;
         worker.into_inner().stop_sessions(STOP_TIMEOUT).await;
@@ -125,12 +126,13 @@ impl LogConsumer for MessageSubscriber<'_> {
     }
 
     fn held(&self) -> &LogReplicas {
-        &self.subscription.held
+        &self.subscription.replicas
     }
 
     async fn prepare(&self) -> Result<DestinationIdentity, ApplyError> {
-        let (cx, subscription) = (&self.cx, &*self.subscription);
-        let Subscription { stream, filter, author, held, .. } = subscription;
+        let cx = &self.cx;
+        let subscription = &*self.subscription;
+        let Subscription { stream, filter, author, replicas: held, .. } = subscription;
         let sink = create::open_destination(cx, subscription).await?;
         let destination = identity::resolve(cx, subscription, &sink).await?;
         let id = subscription.cursor_id(destination.id);
@@ -156,7 +158,8 @@ impl LogConsumer for MessageSubscriber<'_> {
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, ApplyError> {
-        let (subscription, worker) = (&self.subscription, &mut *self.worker.lock().await);
+        let subscription = &self.subscription;
+        let worker = &mut *self.worker.lock().await;
         let logs = next_logs(subscription, watch).await?;
         let requests = subscription.control.requests();
         subscription.set_provider(Some(provider.peer));
@@ -180,9 +183,9 @@ impl LogConsumer for MessageSubscriber<'_> {
             ApplyError::State(error) => Fault::State(error),
             ApplyError::Violation(violation) => Fault::Violation(violation.into(), violation.code()),
             ApplyError::Stalled => Fault::Stalled,
-            ApplyError::Lacking { gap, .. } => Fault::Lacking(*gap),
+            ApplyError::Lacking { gap, .. } => Fault::Gap(*gap),
             ApplyError::NothingPublished | ApplyError::Exhausted(_) | ApplyError::Slow(_) | ApplyError::Behind(_) => {
-                Fault::Nothing
+                Fault::Unavailable
             }
             ApplyError::Recalled => Fault::Transient,
             ApplyError::PeerTimeout(_) => Fault::PeerTimeout,
@@ -224,12 +227,12 @@ impl MessageSubscriber<'_> {
         watch: &mut LogWatch,
         mut logs: Vec<LogState>,
     ) -> Result<Infallible, ApplyError> {
-        let Subscription { control, held, author, status, .. } = &*self.subscription;
+        let Subscription { control, replicas: held, author, status, .. } = &*self.subscription;
         while let requests @ Requests { paused: true, .. } = control.requests() {
             let lag = |state: &LogState| {
                 let log = state.descriptor.id();
                 let end = held.find(log).map(|replica| *replica.end().borrow()).unwrap_or_default();
-                self.subscription.show_end(log, end);
+                self.subscription.report_end(log, end);
                 session::lag(&self.cx, provider, *author, log, Some(state), end.total)
             };
             status.set_lag(Lag::sum(logs.iter().map(lag)));
@@ -250,7 +253,8 @@ impl MessageSubscriber<'_> {
         destination: DestinationIdentity,
         logs: &[LogState],
     ) -> Result<Infallible, ApplyError> {
-        let (cx, subscription) = (&*self.cx, &*self.subscription);
+        let cx = &*self.cx;
+        let subscription = &*self.subscription;
         if logs.is_empty() || logs.iter().any(|log| is_retention_unknown(log, logs)) {
             return Err(ApplyError::NothingPublished);
         }
@@ -332,14 +336,25 @@ impl MessageSubscriber<'_> {
         destination: DestinationIdentity,
         requests: Requests,
     ) -> Result<Infallible, ApplyError> {
-        let (cx, subscription, logs) = (&self.cx, &self.subscription, watch::Sender::new(first));
-        let (mut running, mut done, mut compared) = (HashSet::new(), HashMap::new(), Compared::new());
+        let cx = &self.cx;
+        let subscription = &self.subscription;
+        let logs = watch::Sender::new(first);
+        let mut running = HashSet::new();
+        let mut done = HashMap::new();
+        let mut compared = Compared::new();
         let mut behind = Box::pin(replica_lag::falls_behind(cx, subscription, logs.subscribe()));
         let mut discards = Box::pin(discards::watch(cx, subscription, logs.subscribe()));
         loop {
             let list = logs.borrow().clone();
-            client::compare(&cx.replication, &subscription.status, provider, &subscription.held, &list, &mut compared)
-                .await;
+            client::compare(
+                &cx.replication,
+                &subscription.status,
+                provider,
+                &subscription.replicas,
+                &list,
+                &mut compared,
+            )
+            .await;
             let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
             if running.iter().any(|log| !done.contains_key(log) && !is_listed(log)) {
                 // Its messages may arrive through another log, which must start where this one ends.
@@ -356,7 +371,8 @@ impl MessageSubscriber<'_> {
                 if is_deferred(log) || !running.insert(log.descriptor.id()) {
                     continue;
                 }
-                let (start, retry) = (self.start(worker, log, &list).await?, worker.retry_state(log));
+                let start = self.start(worker, log, &list).await?;
+                let retry = worker.retry_state(log);
                 let assignment = Assignment {
                     log: log.clone(),
                     logs: logs.subscribe(),
@@ -365,7 +381,8 @@ impl MessageSubscriber<'_> {
                     start,
                     follows: applied_before(&log.descriptor, &list, &done),
                 };
-                let (cx, subscription) = (Arc::clone(cx), Arc::clone(subscription));
+                let cx = Arc::clone(cx);
+                let subscription = Arc::clone(subscription);
                 worker.sessions.spawn(async move {
                     let end = access::apply(&cx, &subscription, &assignment, &mut *retry.lock().await).await?;
                     Ok((assignment.log.descriptor.id(), end))
@@ -393,7 +410,7 @@ impl MessageSubscriber<'_> {
                         // The author's NATS may be down, and a replica may have more.
                         return Err(ApplyError::NothingPublished);
                     }
-                    subscription.status.waiting(Diagnostic::from(&ApplyError::NothingPublished));
+                    subscription.status.set_waiting(Diagnostic::from(&ApplyError::NothingPublished));
                 }
             }
         }

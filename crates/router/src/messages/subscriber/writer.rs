@@ -14,7 +14,7 @@ use rhio_core::messages::subscriber::writer::{
 use rhio_core::ranges::Ranges;
 use rhio_core::wire::LogState;
 use rhio_nats::sink::Sink;
-use rhio_nats::state::{Intake, StateStore};
+use rhio_nats::state::{IngestLimit, StateStore};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -88,7 +88,7 @@ impl<'a> StreamWriter<'a> {
             Purpose::Resync => (LocalSeq(0), None),
         };
         Self {
-            state: Writer::new(config, checkpoint.max(sink.end_when_opened())),
+            state: Writer::new(config, checkpoint.max(sink.last_seq_at_open())),
             destination: NatsDestination::new(subscription, &log.descriptor, sink, exclusive, retry.clock),
             retry,
             subscription,
@@ -145,14 +145,14 @@ impl<'a> StreamWriter<'a> {
             Box::pin(self.inspect_gaps(write)).await?;
         }
         if self.state.needs_ingest_probe(write.records.len()) {
-            let queue = Box::pin(store.intake()).await.map(|probed| match probed {
-                Intake::Wide => IngestQueue::Long,
-                Intake::Narrow(len) => IngestQueue::Short(len),
+            let queue = Box::pin(store.ingest_limit()).await.map(|probed| match probed {
+                IngestLimit::NotReached => IngestQueue::Long,
+                IngestLimit::AtMost(len) => IngestQueue::Short(len),
             });
             self.state.set_ingest_queue(queue);
         }
         let stamp = self.destination.stamp_of(&write.operation);
-        Ok(self.destination.sink.try_lines(&stamp, &write.records).await?)
+        Ok(self.destination.sink.probe_control_lines(&stamp, &write.records).await?)
     }
 
     /// Removes the records that the original rhio has delivered.

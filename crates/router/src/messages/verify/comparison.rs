@@ -23,7 +23,8 @@ async fn compare(
     report: &mut Verification,
     progress: &Progress,
 ) -> Result<()> {
-    let (name, filter) = (&subscription.stream, &subscription.local_filter);
+    let name = &subscription.stream;
+    let filter = &subscription.local_filter;
     progress.phase("waiting for replication", None);
     let sources = source::discover(cx, subscription).await?;
     let mut is_caught_up = true;

@@ -10,7 +10,7 @@ use rhio_core::messages::verify::content::{has_ttl, is_tombstone, is_versioned};
 use rhio_core::messages::verify::matches::{Matches, Order};
 use rhio_core::messages::verify::wire::MAX_BATCH;
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_nats::source::SourceStream;
 use serde_json::Value;
 
@@ -101,7 +101,8 @@ impl Pass<'_> {
     }
 
     fn check_order(&mut self, order: &mut Order, message: &Scanned) {
-        let (subscription, position) = (self.source.subscription, source_position(message));
+        let subscription = self.source.subscription;
+        let position = source_position(message);
         let subject = subscription.subjects.to_source(&message.subject).unwrap_or_default();
         let writer = subscription.scope.primaries.iter().position(|primary| primary.matches(&*subject));
         if order.is_late(writer, &message.subject, position) {
@@ -180,7 +181,8 @@ impl Pass<'_> {
             return;
         }
         let difference = difference(DifferenceKind::Extra, message, Some(seq));
-        let (is_in_range, expires) = (seq >= self.current.first_seq, has_ttl(&message.headers));
+        let is_in_range = seq >= self.current.first_seq;
+        let expires = has_ttl(&message.headers);
         let revision = Revision::of(self.source, message).filter(|_| !expires && !self.has_expired(position));
         if seq > self.current.last_seq || is_in_range && !expires && !self.replaces() {
             self.report.record(difference);
@@ -208,9 +210,13 @@ impl Pass<'_> {
 
     /// A suspect is extra if the source holds it, so that another copy has matched, or if it is the value of a deleted key.
     async fn confirm(&mut self) -> Result<()> {
-        let (source, suspects, extra) = (self.source, std::mem::take(&mut self.suspects), self.report.extra);
+        let source = self.source;
+        let suspects = std::mem::take(&mut self.suspects);
+        let extra = self.report.extra;
         let sequences = suspects.iter().map(|suspect| suspect.position.seq.0).collect();
-        let (count, responses, mut revisions) = (suspects.len() as u64, source.check(sequences).await?, Vec::new());
+        let count = suspects.len() as u64;
+        let responses = source.check(sequences).await?;
+        let mut revisions = Vec::new();
         for (suspect, held) in suspects.into_iter().zip(responses) {
             match held {
                 Some(held) if held.time == suspect.position.time => self.report.record(suspect.difference),

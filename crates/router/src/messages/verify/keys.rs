@@ -3,7 +3,7 @@
 use anyhow::Result;
 use rhio_core::messages::verify::content::{is_key, is_tombstone};
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 
 use super::source::Source;
 use crate::messages::subscriber::resync::source_position;

@@ -12,7 +12,7 @@ use rhio_core::messages::verify::wire::MAX_BATCH;
 use rhio_core::objects::subscriber::transfer_plan::is_mass_delete;
 use rhio_core::ranges::Ranges;
 use rhio_core::shell;
-use rhio_nats::scan::walk::Walk;
+use rhio_nats::read::range::RangeReader;
 use rhio_nats::sink::Sink;
 
 use super::keys::{self, Revision};
@@ -87,13 +87,17 @@ async fn prune_all(cx: &Context, subscription: &Subscription, report: &mut Prune
 /// Reads the values that the subscription has replicated from one source.
 struct Revisions<'a> {
     source: &'a Source<'a>,
-    walk: Walk,
+    walk: RangeReader,
     has_ended: bool,
 }
 
 impl<'a> Revisions<'a> {
     fn new(source: &'a Source<'a>, sink: &Sink) -> Self {
-        Self { source, walk: sink.walk(&source.local_filter, LocalSeq(1), sink.end_when_opened()), has_ended: false }
+        Self {
+            source,
+            walk: sink.read_headers(&source.local_filter, LocalSeq(1), sink.last_seq_at_open()),
+            has_ended: false,
+        }
     }
 
     async fn next_batch(&mut self) -> Result<Option<Vec<Revision>>> {

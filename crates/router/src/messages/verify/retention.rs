@@ -4,9 +4,9 @@ use anyhow::Result;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::backfill::Backfill;
 use rhio_core::messages::verify::content::is_versioned;
-use rhio_nats::reader::Scanned;
+use rhio_nats::jetstream::facts::StreamFacts;
+use rhio_nats::read::Scanned;
 use rhio_nats::source::SourceStream;
-use rhio_nats::survey::StreamFacts;
 
 use super::source::Source;
 use crate::messages::subscriber::resync::{retained, source_position};
@@ -30,8 +30,8 @@ impl<'a> Retention<'a> {
     pub async fn not_before(&mut self) -> Result<u64> {
         let source = self.source;
         let stream = SourceStream::open(&source.cx.client, &self.limits.name, &source.local_filter).await?;
-        let (mut walk, mut oldest) =
-            (stream.walk(&source.local_filter, (self.first, stream.extent().last), true), u64::MAX);
+        let mut walk = stream.walk(&source.local_filter, (self.first, stream.extent().last), true);
+        let mut oldest = u64::MAX;
         while let Some(message) = walk.next().await? {
             self.first = message.seq;
             if source.is_origin_of(&message) {
@@ -44,7 +44,8 @@ impl<'a> Retention<'a> {
 
     /// Whether later messages on the local subject have replaced the one at `position`.
     pub async fn is_superseded(&self, subject: &[u8], position: Position, is_tombstone: bool) -> Result<bool> {
-        let (client, stream) = (&self.source.cx.client, &self.limits.name);
+        let client = &self.source.cx.client;
+        let stream = &self.limits.name;
         let Some(filter) = literal(subject).filter(|_| self.limits.replaces) else { return Ok(false) };
         if is_versioned(subject) {
             // A key without messages is as deleted as one with a tombstone.

@@ -13,8 +13,8 @@ use rhio_core::messages::signed::Signatures;
 use rhio_core::messages::verify::content::{Fingerprinter, is_marker, is_tombstone};
 use rhio_core::messages::verify::wire::{Held, Listed, MAX_PAGE, Query, Request, Response};
 use rhio_core::subject::{Filter, check_subject};
-use rhio_nats::reader::Scanned;
-use rhio_nats::sink::can_be_asked_for;
+use rhio_nats::read::Scanned;
+use rhio_nats::sink::is_queryable;
 use rhio_nats::source::SourceStream;
 use tokio::time::Instant;
 use tracing::debug;
@@ -54,7 +54,9 @@ async fn respond(cx: &Context, peer: PublicKey, request: &Request) -> Result<Res
     if source.is_queue() {
         return Ok(Response::Refused);
     }
-    let (me, signatures, deadline) = (cx.me.to_string(), publication.signatures(), Instant::now() + TIME_SLICE);
+    let me = cx.me.to_string();
+    let signatures = publication.signatures();
+    let deadline = Instant::now() + TIME_SLICE;
     let reader = Reader { cx, request, source, lineage, me, signatures, deadline };
     let response = match query {
         Query::List { from, through, fingerprinter } => reader.list((*from, *through), *fingerprinter).await?,
@@ -91,7 +93,8 @@ impl Reader<'_> {
 
     /// Lists a range without checking signatures. That needs the payload, so [`Self::check`] does it.
     async fn list(&self, range: (u64, u64), fingerprinter: Fingerprinter) -> Result<Response> {
-        let (mut walk, mut entries) = (self.source.walk(&self.request.filter, range, !fingerprinter.deep), Vec::new());
+        let mut walk = self.source.walk(&self.request.filter, range, !fingerprinter.deep);
+        let mut entries = Vec::new();
         while let Some(message) = walk.next().await? {
             if let Some(position) = self.position(&message) {
                 let fingerprint = fingerprinter.of(&message.subject, &message.headers, walk.payload(&message));
@@ -105,7 +108,8 @@ impl Reader<'_> {
     }
 
     async fn check(&self, sequences: &[u64]) -> Result<Response> {
-        let (nearby, mut results) = (self.read_nearby(sequences).await?, Vec::new());
+        let nearby = self.read_nearby(sequences).await?;
+        let mut results = Vec::new();
         for seq in sequences {
             let found = match &nearby {
                 Some(nearby) => nearby.get(seq).cloned(),
@@ -140,7 +144,8 @@ impl Reader<'_> {
     }
 
     async fn read(&self, sequences: &[u64], range: (u64, u64)) -> Result<HashMap<u64, (Held, HeaderFlags)>> {
-        let (mut walk, mut found) = (self.source.walk(&self.request.filter, range, true), HashMap::new());
+        let mut walk = self.source.walk(&self.request.filter, range, true);
+        let mut found = HashMap::new();
         while let Some(message) = walk.next().await? {
             if sequences.contains(&message.seq) {
                 found.extend(self.describe(&message).map(|held| (message.seq, held)));
@@ -153,7 +158,8 @@ impl Reader<'_> {
     fn describe(&self, message: &Scanned) -> Option<(Held, HeaderFlags)> {
         check_subject(&message.subject).ok()?;
         let time = self.position(message).filter(|_| !is_marker(&message.headers))?.time;
-        let (is_tombstone, subject) = (is_tombstone(&message.headers), Bytes::copy_from_slice(&message.subject));
+        let is_tombstone = is_tombstone(&message.headers);
+        let subject = Bytes::copy_from_slice(&message.subject);
         Some((Held { time, is_tombstone, subject }, HeaderFlags::of(&message.headers)))
     }
 
@@ -173,7 +179,7 @@ impl Reader<'_> {
         ensure!(self.source.mirror_lag() == 0, "the stream is a mirror that has not caught up");
         let mut results = Vec::new();
         for subject in subjects {
-            let is_literal = can_be_asked_for(subject.as_bytes()) && Filter::parse(subject).is_ok();
+            let is_literal = is_queryable(subject.as_bytes()) && Filter::parse(subject).is_ok();
             if !is_literal || !self.request.filter.matches(subject) {
                 return Ok(Response::Refused);
             }

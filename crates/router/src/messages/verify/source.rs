@@ -9,7 +9,7 @@ use rhio_core::messages::headers;
 use rhio_core::messages::verify::content::Fingerprinter;
 use rhio_core::messages::verify::wire::{Held, Listed, Query, Request, Response};
 use rhio_core::subject::Filter;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_net::protocol::service::DIGESTS;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::messages::context::Context;
 use crate::messages::describe::{self, DescribedStream};
 use crate::messages::subscription::Subscription;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 use crate::replication::services::{self, PeerRequestError};
 
 const MAX_RETRIES: u32 = 4;
@@ -55,7 +55,8 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
             let publication = Filter::parse(publication).map_err(|_| anyhow!(UNEXPECTED))?;
             let filters = publication.intersection(&subscription.filter).zip(subscription.to_local(&publication));
             let Some((filter, local_filter)) = filters else { continue };
-            let (stream, author) = (Arc::clone(&stream), subscription.author.to_string());
+            let stream = Arc::clone(&stream);
+            let author = subscription.author.to_string();
             sources.push(Source { cx, subscription, stream, local_filter, filter, publication, author });
         }
     }
@@ -82,7 +83,7 @@ pub fn label(subscription: &Subscription) -> String {
 /// Waits until what the author had signed of a stream is committed. Returns `false` if replication stalls first.
 pub async fn catch_up(subscription: &Subscription, stream: &DescribedStream) -> bool {
     let is_committed = || {
-        let replicas = subscription.held.all();
+        let replicas = subscription.replicas.all();
         stream.logs.iter().filter(|log| !log.closed).all(|log| {
             let replica = replicas.iter().find(|replica| replica.log.to_string() == log.id);
             replica.and_then(|replica| replica.end().borrow().head).map(|head| head.seq.0) >= log.head
@@ -93,10 +94,11 @@ pub async fn catch_up(subscription: &Subscription, stream: &DescribedStream) -> 
 
 /// Waits for a condition while the subscription makes progress. [`MAX_WAIT`] bounds the wait if only other logs do.
 pub async fn wait_for(subscription: &Subscription, is_done: &(dyn Fn() -> bool + Sync)) -> bool {
-    let (mut seen, started) = (Vec::new(), Instant::now());
+    let mut seen = Vec::new();
+    let started = Instant::now();
     let mut advanced_at = started;
     while !is_done() {
-        let heads: Vec<_> = subscription.held.all().iter().map(|replica| replica.end().borrow().head).collect();
+        let heads: Vec<_> = subscription.replicas.all().iter().map(|replica| replica.end().borrow().head).collect();
         if heads != seen {
             (seen, advanced_at) = (heads, Instant::now());
         }
@@ -130,7 +132,7 @@ impl Source<'_> {
 
     /// The replica of the publication's live log.
     pub fn replica(&self) -> Option<Arc<LogReplica>> {
-        self.subscription.held.all().into_iter().find(|replica| {
+        self.subscription.replicas.all().into_iter().find(|replica| {
             replica.descriptor.filter() == Some(&self.publication)
                 && self.stream.logs.iter().any(|log| !log.closed && log.id == replica.log.to_string())
         })
@@ -138,7 +140,7 @@ impl Source<'_> {
 
     /// The source sequence up to which the publication is committed. An empty live log continues where an earlier one ended.
     pub fn committed(&self) -> u64 {
-        let mut replicas = self.subscription.held.all();
+        let mut replicas = self.subscription.replicas.all();
         replicas.retain(|replica| {
             replica.descriptor.filter().is_some_and(|filter| filter.covers(&self.filter))
                 && replica.descriptor.incarnation() == self.stream.incarnation
@@ -150,7 +152,8 @@ impl Source<'_> {
 
     /// The page after a sequence, and the last sequence that it covers.
     pub async fn list(&self, after: u64, fingerprinter: Fingerprinter) -> Result<(u64, Vec<Listed>)> {
-        let (from, through) = (after + 1, self.stream.last_seq);
+        let from = after + 1;
+        let through = self.stream.last_seq;
         match self.query(Query::List { from, through, fingerprinter }).await? {
             Response::Page(end, entries) if (from..=through).contains(&end) => Ok((end, entries)),
             _ => bail!(UNEXPECTED),
@@ -187,9 +190,12 @@ impl Source<'_> {
     }
 
     async fn query(&self, query: Query) -> Result<Response> {
-        let (stream, incarnation) = (self.stream.name.clone(), self.stream.incarnation.clone());
+        let stream = self.stream.name.clone();
+        let incarnation = self.stream.incarnation.clone();
         let request = Request { stream, incarnation, filter: self.filter.clone(), query }.encode();
-        let (replication, author, mut retries) = (&self.cx.replication, &self.subscription.author, 0);
+        let replication = &self.cx.replication;
+        let author = &self.subscription.author;
+        let mut retries = 0;
         let body = loop {
             match Box::pin(services::request(replication, author, DIGESTS, &request)).await {
                 Ok(body) => break body,

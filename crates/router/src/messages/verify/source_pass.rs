@@ -15,8 +15,8 @@ use rhio_nats::source::SourceStream;
 
 use super::retention::Retention;
 use super::source::Source;
+use crate::messages::subscriber::recovery::start;
 use crate::messages::subscriber::resync::source_position;
-use crate::messages::subscriber::start;
 use crate::runtime::progress::Progress;
 
 struct Pass<'a> {
@@ -47,8 +47,8 @@ pub async fn run(
         Some(replica) => start::watermark(&source.cx.state, source.subscription, &replica.descriptor).await?,
         None => None,
     };
-    let (fingerprinter, retention) =
-        (Fingerprinter { salt: fastrand::u64(..), deep: report.deep }, Retention::new(source, destination));
+    let fingerprinter = Fingerprinter { salt: fastrand::u64(..), deep: report.deep };
+    let retention = Retention::new(source, destination);
     let mut pass =
         Pass { source, destination, report, index, fingerprinter, retention, start, committed, last_in_flight: 0 };
     let mut after = source.stream.first_seq.saturating_sub(1);
@@ -65,7 +65,8 @@ pub async fn run(
 
 async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: &Progress) -> Result<Index> {
     progress.phase("indexing the destination", None);
-    let (mut index, author) = (Index::default(), source.subscription.author.to_string());
+    let mut index = Index::default();
+    let author = source.subscription.author.to_string();
     let mut walk = destination.walk(&source.local_filter, (1, destination.extent().last), true);
     while let Some(message) = walk.next().await? {
         ensure!(
@@ -121,7 +122,8 @@ impl Pass<'_> {
 
     /// Reads the subject only if the report lists the difference.
     async fn record_altered(&mut self, seq: u64, local: u64) -> Result<()> {
-        let (kind, at) = (DifferenceKind::Altered, self.report.differences.len());
+        let kind = DifferenceKind::Altered;
+        let at = self.report.differences.len();
         self.report.record(Difference { kind, name: None, source_sequence: Some(seq), local_sequence: Some(local) });
         if let Some(difference) = self.report.differences.get_mut(at) {
             let message = self.destination.walk(&self.source.local_filter, (local, local), true).next().await?;
@@ -135,7 +137,9 @@ impl Pass<'_> {
         if absent.is_empty() {
             return Ok(());
         }
-        let (count, start, not_before) = (absent.len(), self.start, self.retention.not_before().await?);
+        let count = absent.len();
+        let start = self.start;
+        let not_before = self.retention.not_before().await?;
         absent.retain(|listed| {
             (listed.seq > self.committed || listed.position.time >= not_before)
                 && start.is_none_or(|start| !precedes(listed.position, start))
@@ -163,7 +167,8 @@ impl Pass<'_> {
             } else if self.retention.is_superseded(&subject, listed.position, held.is_tombstone).await? {
                 self.report.excused += 1;
             } else {
-                let (kind, name) = (DifferenceKind::Missing, Some(String::from_utf8_lossy(&subject).into_owned()));
+                let kind = DifferenceKind::Missing;
+                let name = Some(String::from_utf8_lossy(&subject).into_owned());
                 self.report.compared += 1;
                 self.report.record(Difference { kind, name, source_sequence: Some(listed.seq), local_sequence: None });
             }

@@ -5,7 +5,8 @@ use rhio_core::objects::writer::bucket::BucketCapabilities;
 
 /// The capabilities that the bucket's client knows of. A subscription's writer detects the rest.
 pub fn of(bucket: &dyn Bucket) -> BucketCapabilities {
-    let (limits, server) = (bucket.limits(), bucket.behavior());
+    let limits = bucket.limits();
+    let server = bucket.behavior();
     BucketCapabilities {
         max_put: limits.max_put,
         max_copy: limits.max_copy,

@@ -33,7 +33,7 @@ impl VerifiedVersion {
 
     async fn entries(&self, state: &StateStore) -> Result<Vec<String>, StateError> {
         match state.record(&self.subject).await {
-            Err(StateError::Damaged { .. }) => Ok(Vec::new()),
+            Err(StateError::Corrupt { .. }) => Ok(Vec::new()),
             stored => Ok(stored?.1.unwrap_or_default()),
         }
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rhio_core::objects::subscriber::concurrency;
 use rhio_core::objects::writer::bucket::{KeyId, Mutation, RECHECK_WINDOW_MS};
 use rhio_nats::lease::Lease;
-use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -127,13 +127,18 @@ impl Journal {
 
     /// Writes the record for one session. The first write fences the previous leader. Fails with
     /// [`StateError::Refused`] if another process has written it since `note` was read.
-    pub async fn run(&self, store: &StateStore, lease: &Lease, mut note: Note) -> Result<Infallible, StateError> {
+    pub async fn run(
+        &self,
+        store: &StateStore,
+        lease: &Lease,
+        mut note: RecordHandle,
+    ) -> Result<Infallible, StateError> {
         while lease.is_held() {
             let (record, tickets) = {
                 let state = self.state.lock();
                 (Record { in_flight: state.in_flight() }, state.next_ticket)
             };
-            store.write_note(&mut note, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
+            store.update_raw_record(&mut note, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
             self.state.lock().recorded = record.in_flight;
             self.durable.send_replace(tickets);
             self.outdated(tickets).await;

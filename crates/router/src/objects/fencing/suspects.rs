@@ -10,7 +10,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::objects::writer::bucket::{Mutation, Rechecks, Suspects};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{Note, StateError, StateStore};
+use rhio_nats::state::{RecordHandle, StateError, StateStore};
 
 use super::journal::{Journal, Record, key_id};
 use crate::runtime::clock::now_millis;
@@ -33,7 +33,7 @@ pub struct Fence {
 /// The journal's version from before the catalog was loaded.
 pub struct Opened {
     subscription: String,
-    journal: Note,
+    journal: RecordHandle,
 }
 
 impl Fence {
@@ -60,7 +60,8 @@ impl Fence {
     pub fn observe(&self, operations: &[Operation]) {
         let mut rechecks = self.rechecks();
         for operation in operations {
-            let (log, first) = (operation.log(), operation.before().items);
+            let log = operation.log();
+            let first = operation.before().items;
             rechecks.observe(log, first, operation.entries(), |key| key_id(&[&self.local_prefix, key.as_str()]));
         }
     }
@@ -73,7 +74,7 @@ impl Fence {
             outcome = self.poll(StateSubject::Suspects(opened.subscription)) => outcome,
         };
         match outcome {
-            Err(StateError::Refused { .. }) => Ok(()),
+            Err(StateError::Conflict { .. }) => Ok(()),
             outcome => outcome,
         }
     }
@@ -93,7 +94,8 @@ impl Fence {
     /// Reports the last mutations in the background. A process that was frozen may have sent them just now, long after its
     /// successor stopped checking.
     pub fn hand_over(&self, subscription: String) {
-        let (store, in_flight) = (Arc::clone(&self.store), self.journal.recorded());
+        let store = Arc::clone(&self.store);
+        let in_flight = self.journal.recorded();
         if in_flight.is_empty() {
             return;
         }

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::replication::granted_log::{Forwarder, ForwarderParts, GrantedLog};
-use crate::replication::replica::LogReplica;
+use crate::replication::forwarding::granted_log::{Forwarder, ForwarderParts, GrantedLog};
+use crate::replication::logs::replica::LogReplica;
 use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, ServedLog, bare};
 use crate::replication::session_error::SessionError;
 use crate::status::Count;

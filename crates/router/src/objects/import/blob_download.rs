@@ -17,7 +17,7 @@ use super::source::Source;
 use crate::objects::context::Context;
 use crate::objects::transfer::content_stream::{self, fetch_range, idle_timeout};
 use crate::objects::transfer::download::{Download, Event, Sources};
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// Pieces that wait for the upload.
 const QUEUE_LEN: usize = 16;
@@ -33,7 +33,7 @@ pub(super) struct BlobSources<'a> {
     /// `None` until a peer has responded.
     current: Option<Response>,
     /// The error to report if no peer is left.
-    failure: Option<WriteError>,
+    failure: Option<TransferError>,
 }
 
 struct Response {
@@ -79,7 +79,7 @@ impl Sources for BlobSources<'_> {
         }
         match request_whole(&connection, self.hash).await {
             Ok((size, body)) => self.current = Some(Response { peer, connection, body, size, sized_by: peer }),
-            Err(error) if error.is_unavailable() && !matches!(error, WriteError::Unread) => {}
+            Err(error) if error.is_unavailable() && !matches!(error, TransferError::Unread) => {}
             Err(error) => {
                 if is_misbehavior(&error) {
                     self.cx.blob_requests.demote(peer);
@@ -96,13 +96,13 @@ impl Sources for BlobSources<'_> {
             Some(Some(Ok(piece))) => return Ok(Event::Piece(piece)),
             // An empty blob has no piece, but its hash is verified too.
             Some(None) if remaining.start == current.size => return Ok(Event::End),
-            Some(None) => WriteError::Fetch(FetchError::Ended { offset: remaining.start }),
+            Some(None) => TransferError::Fetch(FetchError::Ended { offset: remaining.start }),
             Some(Some(Err(error))) => error.into(),
-            None => WriteError::Stalled,
+            None => TransferError::Stalled,
         };
         if is_misbehavior(&error) {
             // A peer that reports another size may be right, so the first one is blamed.
-            let is_size = matches!(error, WriteError::Fetch(FetchError::Size { .. }));
+            let is_size = matches!(error, TransferError::Fetch(FetchError::Size { .. }));
             self.cx.blob_requests.demote(if is_size { current.sized_by } else { current.peer });
         }
         self.failure = Some(error);
@@ -160,12 +160,12 @@ pub(super) async fn feed(
 }
 
 /// Whether a peer that has failed like this is tried after the others from now on.
-fn is_misbehavior(error: &WriteError) -> bool {
-    error.is_violation() || matches!(error, WriteError::Stalled)
+fn is_misbehavior(error: &TransferError) -> bool {
+    error.is_violation() || matches!(error, TransferError::Stalled)
 }
 
 /// Requests a whole blob, and returns its size. It waits for the first piece, because a false size is unlikely to verify.
-async fn request_whole(connection: &Connection, hash: BlobHash) -> Result<(u64, Fetch), WriteError> {
+async fn request_whole(connection: &Connection, hash: BlobHash) -> Result<(u64, Fetch), TransferError> {
     let (send, response) = content_stream::open(connection, Priority::Live).await?;
     let recv = response.into_body()?;
     let first_piece = async {
@@ -175,7 +175,7 @@ async fn request_whole(connection: &Connection, hash: BlobHash) -> Result<(u64, 
         let body: Fetch = Box::pin(stream::iter(first.map(Ok)).chain(body));
         Ok::<_, FetchError>((size, body))
     };
-    Ok(idle_timeout().run(connection, first_piece).await.ok_or(WriteError::Stalled)??)
+    Ok(idle_timeout().run(connection, first_piece).await.ok_or(TransferError::Stalled)??)
 }
 
 /// The content for an upload, and the channel that [`feed`] fills it through.

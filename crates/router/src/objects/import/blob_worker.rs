@@ -22,7 +22,7 @@ use crate::objects::events;
 use crate::objects::store::transfers::Direction;
 use crate::objects::writer::inspect::has_content;
 use crate::runtime::clock::now_millis;
-use crate::runtime::supervisor::{Job, MAX_BACKOFF, retry};
+use crate::runtime::supervisor::{BoxedTask, MAX_BACKOFF, retry};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The subject of the event.
@@ -62,7 +62,7 @@ struct StoredBlob {
 }
 
 /// Runs the pending blob requests until stopped.
-pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> Job {
+pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> BoxedTask {
     Box::pin(async move {
         let import = Arc::new(import);
         let loading = retry("failed to load pending blob requests", MAX_BACKOFF, || cx.blob_requests.load());
@@ -74,7 +74,8 @@ pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> Job {
             while running.len() < MAX_CONCURRENT
                 && let Some(request) = cx.blob_requests.take(now_millis())
             {
-                let (cx, import) = (Arc::clone(&cx), Arc::clone(&import));
+                let cx = Arc::clone(&cx);
+                let import = Arc::clone(&import);
                 running.spawn(async move { attempt(&cx, &import, request).await });
             }
             let due = cx.blob_requests.next_due().filter(|_| running.len() < MAX_CONCURRENT);
@@ -101,7 +102,8 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
         Err(diagnostic) => Err(diagnostic.clone()),
     };
     let bucket = place.as_ref().ok().map(|place| place.bucket.name());
-    let (hash, now) = (request.hash, now_millis());
+    let hash = request.hash;
+    let now = now_millis();
     let is_finished = match fetched {
         Ok(stored) => {
             info!(
@@ -228,7 +230,8 @@ async fn publish_event(
     bucket: Option<&str>,
     result: Result<&StoredBlob, &str>,
 ) -> bool {
-    let (stored, reason) = (result.ok(), result.err());
+    let stored = result.ok();
+    let reason = result.err();
     let event = BlobEvent {
         hash: request.hash.to_string(),
         outcome,

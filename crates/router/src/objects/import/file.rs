@@ -43,7 +43,8 @@ pub struct FileImport {
 /// Imports a file. On success the object is in the bucket and in the catalog.
 pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Result<Put, CommandError> {
     let place = place::find(cx, config, request.bucket.as_deref())?;
-    let (path, dirs) = (PathBuf::from(&request.path), config.dirs.clone());
+    let path = PathBuf::from(&request.path);
+    let dirs = config.dirs.clone();
     let opened = tokio::task::spawn_blocking(move || open(&path, &dirs)).await;
     let Opened { file, size, time, relative } =
         opened.map_err(|_| CommandError::new(ErrorKind::Internal, "failed to open the file"))??;
@@ -65,7 +66,8 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
             never = reporting => match never {},
         }
     };
-    let (hash, seconds) = (put.hash, started.elapsed().as_secs_f64());
+    let hash = put.hash;
+    let seconds = started.elapsed().as_secs_f64();
     info!(code = "file_imported", path = request.path, bucket, %key, size, %hash, seconds, "imported file");
     Ok(put)
 }

@@ -78,7 +78,8 @@ pub async fn put(
         wrong_size: CommandError::invalid("the content does not have the announced size; nothing was stored"),
     };
     let labels = Labels { attributes: attributes(&key, request.content_type, None), ..Labels::default() };
-    let (cx, size) = (Arc::clone(cx), request.size.unwrap_or(0));
+    let cx = Arc::clone(cx);
+    let size = request.size.unwrap_or(0);
     let task = cx.store.tasks.clone().spawn(async move {
         let bucket = place.bucket.name().to_owned();
         let progress = cx.store.transfers.begin(Direction::Import, &bucket, &key, size, None);

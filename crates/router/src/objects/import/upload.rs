@@ -38,7 +38,8 @@ pub async fn store(
     condition: &Condition,
     progress: &TransferMeter,
 ) -> Result<Hashed<OutboardDraft>, CommandError> {
-    let (size, capabilities) = (source.size, capabilities::of(&**bucket));
+    let size = source.size;
+    let capabilities = capabilities::of(&**bucket);
     let part_size = capabilities.buffered_part_size(size.unwrap_or(NOMINAL_SIZE));
     let mut reader = SourceReader::new(source, cx.store.outboards.draft());
     let mut first = None;

@@ -126,7 +126,7 @@ impl SourceFolder {
         let written = spawn_blocking(move || write_copy(&path, &record)).await;
         if let Err(error) = written.unwrap_or_else(|error| Err(io::Error::other(error))) {
             let message = format!("failed to write '{}': {error}", location.copy.display());
-            status.diagnostic(&Diagnostic::new(ErrorCode::BlobsDir, message));
+            status.report_error(&Diagnostic::new(ErrorCode::BlobsDir, message));
         }
         Ok(())
     }

@@ -103,7 +103,9 @@ impl<'a> CatalogWriter<'a> {
         recovery: Recovery,
     ) -> Result<(Self, ScanScheduler), PublishError> {
         cx.state.ensure().await?;
-        let (server, bucket, span) = (cx.state_server(), publication.bucket.name(), publication.status.span());
+        let server = cx.state_server();
+        let bucket = publication.bucket.name();
+        let span = publication.status.span();
         let doubted = recovery == Recovery::NewEpoch;
         let wanted = WantedCatalog { author: cx.me, bucket, doubted, now: now_micros() / 1000 };
         // Free it first: recovery builds another one of the same size.
@@ -128,7 +130,14 @@ impl<'a> CatalogWriter<'a> {
             server,
             state: State::Idle,
             log: Writer::new(cx.key.clone(), log, end.head, end.total),
-            view: View { subject: cx.state.own(log), descriptor, log, head: end.head, total: end.total, pending: None },
+            view: View {
+                subject: cx.state.own_subject(log),
+                descriptor,
+                log,
+                head: end.head,
+                total: end.total,
+                pending: None,
+            },
             state_seq: end.state_seq,
             old_epochs: older,
             marks,
@@ -188,8 +197,10 @@ impl<'a> CatalogWriter<'a> {
             && let Some((source, changes)) = self.next_entries(scheduler)
             && let Some(operation) = self.log.stage(changes, now_micros())
         {
-            let (commit, expected) = (Commit::own(operation.raw().clone()), self.state_seq);
-            let (state, View { descriptor, subject, .. }) = (Arc::clone(&self.cx.state), self.view.clone());
+            let commit = Commit::own(operation.raw().clone());
+            let expected = self.state_seq;
+            let state = Arc::clone(&self.cx.state);
+            let View { descriptor, subject, .. } = self.view.clone();
             let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
             self.state = State::Appending(Box::pin(append));
             self.source = source;
@@ -210,14 +221,15 @@ impl<'a> CatalogWriter<'a> {
         appended: Result<u64, StateError>,
         scheduler: &mut ScanScheduler,
     ) -> Result<(), PublishError> {
-        if matches!(appended, Err(StateError::Refused { .. })) {
+        if matches!(appended, Err(StateError::Conflict { .. })) {
             // A server that has lost the end of the log rejects the append too.
             self.check_server()?;
         }
         self.state_seq = appended?;
         failpoint::hit("catalog-stored");
         let Some(operation) = self.log.appended() else { return Ok(()) };
-        let (publication, entries) = (self.publication, operation.entries());
+        let publication = self.publication;
+        let entries = operation.entries();
         let is_end = |entry| matches!(ScopeMark::of(entry), Some(ScopeMark::End(_)));
         let changes = match self.source {
             Source::Scan => entries,
@@ -236,14 +248,14 @@ impl<'a> CatalogWriter<'a> {
         self.view.head = self.log.head();
         let bytes = operation.body().content.amount().bytes;
         let messages = changes.iter().filter(|entry| entry.key().is_some()).count() as u64;
-        publication.status.progress(Count { messages, bytes });
-        publication.status.sealed_operation();
+        publication.status.count_done(Count { messages, bytes });
+        publication.status.count_operation();
         while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.taken) {
             let _ = done.send(());
         }
         if is_complete {
             for descriptor in std::mem::take(&mut self.old_epochs) {
-                self.cx.state.forget(&descriptor, &self.cx.state.own(descriptor.id()), None).await?;
+                self.cx.state.delete_log(&descriptor, &self.cx.state.own_subject(descriptor.id()), None).await?;
             }
             publication.set_complete();
             let inventory = publication.inventory();

@@ -12,7 +12,7 @@ use rhio_net::connection::Lane;
 use rhio_net::links::Incoming;
 use rhio_net::priority::Priority;
 use rhio_net::protocol::{content as frames, extension};
-use rhio_net::stream::{StreamError, abandon};
+use rhio_net::stream::{StreamError, abort};
 use thiserror::Error;
 use tracing::{debug, warn};
 
@@ -58,8 +58,7 @@ pub enum BlobError {
     #[error("failed to read the object: {0}")]
     Unread(String),
     #[error("the peer cancelled the request")]
-    // rename: Cancelled
-    Left,
+    Cancelled,
     #[error("rhio is shutting down")]
     Stopped,
 }
@@ -72,7 +71,7 @@ impl BlobError {
             Self::NotFound | Self::Gone => CloseCode::Refused,
             Self::Crowded => CloseCode::Crowded,
             Self::Unread(_) => CloseCode::Unread,
-            Self::Import(_) | Self::Serve(_) | Self::Left | Self::Stopped => CloseCode::Unavailable,
+            Self::Import(_) | Self::Serve(_) | Self::Cancelled | Self::Stopped => CloseCode::Unavailable,
         }
     }
 
@@ -117,7 +116,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
             biased;
             outcome = respond(cx, peer, options, &lane, &request, &mut send) => outcome,
             // A cancelled request must not hold permits that others wait for.
-            _ = cancelled => Err(BlobError::Left),
+            _ = cancelled => Err(BlobError::Cancelled),
         }
     }
     .await;
@@ -131,7 +130,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
             debug!(peer = %peer, %error, "failed to serve object content");
             // A refusal is final for a user's read, whose retry may find a newer version.
             let is_retried = options.priority == Priority::User && matches!(error, BlobError::Gone);
-            abandon(&mut send, &mut recv, if is_retried { CloseCode::Unavailable } else { error.code() });
+            abort(&mut send, &mut recv, if is_retried { CloseCode::Unavailable } else { error.code() });
         }
     }
     outcome
@@ -161,7 +160,7 @@ async fn respond(
 ) -> Result<(), BlobError> {
     let RequestOptions { priority, is_chunked } = options;
     let is_user = priority == Priority::User;
-    let mut share = Some(cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?);
+    let mut share = Some(cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?);
     let (publication, location) = find(cx, &peer, &request.hash).await?;
     let publication = publication.as_deref();
     // A user does not wait for replicas, and the user's node does not become one.
@@ -184,11 +183,11 @@ async fn respond(
     };
     let outboard = match loaded {
         Ok(outboard) => outboard,
-        Err(error) => return Err(broke(cx, publication, &location, &request.hash, error.into()).await),
+        Err(error) => return Err(handle_read_error(cx, publication, &location, &request.hash, error.into()).await),
     };
     let _share = match share {
         Some(share) => share,
-        None => cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?,
+        None => cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?,
     };
     if is_user {
         send_status(send, &frames::READY).await?;
@@ -209,11 +208,11 @@ async fn respond(
     let sent = tokio::select! {
         biased;
         () = access_revoked(cx, &peer, &location) => return Err(BlobError::NotFound),
-        sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.turn(bytes)) => sent,
+        sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.acquire(bytes)) => sent,
     };
     let sent = match sent {
         Ok(sent) => sent,
-        Err(error) => return Err(broke(cx, publication, &location, &request.hash, error.into()).await),
+        Err(error) => return Err(handle_read_error(cx, publication, &location, &request.hash, error.into()).await),
     };
     progress.add(sent.content);
     progress.done();
@@ -245,7 +244,8 @@ async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: 
 
 /// Completes when the peer loses access to this object. A transfer may take hours.
 async fn access_revoked(cx: &Context, peer: &PublicKey, location: &Location) {
-    let (bucket, key) = (location.bucket.name(), &location.key);
+    let bucket = location.bucket.name();
+    let key = &location.key;
     let admits = |of: Arc<BucketPublication>| of.readership.admits(peer) && of.filter.admits(key.as_str());
     let is_reader = || cx.registry.publication(bucket).is_some_and(admits);
     while is_reader() || content::admits(cx, peer, location) {
@@ -274,8 +274,7 @@ pub(super) async fn find(
 
 /// Handles a failure to read an object: schedules a rehash or a listing if it has changed, and reports it if it is
 /// unreadable. Returns the error for the peer.
-// rename: handle_read_error
-pub async fn broke(
+pub async fn handle_read_error(
     cx: &Context,
     publication: Option<&BucketPublication>,
     location: &Location,
@@ -331,7 +330,7 @@ pub async fn broke(
         }
         Some(false) => {
             // A listing finds the new version or the delete.
-            publication.look();
+            publication.request_listing();
             BlobError::Gone
         }
         None => {

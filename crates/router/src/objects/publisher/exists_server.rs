@@ -1,5 +1,5 @@
 //! Serves a subscriber's request to check whether an object that the catalog omits, or its
-//! [probe](crate::objects::bucket_probe), is in the bucket.
+//! [probe](crate::objects::bucket::probe), is in the bucket.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::ownership::{Owner, Ownership};
-use crate::objects::bucket_probe::{Overlap, is_probe};
+use crate::objects::bucket::probe::{Overlap, is_probe};
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
@@ -82,7 +82,7 @@ fn allows_omission(publication: &BucketPublication, key: &ObjectKey, epoch: Opti
     // Released subscribers send no epoch, but only one before the current can have listed an omitted key.
     let is_allowed = publication.folder.allows_omission(key, epoch.unwrap_or(current.saturating_sub(1)));
     if !is_allowed && !publication.status.is_waiting() {
-        publication.look();
+        publication.request_listing();
     }
     is_allowed
 }

@@ -10,11 +10,11 @@ use rhio_core::peers::grant::{LogTerms, Offer, RetainedRange, SignedGrant};
 
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
-use crate::replication::grant_issuer::{GrantIssuer, Terms};
-use crate::runtime::supervisor::Job;
+use crate::replication::forwarding::grant_issuer::{GrantIssuer, Terms};
+use crate::runtime::supervisor::BoxedTask;
 
 /// Keeps the grant up to date until the publication stops.
-pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> Job {
+pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
     Box::pin(async move { _ = publication.stop.run_until_cancelled(maintain(&cx, &publication)).await })
 }
 
@@ -31,7 +31,7 @@ async fn maintain(cx: &Context, publication: &BucketPublication) {
     let mut views = publication.view();
     loop {
         let epoch = views.borrow_and_update().as_ref().map(|view| view.descriptor.epoch);
-        let readers = publication.readership.rule();
+        let readers = publication.readership.allowed();
         let keeps_logs = epoch.is_none() || !publication.is_complete();
         let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| keeps_logs);
         // While the catalog cannot be written, the grant is reissued only if its readers have changed.

@@ -9,7 +9,7 @@ use rhio_net::stream::{FrameWriter, StreamError};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::content_server::{BlobError, broke, find};
+use super::content_server::{BlobError, find, handle_read_error};
 use super::{hashing, redirect};
 use crate::objects::context::Context;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
@@ -22,7 +22,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
         biased;
         responded = timeout(FRAME_TIMEOUT, respond(cx, peer, request, &mut writer)) => responded,
         // The peer keeps its side open for as long as it waits.
-        _ = reader.next() => Ok(Err(BlobError::Left)),
+        _ = reader.next() => Ok(Err(BlobError::Cancelled)),
     };
     match responded.unwrap_or(Err(StreamError::Timeout.into())) {
         Ok(()) => writer.finish().await,
@@ -41,7 +41,7 @@ async fn respond(
     writer: &mut FrameWriter,
 ) -> Result<(), BlobError> {
     let HashRequest { hash, blocks, priority } = request;
-    let _share = cx.store.may_serve(peer, priority).await.ok_or(BlobError::Stopped)?;
+    let _share = cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?;
     let (publication, location) = find(cx, &peer, &hash).await?;
     let publication = publication.as_deref();
     if publication.is_some_and(|of| redirect::refuses(cx, of, peer, hash, location.size)) {
@@ -53,6 +53,6 @@ async fn respond(
     };
     match proof {
         Ok(proof) => Ok(rpc::send(writer, &Proof(proof.into())).await?),
-        Err(error) => Err(broke(cx, publication, &location, &hash, error).await),
+        Err(error) => Err(handle_read_error(cx, publication, &location, &hash, error).await),
     }
 }

@@ -325,7 +325,8 @@ fn rebuild(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> wat
     }
     let (running, done) = watch::channel(None);
     rebuilding.insert(hash, done.clone());
-    let (store, location) = (Arc::clone(store), location.clone());
+    let store = Arc::clone(store);
+    let location = location.clone();
     // A large object takes minutes, which must not delay a shutdown.
     store.tasks.clone().spawn(store.stop.clone().run_until_cancelled_owned(async move {
         debug!(key = %location.key, "hash tree is missing; hashing the object again");

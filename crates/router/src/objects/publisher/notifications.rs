@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::objects::context::Context;
-use crate::runtime::supervisor::Job;
+use crate::runtime::supervisor::BoxedTask;
 
 /// The size limit in bytes. A notification about one object has about 1 KiB.
 const MAX_LEN: usize = 256 * 1024;
@@ -88,7 +88,7 @@ fn parse(payload: &[u8]) -> Result<Vec<Change>, String> {
 }
 
 /// Listens until stopped.
-pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> Job {
+pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> BoxedTask {
     Box::pin(async move { _ = stop.run_until_cancelled(listen(&cx, &subject)).await })
 }
 
@@ -107,7 +107,7 @@ async fn listen(cx: &Context, subject: &Filter) {
                         _ = tick.tick() => {
                             // Notifications sent while disconnected are lost, and the next listing may be hours away.
                             if std::mem::replace(&mut connects, cx.client.connects()) != connects {
-                                cx.registry.publications().iter().for_each(|publication| publication.look());
+                                cx.registry.publications().iter().for_each(|publication| publication.request_listing());
                             }
                         }
                     }
@@ -134,7 +134,7 @@ fn handle(cx: &Context, payload: &[u8]) {
         if is_tagging && !keys.is_empty() {
             publication.hint(keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect());
         } else if keys.is_empty() || keys.iter().any(|key| publication.filter.admits(key)) {
-            publication.look();
+            publication.request_listing();
         }
     }
 }

@@ -8,7 +8,7 @@ use tracing::info;
 
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
-use crate::replication::redirect::candidates;
+use crate::replication::forwarding::redirect::candidates;
 use crate::runtime::clock::now_millis;
 
 /// The input of the redirect policy; `None` while there is no catalog.

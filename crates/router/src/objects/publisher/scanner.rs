@@ -144,7 +144,8 @@ impl<'a> Scanner<'a> {
             self.lanes.add(request);
         }
         while let Some((request, slot)) = self.lanes.next() {
-            let (bucket, store) = (Arc::clone(&self.publication.bucket), Arc::clone(&self.cx.store));
+            let bucket = Arc::clone(&self.publication.bucket);
+            let store = Arc::clone(&self.cx.store);
             let owner = Owner { key: self.cx.me, state: Arc::clone(&self.cx.state) };
             let is_tagged = requests::is_tagged(&self.publication.inventory(), request.key());
             let side_files = Arc::clone(&self.side_files);
@@ -212,7 +213,7 @@ impl<'a> Scanner<'a> {
             Ok(page) => filter::page(&publication.filter, page),
             Err(error) => {
                 let message = format!("failed to list the data of a commit marker: {error}; retrying");
-                return publication.status.diagnostic(&Diagnostic::from(&error).with_message(message));
+                return publication.status.report_error(&Diagnostic::from(&error).with_message(message));
             }
         };
         for listed in page.objects {
@@ -248,12 +249,13 @@ impl<'a> Scanner<'a> {
     }
 
     fn on_page(&mut self, page: Result<Page, BucketError>) {
-        let (publication, now) = (self.publication, now_millis());
+        let publication = self.publication;
+        let now = now_millis();
         let page = match page {
             Ok(page) => page,
             Err(error) => {
                 self.scheduler.end_listing(&mut publication.inventory_mut(), false, now);
-                return publication.status.waiting((&error).into());
+                return publication.status.set_waiting((&error).into());
             }
         };
         if let Some(listed) = filter::witness(&publication.filter, &page) {
@@ -301,7 +303,7 @@ impl<'a> Scanner<'a> {
                 "the bucket listing{under} is empty, but it had {known} objects before; no deletes are published until \
                  the listing{under} has an object again"
             );
-            return status.waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
+            return status.set_waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }
         if let (Some(volumes), ListingOutcome::Gone(gone)) = (volumes, &ended) {
             self.publication.folder.on_listed(volumes, |prefix| {
@@ -342,13 +344,13 @@ impl<'a> Scanner<'a> {
         failures.retain(|name| reasons.contains_key(name) || unserved.has(name));
         for (name, diagnostic) in &reasons {
             if failures.record(name, diagnostic) {
-                status.diagnostic(diagnostic);
+                status.report_error(diagnostic);
             }
         }
         if self.publication.folder.holds_deletes() {
             self.report_replaced();
         } else {
-            status.active();
+            status.set_active();
         }
     }
 
@@ -366,7 +368,7 @@ impl<'a> Scanner<'a> {
                 folder.held_prefix().unwrap_or_default()
             ),
         };
-        self.publication.status.waiting(Diagnostic::new(ErrorCode::SourceReplaced, message));
+        self.publication.status.set_waiting(Diagnostic::new(ErrorCode::SourceReplaced, message));
     }
 
     fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, ImportError>, started: u64) {

@@ -14,7 +14,7 @@ use tracing::debug;
 
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, View};
-use crate::replication::readership::Readership;
+use crate::replication::server::readership::Readership;
 use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedLog, bare};
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
@@ -28,7 +28,7 @@ pub struct ServedCatalog {
 
 impl ServedCatalog {
     pub fn of(cx: &Context, publication: Arc<BucketPublication>, log: LogId) -> Self {
-        Self { publication, log, subject: cx.state.own(log) }
+        Self { publication, log, subject: cx.state.own_subject(log) }
     }
 }
 

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use super::redirect;
 use crate::objects::context::Context;
 use crate::objects::publication::View;
-use crate::replication::redirect::{Introduced, grant_delay, introduce};
+use crate::replication::forwarding::redirect::{Introduced, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
@@ -32,7 +32,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
     incoming.writer.set_priority(PRIORITY);
     let publication = cx.registry.publication(bucket);
     let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
-        for grant in cx.replication.grants.ended(&Interest::Bucket(bucket.to_owned()), &peer) {
+        for grant in cx.replication.grants.revocations(&Interest::Bucket(bucket.to_owned()), &peer) {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;
         }
@@ -41,7 +41,8 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
         return Ok(());
     };
     let mut views = publication.view();
-    let (mut grants, offer) = (cx.replication.grants.watch(), Offer::Bucket(bucket.to_owned()).name());
+    let mut grants = cx.replication.grants.watch();
+    let offer = Offer::Bucket(bucket.to_owned()).name();
     let mut sent_grant: Option<Arc<SignedGrant>> = None;
     let mut sent_logs: Option<Vec<LogState>> = None;
     let mut introduced = Introduced::new();

@@ -12,15 +12,16 @@ use super::catalog_writer::{CatalogWriter, PublishError, Recovery};
 use super::scanner::Scanner;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, Request};
-use crate::runtime::supervisor::{self, Job, RetryAction, Supervised, Worker, WriteConflicts};
+use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often the NATS server's identity is checked, and the metadata rescan advances.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes a bucket until stopped.
-pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> Job {
-    let (recovery, conflicts) = (Recovery::Resume, WriteConflicts::default());
+pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
+    let recovery = Recovery::Resume;
+    let conflicts = WriteConflicts::default();
     Box::pin(async move {
         supervisor::run(BucketPublisher { cx, publication, requests, recovery, conflicts }).await;
     })
@@ -42,7 +43,8 @@ impl Worker for BucketPublisher {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
-        let (cx, publication) = (&*self.cx, &*self.publication);
+        let cx = &*self.cx;
+        let publication = &*self.publication;
         let (mut catalog, scheduler) = CatalogWriter::recover(cx, publication, self.recovery).await?;
         if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
             let folder = folder.with_prefix(&publication.filter.prefix);
@@ -99,7 +101,7 @@ impl Worker for BucketPublisher {
                 self.recovery = Recovery::NewEpoch;
                 RetryAction::Immediately
             }
-            PublishError::State(StateError::Refused { .. }) => self.conflicts.classify_error(Diagnostic::new(
+            PublishError::State(StateError::Conflict { .. }) => self.conflicts.classify_error(Diagnostic::new(
                 ErrorCode::SameKey,
                 "another process with the same private key is writing this catalog; backing off",
             )),

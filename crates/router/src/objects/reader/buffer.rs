@@ -168,7 +168,8 @@ impl Buffer {
                 break;
             }
             self.serial += 1;
-            let (start, serial) = (range.start, self.serial);
+            let start = range.start;
+            let serial = self.serial;
             let _task = spawn(SegmentId { content: id.0.clone(), start, serial }, range.clone());
             let Some(content) = self.contents.get_mut(&id.0) else { break };
             content.segments.insert(start, Segment { serial, range, pieces: Vec::new(), filled: start, _task });
@@ -253,7 +254,8 @@ impl Segment {
     /// The first bytes of `wanted`, if they have arrived.
     fn piece(&self, wanted: &Range<u64>) -> Option<Bytes> {
         let (offset, piece) = self.pieces.iter().rfind(|(offset, _)| *offset <= wanted.start)?;
-        let (from, to) = (wanted.start - offset, (wanted.end - offset).min(piece.len() as u64));
+        let from = wanted.start - offset;
+        let to = (wanted.end - offset).min(piece.len() as u64);
         (from < to).then(|| piece.slice(from as usize..to as usize))
     }
 

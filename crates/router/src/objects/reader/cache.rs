@@ -90,8 +90,10 @@ impl Cache {
     /// The bytes of a range within the object, up to the first missing group.
     pub fn read(&mut self, key: CacheKey, range: &Range<u64>) -> Vec<Bytes> {
         let slice = |index: u64| {
-            let (bytes, offset) = (self.touch((key, index))?, index * GROUP_LEN);
-            let (from, to) = (range.start.saturating_sub(offset), (range.end - offset).min(bytes.len() as u64));
+            let bytes = self.touch((key, index))?;
+            let offset = index * GROUP_LEN;
+            let from = range.start.saturating_sub(offset);
+            let to = (range.end - offset).min(bytes.len() as u64);
             Some(bytes.slice(from as usize..to as usize))
         };
         indices(range).map_while(slice).collect()

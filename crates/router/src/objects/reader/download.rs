@@ -17,7 +17,7 @@ use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
 use rhio_core::sources::providers::distance;
 use rhio_net::connection::Connection;
-use rhio_net::records::traffic;
+use rhio_net::links::report::traffic;
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -30,7 +30,7 @@ use crate::objects::publication::Location;
 use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::download::{Download, Event, Sources};
-use crate::replication::source_selection::possible_replicas;
+use crate::replication::client::source_selection::possible_replicas;
 
 /// How long a source may be silent before the next one is tried too: the local bucket, a connected peer, a dial.
 const LOCAL_HEDGE_DELAY: Duration = Duration::from_secs(3);
@@ -120,7 +120,8 @@ impl SharedDownload {
     }
 
     async fn locate(&self) -> Option<Location> {
-        let (cx, Wanted { author, bucket, hash, size, .. }) = (&self.cx, &self.wanted);
+        let cx = &self.cx;
+        let Wanted { author, bucket, hash, size, .. } = &self.wanted;
         if *author == cx.me {
             return cx.registry.publication(bucket)?.locate(hash);
         }
@@ -140,15 +141,18 @@ impl SharedDownload {
 
     /// Whether the author refuses this node. Replicas may not know that yet, so they are not used either.
     pub fn is_denied(&self) -> bool {
-        let (links, author) = (&self.cx.replication.links, &self.wanted.author);
+        let links = &self.cx.replication.links;
+        let author = &self.wanted.author;
         let is_refused = |one: &Arc<BucketSubscription>| one.status.is_denied();
         (links.is_refused_by(author) && links.get(author).is_none()) || self.subscriptions().iter().any(is_refused)
     }
 
     /// The best provider that has not been tried.
     fn select(&self, tried: &BTreeSet<Provider>) -> Option<Provider> {
-        let (cx, Wanted { author, key, hash, size, is_local, .. }) = (&self.cx, &self.wanted);
-        let (links, subscriptions) = (&cx.replication.links, self.subscriptions());
+        let cx = &self.cx;
+        let Wanted { author, key, hash, size, is_local, .. } = &self.wanted;
+        let links = &cx.replication.links;
+        let subscriptions = self.subscriptions();
         let mut peers = if self.is_denied() { BTreeSet::new() } else { possible_replicas(&cx.replication, *author) };
         peers.extend((*author != cx.me).then_some(*author));
         let mut replicas =
@@ -343,7 +347,7 @@ impl Hedge {
         let delay = match (provider, &connection) {
             (None, _) => LOCAL_HEDGE_DELAY,
             (Some(_), None) => DIAL_HEDGE_DELAY,
-            (Some(_), Some(connection)) => PEER_HEDGE_DELAY + 4 * connection.round_trip(),
+            (Some(_), Some(connection)) => PEER_HEDGE_DELAY + 4 * connection.min_rtt(),
         };
         Self { provider, started: Instant::now(), delay, connection }
     }

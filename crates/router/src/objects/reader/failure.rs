@@ -7,7 +7,7 @@ use rhio_core::wire::CloseCode;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 #[derive(Debug, Error)]
 pub enum Failure {
@@ -42,19 +42,19 @@ impl From<StreamError> for Failure {
             StreamError::Timeout => Self::Timeout,
             // A provider that shuts down ends its streams early.
             StreamError::Truncated => CloseCode::Unavailable.into(),
-            StreamError::Bad(_) | StreamError::Unexpected => Self::Invalid(error.to_string()),
+            StreamError::Invalid(_) | StreamError::Unexpected => Self::Invalid(error.to_string()),
         }
     }
 }
 
-impl From<WriteError> for Failure {
-    fn from(error: WriteError) -> Self {
+impl From<TransferError> for Failure {
+    fn from(error: TransferError) -> Self {
         match error {
-            WriteError::Stream(error) => error.into(),
-            WriteError::Fetch(FetchError::Reset { code }) => CloseCode::from_code(code).into(),
-            WriteError::Fetch(FetchError::Lost { .. }) => Self::Disconnected,
-            WriteError::Unread => CloseCode::Unread.into(),
-            WriteError::Stalled => Self::Timeout,
+            TransferError::Stream(error) => error.into(),
+            TransferError::Fetch(FetchError::Reset { code }) => CloseCode::from_code(code).into(),
+            TransferError::Fetch(FetchError::Lost { .. }) => Self::Disconnected,
+            TransferError::Unread => CloseCode::Unread.into(),
+            TransferError::Stalled => Self::Timeout,
             error if error.is_violation() => Self::Invalid(error.to_string()),
             _ => CloseCode::Unavailable.into(),
         }

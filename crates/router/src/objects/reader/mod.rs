@@ -70,7 +70,8 @@ impl Reads {
         wanted: Wanted,
         range: Range<u64>,
     ) -> Result<Pieces, CommandError> {
-        let (key, len) = (CacheKey::from(&wanted), range.end - range.start);
+        let key = CacheKey::from(&wanted);
+        let len = range.end - range.start;
         let download = SharedDownload::new(Arc::clone(cx), wanted, len);
         if range.is_empty() || download.is_denied() {
             return self.start(download, range, Caching::Off).await;

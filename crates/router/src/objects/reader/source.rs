@@ -11,7 +11,7 @@ use rhio_blobs::serve::{BlobLocation, LocalRead};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
 use rhio_net::connection::Connection;
-use rhio_net::priority::{Place, Priority};
+use rhio_net::priority::{Priority, StreamPermit};
 use rhio_net::protocol::content;
 use rhio_net::stream::StreamError;
 
@@ -21,8 +21,8 @@ use crate::objects::publication::Location;
 use crate::objects::publisher::content_server::{self, BlobError};
 use crate::objects::publisher::hashing;
 use crate::objects::transfer::content_stream::{self, fetch_range, idle_timeout};
-use crate::objects::transfer::error::WriteError;
-use crate::replication::source_selection::CONNECT_TIMEOUT;
+use crate::objects::transfer::error::TransferError;
+use crate::replication::client::source_selection::CONNECT_TIMEOUT;
 
 /// How long an older peer may take for its first bytes. It cannot report that it rehashes the object.
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -45,7 +45,7 @@ pub type Delivered = (Source, Bytes);
 /// An open request. Dropping it cancels the request.
 pub enum Source {
     Local(Box<LocalRead>, Location),
-    Peer { connection: Connection, body: Fetch, _place: Option<Place> },
+    Peer { connection: Connection, body: Fetch, _place: Option<StreamPermit> },
 }
 
 impl Source {
@@ -53,7 +53,9 @@ impl Source {
     pub async fn local(cx: &Context, wanted: &Wanted, at: Location, range: Range<u64>) -> Result<Delivered, Failure> {
         let opening = async {
             let outboard = hashing::outboard(&cx.store, &at, wanted.hash).await?;
-            let (bucket, key, etag) = (Arc::clone(&at.bucket), at.key.clone(), at.etag.clone());
+            let bucket = Arc::clone(&at.bucket);
+            let key = at.key.clone();
+            let etag = at.etag.clone();
             Ok::<_, BlobError>(LocalRead::new(&BlobLocation { bucket, key, etag, content: None, outboard }, range)?)
         };
         match opening.await {
@@ -64,23 +66,23 @@ impl Source {
 
     /// Requests the range from a peer, which is dialled if necessary.
     pub async fn peer(cx: &Context, wanted: &Wanted, peer: PublicKey, range: Range<u64>) -> Result<Delivered, Failure> {
-        let connection = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.reach(&peer)).await;
+        let connection = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&peer)).await;
         let connection = connection.map_err(|_| Failure::Unreachable)?;
         let has_status = connection.supports(content::CAPABILITY).await;
-        let _place = connection.place(Priority::User).await;
+        let _place = connection.content_permit(Priority::User).await;
         let Wanted { hash, size, .. } = *wanted;
         if !has_status {
             let offset = range.start;
             let mut body = fetch_range(&connection, Priority::User, hash, size, range).await?;
-            let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| WriteError::Stalled)?;
-            let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(WriteError::from)?;
+            let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| TransferError::Stalled)?;
+            let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(TransferError::from)?;
             return Ok((Self::Peer { connection, body, _place }, first));
         }
         let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
-        let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(WriteError::from)?;
+        let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(TransferError::from)?;
         loop {
             let frame = response.frames.next_extension(content::STATUS, content::PAYLOAD_LEN);
-            let status = idle_timeout().run(&connection, frame).await.ok_or(WriteError::Stalled)??;
+            let status = idle_timeout().run(&connection, frame).await.ok_or(TransferError::Stalled)??;
             if *status.ok_or(StreamError::Truncated)? == content::READY {
                 break;
             }
@@ -96,8 +98,8 @@ impl Source {
                 Err(error) => return Err(report(cx, wanted, at, error.into()).await),
             },
             Self::Peer { connection, body, .. } => {
-                let piece = idle_timeout().run(connection, body.next()).await.ok_or(WriteError::Stalled)?;
-                piece.transpose().map_err(WriteError::from)?
+                let piece = idle_timeout().run(connection, body.next()).await.ok_or(TransferError::Stalled)?;
+                piece.transpose().map_err(TransferError::from)?
             }
         };
         Ok((self, piece.ok_or(StreamError::Truncated)?))
@@ -107,5 +109,7 @@ impl Source {
 /// Reports a local failure like one that a peer's request has found.
 async fn report(cx: &Context, wanted: &Wanted, at: &Location, error: BlobError) -> Failure {
     let publication = cx.registry.publication(&wanted.bucket).filter(|_| wanted.author == cx.me);
-    Failure::Local(content_server::broke(cx, publication.as_deref(), at, &wanted.hash, error).await.to_string())
+    Failure::Local(
+        content_server::handle_read_error(cx, publication.as_deref(), at, &wanted.hash, error).await.to_string(),
+    )
 }

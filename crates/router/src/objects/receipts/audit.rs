@@ -36,10 +36,12 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
     }
     let scope = format!("{}{prefix}", subscription.keys.local_prefix);
     let bucket = cx.store.buckets().find_in(subscription.bucket.name(), &scope).map_err(|error| anyhow!("{error}"))?;
-    let (mut matching, mut token) = (HashSet::new(), None::<String>);
+    let mut matching = HashSet::new();
+    let mut token = None::<String>;
     let mut identical = None;
     loop {
-        let (page, keys) = (bucket.list(token.as_deref()).await?, subscription.keys.clone());
+        let page = bucket.list(token.as_deref()).await?;
+        let keys = subscription.keys.clone();
         token = page.next;
         let compare = move |plan: &TransferPlan| {
             let matching = page.objects.iter().filter_map(|listed| {
@@ -58,11 +60,13 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
     }
     same_bucket::check(cx, subscription, identical).await?;
     // A listing may be outdated, so it neither proves a loss nor clears one.
-    let (losses, wanted) = (Arc::clone(&subscription.losses), prefix.to_owned());
+    let losses = Arc::clone(&subscription.losses);
+    let wanted = prefix.to_owned();
     let unmatched = move |plan: &TransferPlan| {
         let keys = losses.keys();
         let candidates = plan.selected_under(&wanted).filter_map(|object| {
-            let (key, known) = (object.key, stored(&object)?);
+            let key = object.key;
+            let known = stored(&object)?;
             let is_suspect = keys.lost.get(key) == Some(&known.hash()) || keys.suspects.contains(key);
             let is_open = is_suspect || !matching.contains(&fingerprint(key, known));
             is_open.then(|| Candidate { key: key.clone(), known: known.clone(), is_suspect })

@@ -32,7 +32,8 @@ const MAX_RECORDED: usize = 100;
 
 /// Runs until the subscription stops.
 pub fn run(cx: &Arc<Context>, subscription: Arc<BucketSubscription>) -> impl Future<Output = ()> + Send + use<> {
-    let (cx, of) = (Arc::clone(cx), Arc::clone(&subscription));
+    let cx = Arc::clone(cx);
+    let of = Arc::clone(&subscription);
     let board = &cx.replication.receipts.board;
     let posting = board.register(subscription.author, subscription.status.id(), Box::new(move || of.provider()));
     async move {
@@ -81,7 +82,7 @@ impl Task<'_> {
     /// Finds the losses that an earlier process knew. Returns its record.
     async fn recover(&self) -> Result<Vec<String>> {
         let recorded: Vec<String> = match self.cx.state.record(&self.subject()).await {
-            Err(StateError::Damaged { .. }) => vec![String::new()],
+            Err(StateError::Corrupt { .. }) => vec![String::new()],
             stored => stored?.1.unwrap_or_default(),
         };
         if !recorded.is_empty() {
@@ -95,7 +96,8 @@ impl Task<'_> {
 
     /// Returns how long to wait before the next post.
     async fn post(&self) -> Duration {
-        let (posting, subscription) = (self.posting.lock().await, self.subscription);
+        let posting = self.posting.lock().await;
+        let subscription = self.subscription;
         let held = timeout(RECOVERY_GRACE, subscription.queries.held(Arc::clone(&subscription.losses))).await;
         let is_copy = !same_bucket::is_detected(subscription);
         let statement = |StoredEntries { log, head, entries }| Statement {
@@ -126,9 +128,12 @@ impl Task<'_> {
     }
 
     async fn serve_audits(&self, mut recorded: Vec<String>) {
-        let (cx, subscription, losses) = (self.cx, self.subscription, &self.subscription.losses);
+        let cx = self.cx;
+        let subscription = self.subscription;
+        let losses = &self.subscription.losses;
         loop {
-            let (started, suspects) = (Instant::now(), std::mem::take(&mut losses.keys().suspects));
+            let started = Instant::now();
+            let suspects = std::mem::take(&mut losses.keys().suspects);
             if !suspects.is_empty() {
                 if let Err(error) = audit::suspects(cx, subscription, suspects.clone()).await {
                     debug!(parent: subscription.status.span(), %error, "failed to check copies; retrying");

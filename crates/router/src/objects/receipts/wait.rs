@@ -177,7 +177,8 @@ impl BucketWait {
     }
 
     fn add(&mut self, publication: &BucketPublication, page: Page) {
-        let (filter, rejected) = (&publication.filter, &mut self.barrier.rejected);
+        let filter = &publication.filter;
+        let rejected = &mut self.barrier.rejected;
         // Names outside the published prefix are not disclosed.
         let named = |name: &str| name.starts_with(&filter.prefix).then(|| name.to_owned());
         for skipped in page.skipped {
@@ -224,7 +225,7 @@ impl BucketWait {
 
     fn request_listing(&mut self, publication: &BucketPublication) {
         if !std::mem::replace(&mut self.has_requested_listing, true) {
-            publication.look();
+            publication.request_listing();
         }
     }
 

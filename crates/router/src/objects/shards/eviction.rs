@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::objects::bucket::origin::{is_replica_of, marked_hash};
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::inspect::Inspection;
 use crate::objects::writer::{adoption, delete};
@@ -33,7 +33,7 @@ pub fn generation(subscription: &BucketSubscription) -> u64 {
 
 /// The object under a local key, if rhio wrote it for this subscription's author and did not adopt it. An application may
 /// still have overwritten it.
-pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option<Object>, WriteError> {
+pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option<Object>, TransferError> {
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(None) };
     let is_authors = is_replica_of(&object, &subscription.author);
@@ -44,7 +44,7 @@ pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option
 }
 
 /// Whether the object under a local key is a copy of one of the author's, fetched or adopted.
-pub async fn is_copy(destination: &Destination, key: &ObjectKey) -> Result<bool, WriteError> {
+pub async fn is_copy(destination: &Destination, key: &ObjectKey) -> Result<bool, TransferError> {
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(false) };
     adoption::resolve(cx, destination.bucket(), key, &mut object).await?;
@@ -85,9 +85,9 @@ pub async fn evict(destination: Arc<Destination>, key: ObjectKey, round: Round) 
     task.await.unwrap_or(Ok(false))
 }
 
-fn failure(error: &WriteError) -> Diagnostic {
+fn failure(error: &TransferError) -> Diagnostic {
     let cause = match error {
-        WriteError::Bucket(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
+        TransferError::Bucket(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
             ErrorCode::ShardDeleteDenied
         }
         error => error.into(),
@@ -95,9 +95,10 @@ fn failure(error: &WriteError) -> Diagnostic {
     Diagnostic::new(cause, format!("failed to delete copies that were handed over: {error}"))
 }
 
-async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) -> Result<bool, WriteError> {
+async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) -> Result<bool, TransferError> {
     let Destination { cx, subscription, .. } = destination;
-    let (local, stop) = (subscription.keys.local(key)?, &subscription.stop);
+    let local = subscription.keys.local(key)?;
+    let stop = &subscription.stop;
     let Some(object) = marked(destination, &local).await? else { return Ok(false) };
     let Some(hash) = marked_hash(&object) else { return Ok(false) };
     let mut inspection = Inspection::new(destination, &local, &object, None);
@@ -108,12 +109,12 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) 
     }
     let mut deleting = cx.registry.shard_copies.begin_delete((destination.bucket().name().to_owned(), local.clone()));
     if !round.may_delete(generation(subscription)) {
-        return Err(WriteError::Superseded);
+        return Err(TransferError::Superseded);
     }
     deleting.may_apply = true;
     let deleted = timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::Cause::Handover, stop)).await;
-    let deleted = deleted.map_err(|_| WriteError::Retry("timeout"))?;
-    deleting.may_apply = matches!(deleted, Err(WriteError::Bucket(BucketError::Unavailable { .. })));
+    let deleted = deleted.map_err(|_| TransferError::Retry("timeout"))?;
+    deleting.may_apply = matches!(deleted, Err(TransferError::Bucket(BucketError::Unavailable { .. })));
     // A copy that is still there has to stay available to its owners. A new configuration may have found it in between.
     for current in cx.registry.subscriptions() {
         let is_same = current.bucket.name() == subscription.bucket.name()

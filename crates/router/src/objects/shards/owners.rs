@@ -30,15 +30,14 @@ pub struct Attempt {
     pub hash: BlobHash,
     pub round: Round,
     /// Why it cannot be deleted in this round.
-    // rename: blocked_by
-    pub obstacle: Option<Diagnostic>,
+    pub blocked_by: Option<Diagnostic>,
 }
 
 impl Attempt {
     /// Records why the copy cannot be deleted. The first diagnostic that needs an operator is kept.
     pub fn block(&mut self, diagnostic: Diagnostic) {
-        if self.obstacle.as_ref().is_none_or(|first| first.cause() == ErrorCode::ShardCopyPending) {
-            self.obstacle = Some(diagnostic);
+        if self.blocked_by.as_ref().is_none_or(|first| first.cause() == ErrorCode::ShardCopyPending) {
+            self.blocked_by = Some(diagnostic);
         }
     }
 }
@@ -49,8 +48,7 @@ pub fn of(attempts: &[&mut Attempt]) -> BTreeSet<PublicKey> {
 }
 
 /// Sends one request to each owner, and records the verdicts.
-// rename: request_verdicts
-pub async fn ask(destination: &Destination, attempts: &mut [&mut Attempt], verify: bool) {
+pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut Attempt], verify: bool) {
     let Destination { subscription, .. } = destination;
     let is_of = |attempt: &Attempt, owner: PublicKey| attempt.round.owners().any(|one| one == owner);
     let requests = of(attempts).into_iter().map(|owner| {
@@ -98,7 +96,8 @@ fn diagnose(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
 }
 
 async fn send(destination: &Destination, owner: PublicKey, request: &Request) -> Result<Vec<Verdict>, Diagnostic> {
-    let (cx, name) = (&destination.cx, name(destination, &owner));
+    let cx = &destination.cx;
+    let name = name(destination, &owner);
     let blocked = |cause, problem: &str| Diagnostic::new(cause, format!("shard member {name} {problem}"));
     let Some(connection) = cx.replication.links.get(&owner) else {
         let reason = cx.replication.unreachable(&owner, cx.replication.links.is_refused_by(&owner));

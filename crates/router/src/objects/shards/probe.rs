@@ -25,7 +25,8 @@ pub async fn write(destination: &Destination) -> Result<(), BucketError> {
     // The origin keeps it out of a publication of this bucket.
     let labels =
         Labels::of_author(Attributes::default(), blake3::hash(&[]).to_string(), subscription.author.to_string());
-    let (key, empty) = (key(subscription, &cx.me)?, Content::from_bytes(Bytes::new()));
+    let key = key(subscription, &cx.me)?;
+    let empty = Content::from_bytes(Bytes::new());
     match destination.bucket().put(&key, empty, &labels, &Condition::None).await {
         Ok(_) | Err(BucketError::Full { .. }) => Ok(()),
         Err(error) => Err(error),

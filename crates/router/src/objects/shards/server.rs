@@ -37,7 +37,8 @@ pub async fn serve(cx: &Context, mut incoming: Incoming) -> Result<(), SessionEr
 
 async fn respond(cx: &Context, incoming: &mut Incoming) -> Result<(), SessionError> {
     let peer = incoming.peer;
-    let _share = timeout(CHECK_TIMEOUT, cx.registry.shard_copies.requests.take(peer)).await.map_err(|_| PeerTimeout)?;
+    let _share =
+        timeout(CHECK_TIMEOUT, cx.registry.shard_copies.requests.acquire(peer)).await.map_err(|_| PeerTimeout)?;
     let request = within::<Request, SessionError>(RESPONSE_TIMEOUT, rpc::receive(&mut incoming.reader)).await?;
     // The refusal is the same whether or not this node has the bucket.
     if !may_read(cx, &peer, request.author, &request.bucket) {
@@ -113,7 +114,8 @@ async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: Ob
         Verification::Busy => return Verdict::Verifying,
         Verification::Done(matches) => matches,
         Verification::Started => {
-            let (registry, subscription) = (Arc::clone(&cx.registry), Arc::clone(subscription));
+            let registry = Arc::clone(&cx.registry);
+            let subscription = Arc::clone(subscription);
             let reading = tokio::spawn(async move {
                 let read = has_content(&*subscription.bucket, &key, &object, &hash, object.size);
                 let result = subscription.stop.run_until_cancelled(read).await;

@@ -28,7 +28,7 @@ use super::unlisted::Unlisted;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::replication::control::DRAIN_TIMEOUT;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
@@ -144,7 +144,9 @@ impl<'a> Handover<'a> {
     async fn run(mut self) -> Infallible {
         let subscription = &self.destination.subscription;
         let mut caught_up = subscription.handover.caught_up.subscribe();
-        let (mut list_at, mut backoff, mut deleted) = (Some(Instant::now()), MIN_BACKOFF, 0);
+        let mut list_at = Some(Instant::now());
+        let mut backoff = MIN_BACKOFF;
+        let mut deleted = 0;
         loop {
             let tracked = std::mem::take(&mut self.pass).tracked;
             if list_at.is_some_and(|at| at <= Instant::now() || tracked.is_empty()) {
@@ -201,7 +203,8 @@ impl<'a> Handover<'a> {
 
     /// Completes when a member connects, or an operator pauses or resumes the subscription.
     async fn unblocked(&self) {
-        let (links, control) = (&self.destination.cx.replication.links, &self.destination.subscription.control);
+        let links = &self.destination.cx.replication.links;
+        let control = &self.destination.subscription.control;
         let is_connected = |member: &&PublicKey| links.get(member).is_some();
         let absent: Vec<_> = self.shard.members().iter().filter(|member| !is_connected(member)).collect();
         let mut changes = links.changes();
@@ -221,15 +224,16 @@ impl<'a> Handover<'a> {
         let is_stalled = self.last_progress.elapsed() >= stall_timeout();
         let status = HandoverStatus { pending, reasons: reasons.0, is_stalled };
         let before = subscription.handover.status().conditions();
-        for condition in status.conditions().iter().filter(|new| !before.iter().any(|old| old.is_like(new))) {
-            subscription.status.diagnostic(condition);
+        for condition in status.conditions().iter().filter(|new| !before.iter().any(|old| old.is_similar(new))) {
+            subscription.status.report_error(condition);
         }
         subscription.handover.set_status(status);
     }
 
     /// Lists the bucket, and attempts each copy as it is found.
     async fn list(&mut self) -> Result<(), Diagnostic> {
-        let (destination, subscription) = (self.destination, &self.destination.subscription);
+        let destination = self.destination;
+        let subscription = &self.destination.subscription;
         let failure = |error: BucketError| {
             Diagnostic::from(&error).with_message(format!("failed to find the copies to hand over: {error}"))
         };
@@ -292,12 +296,12 @@ impl<'a> Handover<'a> {
     /// Requests the owners' verdicts, and deletes the copies that all of them confirm.
     async fn hand_over(&mut self, mut attempts: Vec<Attempt>) {
         let destination = self.destination;
-        owners::ask(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), false).await;
+        owners::request_verdicts(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), false).await;
         let mut ready: Vec<_> = attempts.iter_mut().filter(|attempt| attempt.round.is_ready()).collect();
         if let Err(reason) = self.verify(&mut ready).await {
             ready.iter_mut().for_each(|attempt| attempt.block(reason.clone()));
         }
-        let evict = |Attempt { key, round, obstacle, .. }| async move {
+        let evict = |Attempt { key, round, blocked_by: obstacle, .. }| async move {
             let was_ready = round.is_ready();
             let outcome = match obstacle {
                 Some(reason) => Err(reason),
@@ -349,14 +353,15 @@ impl<'a> Handover<'a> {
         let begin = |(key, hash): (ObjectKey, Option<_>)| {
             let is_pinned = subscription.pins.covers(key.as_str());
             let round = Round::begin(&self.shard, &cx.me, key.as_str(), is_pinned, self.generation)?;
-            Some(Attempt { key, hash: hash?, round, obstacle: None })
+            Some(Attempt { key, hash: hash?, round, blocked_by: None })
         };
         keys.into_iter().zip(hashes).filter_map(begin).collect()
     }
 
     /// Has the owners verify their copies.
     async fn verify(&mut self, ready: &mut [&mut Attempt]) -> Result<(), Diagnostic> {
-        let (destination, subscription) = (self.destination, &self.destination.subscription);
+        let destination = self.destination;
+        let subscription = &self.destination.subscription;
         if ready.is_empty() {
             return Ok(());
         }
@@ -367,16 +372,16 @@ impl<'a> Handover<'a> {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
         }
         if owners::of(ready).is_subset(&self.probed) {
-            owners::ask(destination, ready, true).await;
+            owners::request_verdicts(destination, ready, true).await;
             return Ok(());
         }
-        let failure = |error: WriteError| {
+        let failure = |error: TransferError| {
             Diagnostic::from(&error)
                 .with_message(format!("failed to write a probe object before the handover: {error}"))
         };
         let written = timeout(RESPONSE_TIMEOUT, permitted(subscription, probe::write(destination))).await;
-        written.map_err(|_| failure(WriteError::Retry("timeout")))??.map_err(|error| failure(error.into()))?;
-        owners::ask(destination, ready, true).await;
+        written.map_err(|_| failure(TransferError::Retry("timeout")))??.map_err(|error| failure(error.into()))?;
+        owners::request_verdicts(destination, ready, true).await;
         let confirmed = ready.iter().filter(|attempt| attempt.round.may_delete(self.generation));
         self.probed.extend(confirmed.flat_map(|attempt| attempt.round.owners()));
         self.remove_probe().await;

@@ -138,7 +138,8 @@ impl ContentCache {
 
     fn expire(&self, age: Duration) {
         let mut all = self.entries.lock();
-        let (before, mut fetched) = (all.len(), false);
+        let before = all.len();
+        let mut fetched = false;
         let is_full = self.capacity.available_permits() < MIN_ENTRY_KIB as usize;
         all.retain(|_, entry| {
             let age = if is_full && entry.sent >= entry.content.size() { age.min(SENT_TTL) } else { age };

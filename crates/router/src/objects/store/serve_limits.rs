@@ -3,7 +3,7 @@
 use rhio_core::id::PublicKey;
 use rhio_net::priority::Priority;
 
-use crate::runtime::quotas::{Quotas, Share};
+use crate::runtime::quotas::{QuotaPermit, Quotas};
 
 /// Requests for replication, in total and per peer. Each takes less than 1 MiB.
 const MAX_SHARED: (usize, usize) = (128, 32);
@@ -28,15 +28,15 @@ impl Default for ServeLimits {
 
 impl ServeLimits {
     /// Waits for a permit. `None` on shutdown.
-    pub async fn take(&self, peer: PublicKey, priority: Priority) -> Option<Share> {
+    pub async fn take(&self, peer: PublicKey, priority: Priority) -> Option<QuotaPermit> {
         match priority {
-            Priority::History => self.shared.take(peer).await,
+            Priority::History => self.shared.acquire(peer).await,
             Priority::Live => tokio::select! {
                 biased;
-                share = self.shared.take(peer) => share,
-                share = self.live.take(peer) => share,
+                share = self.shared.acquire(peer) => share,
+                share = self.live.acquire(peer) => share,
             },
-            Priority::User => self.user.take(peer).await,
+            Priority::User => self.user.acquire(peer).await,
         }
     }
 }

@@ -105,7 +105,8 @@ impl Transfers {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.running.lock().insert(number, Arc::clone(&running));
         let bytes = self.metrics.transfer_bytes.with_label_values(&[direction.name()]);
-        let (all, metrics) = (Arc::clone(&self.running), Arc::clone(&self.metrics));
+        let all = Arc::clone(&self.running);
+        let metrics = Arc::clone(&self.metrics);
         TransferMeter { number, running, all, bytes, metrics, done: AtomicBool::new(false) }
     }
 
@@ -202,7 +203,8 @@ impl Counter {
 impl Drop for TransferMeter {
     fn drop(&mut self) {
         self.all.lock().remove(&self.number);
-        let (direction, done) = (self.running.direction.name(), self.done.load(Ordering::Relaxed));
+        let direction = self.running.direction.name();
+        let done = self.done.load(Ordering::Relaxed);
         self.metrics.transfers.with_label_values(&[direction, if done { "done" } else { "failed" }]).inc();
         if done {
             let seconds = self.running.since.elapsed().as_secs_f64();

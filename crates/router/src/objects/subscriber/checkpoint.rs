@@ -14,7 +14,7 @@ use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, Catalo
 use rhio_core::objects::subscriber::slots;
 use rhio_core::settings::router::Deletes;
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{LogSubject, Note, StateError};
+use rhio_nats::state::{LogSubject, RecordHandle, StateError};
 use tracing::warn;
 
 use super::error::SubscribeError;
@@ -27,7 +27,7 @@ use crate::runtime::clock::now_millis;
 use crate::status::{Count, LogEnd};
 
 /// The local copy of the catalog, and the plan that follows from it.
-pub(crate) type FollowedBucket = CatalogReplica<Note>;
+pub(crate) type FollowedBucket = CatalogReplica<RecordHandle>;
 
 /// A subscription's copies of the author's catalogs.
 pub(crate) struct StoredCatalogs<'a> {
@@ -64,14 +64,14 @@ impl<'a> StoredCatalogs<'a> {
 
     /// The subject of a log's copy.
     pub(crate) fn subject(&self, log: LogId) -> LogSubject {
-        self.cx.state.applied(self.subscription.author, log, &self.id)
+        self.cx.state.copy_subject(self.subscription.author, log, &self.id)
     }
 
     /// Offers a copy to peers, unless it is in format 1, which they cannot verify.
     pub(crate) fn advertise(&self, copy: &CatalogCopy) {
         if !self.cx.state.is_format1(copy.log()) {
             let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
-            self.subscription.held.hold(&copy.descriptor, &self.subject(copy.log()), end);
+            self.subscription.held.register(&copy.descriptor, &self.subject(copy.log()), end);
         }
     }
 }
@@ -79,7 +79,7 @@ impl<'a> StoredCatalogs<'a> {
 impl<'a> CatalogCopies for StoredCatalogs<'a> {
     type Error = SubscribeError;
     type Commits = ObservedCommits<'a>;
-    type Note = Note;
+    type Note = RecordHandle;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, SubscribeError> {
         if self.is_new {
@@ -94,8 +94,8 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
         Ok(ObservedCommits(reader, self.fence))
     }
 
-    async fn settled(&self, log: LogId) -> Result<(Note, Option<Bytes>), SubscribeError> {
-        Ok(self.cx.state.landed(self.cx.state.stored_id(log), &self.id).await?)
+    async fn settled(&self, log: LogId) -> Result<(RecordHandle, Option<Bytes>), SubscribeError> {
+        Ok(self.cx.state.catalog_progress(self.cx.state.stored_id(log), &self.id).await?)
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), SubscribeError> {
@@ -111,9 +111,9 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
             error = %why,
             "stored copy of the author's catalog is corrupt; fetching it again"
         );
-        self.subscription.held.drop(log);
+        self.subscription.held.remove(log);
         let (mut note, _) = self.settled(log).await?;
-        self.cx.state.drop_note(&mut note).await?;
+        self.cx.state.drop_record(&mut note).await?;
         Ok(self.cx.state.prune(&self.subject(log), end + 1).await?)
     }
 }
@@ -121,7 +121,8 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
 /// Selects the subscription's [slot](slots) in the state stream. Returns whether it is a new one.
 async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     let Destination { cx, subscription, .. } = destination;
-    let (bucket, keys) = (subscription.bucket.name(), &subscription.keys);
+    let bucket = subscription.bucket.name();
+    let keys = &subscription.keys;
     let _claiming = cx.registry.slots.lock().await;
     let (note, stored) = cx.state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
     // A subscription with neither prefix has no record.
@@ -166,11 +167,11 @@ pub async fn load(destination: &Destination) -> Result<(FollowedBucket, Option<O
     let mut catalog = FollowedBucket::load_with(&stored, || subscription.plan(), now_millis()).await?;
     // A new selection is recorded first: the previous checkpoint would count evicted objects as stored.
     if let Some((mut note, payload)) = catalog.begin_checkpoint() {
-        cx.state.write_note(&mut note, payload).await?;
+        cx.state.update_raw_record(&mut note, payload).await?;
         catalog.end_checkpoint(note);
     }
     let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
-    cx.state.drop_other_landings(&stored.id, &logs).await?;
+    cx.state.drop_other_catalog_progress(&stored.id, &logs).await?;
     catalog.copies().for_each(|copy| stored.advertise(copy));
     Ok((catalog, opened))
 }
@@ -205,7 +206,7 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
                 "destination bucket was deleted; all objects will be replicated again once it exists"
             );
             destination.missing_at.store(now_millis(), Ordering::Relaxed);
-            destination.cx.state.drop_note(&mut checkpoint).await?;
+            destination.cx.state.drop_record(&mut checkpoint).await?;
         }
     }
     Ok(())
@@ -215,11 +216,13 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
 pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut FollowedBucket) {
     subscription.publish_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
     let Some(copy) = catalog.copy() else { return };
-    let (head, total) = (copy.chain.head(), copy.chain.total());
+    let head = copy.chain.head();
+    let total = copy.chain.total();
     let total = Count { messages: total.items, bytes: total.bytes };
     subscription.status.set_end(LogEnd { log: copy.log(), head, total, source: None }, None);
     let missing_since = catalog.missing_since().map(|micros| UNIX_EPOCH + Duration::from_micros(micros));
-    let (lag, denied) = (catalog.plan.lag(), catalog.plan.screened().denied);
+    let lag = catalog.plan.lag();
+    let denied = catalog.plan.screened().denied;
     let lacks_only_invalid = denied > 0 && lag.objects + lag.removals == denied;
     subscription.status.set_missing_since(missing_since.filter(|_| !lacks_only_invalid));
 }

@@ -7,7 +7,7 @@ use rhio_core::log::operation::OperationError;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::Rejection;
 use crate::status::diagnostic::ErrorCode;
@@ -29,7 +29,7 @@ pub enum SubscribeError {
     Violation(Rejection, String),
     /// A write failed for a reason that affects every object.
     #[error(transparent)]
-    Write(WriteError),
+    Write(TransferError),
     #[error(transparent)]
     PeerTimeout(#[from] PeerTimeout),
     #[error("the author is not serving the bucket's catalog: its publication is still starting or waiting")]

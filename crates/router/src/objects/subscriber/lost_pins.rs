@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::objects::bucket::origin::is_replica_of;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::NOTICE;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -44,13 +44,13 @@ async fn check_with_retries(destination: &Destination) -> Infallible {
     }
     while let Err(error) = check(destination).await {
         let message = format!("failed to check for lost pins: {error}; retrying");
-        subscription.status.diagnostic(&Diagnostic::from(&error).with_message(message));
+        subscription.status.report_error(&Diagnostic::from(&error).with_message(message));
         sleep(RETRY_INTERVAL).await;
     }
     pending().await
 }
 
-async fn check(destination: &Destination) -> Result<(), WriteError> {
+async fn check(destination: &Destination) -> Result<(), TransferError> {
     let Destination { cx, subscription, .. } = destination;
     // A checkpoint with stored objects shows that the state is intact, as after a change from `fetch: all`.
     if read(subscription, TransferPlan::stored_objects).await? == 0
@@ -59,14 +59,14 @@ async fn check(destination: &Destination) -> Result<(), WriteError> {
         let message = format!("the pins are lost: replicated objects such as '{key}' no longer follow the author");
         let diagnostic = Diagnostic::new(ErrorCode::PinsLost, message);
         subscription.notices.record(NOTICE, &diagnostic);
-        subscription.status.diagnostic(&diagnostic);
+        subscription.status.report_error(&diagnostic);
         return Ok(());
     }
     Ok(subscription.pins.update(&cx.state, |_| ()).await?)
 }
 
 /// A key of the catalog whose local object came from the author.
-async fn find_replica(subscription: &BucketSubscription) -> Result<Option<ObjectKey>, WriteError> {
+async fn find_replica(subscription: &BucketSubscription) -> Result<Option<ObjectKey>, TransferError> {
     let BucketSubscription { bucket, keys, author, .. } = subscription;
     let mut token = None;
     loop {
@@ -92,7 +92,7 @@ async fn find_replica(subscription: &BucketSubscription) -> Result<Option<Object
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
     query: impl FnOnce(&TransferPlan) -> T + Send + 'static,
-) -> Result<T, WriteError> {
+) -> Result<T, TransferError> {
     let response = timeout(RESPONSE_TIMEOUT, subscription.queries.read(query)).await;
-    response.ok().flatten().ok_or(WriteError::Retry("the subscription is loading its catalog"))
+    response.ok().flatten().ok_or(TransferError::Retry("the subscription is loading its catalog"))
 }

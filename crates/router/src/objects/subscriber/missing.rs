@@ -12,7 +12,7 @@ use tracing::{debug, info};
 
 use crate::objects::failures::ObjectFailures;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::status::Count;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
@@ -57,7 +57,7 @@ impl Notices {
             }
         }
         for key in plan.take_missed() {
-            status.missed_object();
+            status.count_missed_object();
             if self.missed >= MAX_NOTICES {
                 debug!(parent: status.span(), %key, "missed an object");
                 continue;
@@ -116,7 +116,7 @@ pub fn check_prefix(subscription: &BucketSubscription, plan: &TransferPlan) {
 
 fn report(subscription: &BucketSubscription, key: &ObjectKey, diagnostic: &Diagnostic) {
     if subscription.failures.record(key.as_str(), diagnostic) {
-        subscription.status.diagnostic(diagnostic);
+        subscription.status.report_error(diagnostic);
     } else {
         debug!(parent: subscription.status.span(), %key, error = %diagnostic, "object is still blocked");
     }
@@ -143,22 +143,22 @@ pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: O
 
 pub fn report_progress(subscription: &BucketSubscription, task: &Task) {
     let bytes = if let Task::Land { put, .. } = task { put.size } else { 0 };
-    subscription.status.progress(Count { messages: 1, bytes });
+    subscription.status.count_done(Count { messages: 1, bytes });
 }
 
 /// Whether an error belongs to normal operation: the catalog is about to announce a change, or the peer to disconnect.
-fn is_expected(error: &WriteError, failures: u32) -> bool {
+fn is_expected(error: &TransferError, failures: u32) -> bool {
     match error {
-        WriteError::Superseded => true,
-        WriteError::Retry(_) => failures < QUIET_RETRIES,
+        TransferError::Superseded => true,
+        TransferError::Retry(_) => failures < QUIET_RETRIES,
         _ => failures == 0 && (error.is_unavailable() || error.is_truncated()),
     }
 }
 
 /// `failures` is how often the task has failed before.
-pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &WriteError, failures: u32) {
+pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &TransferError, failures: u32) {
     let key = task.key();
-    if let WriteError::Refused(diagnostic) = error {
+    if let TransferError::Refused(diagnostic) = error {
         report(subscription, key, diagnostic);
     } else if error.is_violation() {
         // The download has logged it, with the peer.

@@ -21,8 +21,8 @@ use tracing::debug;
 use super::error::SubscribeError;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::replication::log_watch::LogWatch;
-use crate::replication::source_selection::{CONNECT_TIMEOUT, Provider, possible_replicas, reject};
+use crate::replication::client::log_watch::LogWatch;
+use crate::replication::client::source_selection::{CONNECT_TIMEOUT, Provider, possible_replicas, reject};
 
 /// Replicas that are watched concurrently. Those that the author names have as many slots again.
 const MAX_WATCHED: usize = 8;
@@ -42,7 +42,8 @@ fn is_large(lag: &Lag) -> bool {
 pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> Infallible {
     let sources = &subscription.sources;
     let mut backlog = subscription.backlog.subscribe();
-    let (mut watches, mut fallbacks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut watches = FuturesUnordered::new();
+    let mut fallbacks = FuturesUnordered::new();
     let mut watched: BTreeSet<PublicKey> = BTreeSet::new();
     let mut failed_at: BTreeMap<PublicKey, Instant> = BTreeMap::new();
     let mut referred: Vec<PublicKey> = Vec::new();
@@ -110,7 +111,7 @@ fn candidates(cx: &Context, subscription: &BucketSubscription, referred: &[Publi
 
 /// Tracks what a peer has, until it leaves or has nothing. Returns the peer, and whether it had the catalog.
 async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey) -> (PublicKey, bool) {
-    let Ok(connection) = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.reach(&peer)).await else {
+    let Ok(connection) = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&peer)).await else {
         return (peer, false);
     };
     let mut has_served = false;

@@ -28,7 +28,7 @@ use super::checkpoint::FollowedBucket;
 use super::error::SubscribeError;
 use super::missing::{self, Notices};
 use crate::objects::transfer::checkpoint::{self, MultipartCheckpoint};
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
@@ -139,7 +139,8 @@ impl<'a> Scheduler<'a> {
         self.release_markers(plan);
         self.expedited.retain(|key| self.in_flight.contains_key(key));
         while let Some((task, priority)) = self.next_task(plan) {
-            let (key, entry) = (task.key(), task.entry());
+            let key = task.key();
+            let entry = task.entry();
             let put = match &task {
                 Task::Land { put, .. } => Some(put),
                 Task::Remove { .. } => None,
@@ -155,7 +156,8 @@ impl<'a> Scheduler<'a> {
                 let until = subscription.sources.spares_until(entry, plan.received())?;
                 (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
             });
-            let (superseded, stop) = (CancellationToken::new(), CancellationToken::new());
+            let superseded = CancellationToken::new();
+            let stop = CancellationToken::new();
             let attempt = put.map(|put| self.churn.begin(key, entry, put.size));
             self.in_flight
                 .insert(key.clone(), InFlight { entry, attempt, superseded: superseded.clone(), stop: stop.clone() });
@@ -336,7 +338,9 @@ impl<'a> Scheduler<'a> {
     /// Records a result in the plan and the status. Returns whether it was a success.
     async fn complete(&mut self, completed: Completed, catalog: &mut FollowedBucket) -> Result<bool, SubscribeError> {
         let Completed { task, outcome, has_fetched } = completed;
-        let (key, entry, subscription) = (task.key(), task.entry(), &*self.destination.subscription);
+        let key = task.key();
+        let entry = task.entry();
+        let subscription = &*self.destination.subscription;
         self.in_flight.remove(key);
         self.gated.remove(key);
         match outcome {
@@ -349,7 +353,7 @@ impl<'a> Scheduler<'a> {
                     missing::report_progress(subscription, &task);
                 }
                 if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= MAX_SMALL_OBJECT_SIZE) {
-                    self.concurrency.on_stored(self.connection.round_trip(), self.started.elapsed());
+                    self.concurrency.on_stored(self.connection.min_rtt(), self.started.elapsed());
                 }
                 if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
                     self.destination.cx.validation.report(std::iter::once_with(|| subscription.candidate(put, true)));
@@ -357,10 +361,10 @@ impl<'a> Scheduler<'a> {
                 catalog.settle(&task, outcome, now_millis());
                 return Ok(true);
             }
-            Err(WriteError::State(error)) => return Err(error.into()),
+            Err(TransferError::State(error)) => return Err(error.into()),
             Err(error) if error.is_connection() => return Err(SubscribeError::Write(error)),
             // If the whole bucket fails, the session ends.
-            Err(WriteError::Bucket(error)) if error.is_general() && subscription.bucket.check().await.is_err() => {
+            Err(TransferError::Bucket(error)) if error.is_general() && subscription.bucket.check().await.is_err() => {
                 return Err(error.into());
             }
             Err(error) if error.is_crowded() => {
@@ -373,7 +377,7 @@ impl<'a> Scheduler<'a> {
             }
             Err(error) => {
                 missing::report_failure(subscription, &task, &error, catalog.plan.failures(key));
-                if let (Task::Land { put, .. }, WriteError::Bucket(BucketError::Full { .. })) = (&task, &error) {
+                if let (Task::Land { put, .. }, TransferError::Bucket(BucketError::Full { .. })) = (&task, &error) {
                     self.destination.quota.rejected(put.size, error.to_string());
                 }
                 match refusal((&error).into()).filter(|_| matches!(task, Task::Land { .. })) {

@@ -15,7 +15,7 @@ use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogCopies};
 use rhio_core::peers::grant::Offer;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
-use rhio_nats::state::{Note, StateError};
+use rhio_nats::state::{RecordHandle, StateError};
 use rhio_net::rpc::IdleTimeout;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
@@ -29,9 +29,9 @@ use crate::objects::context::Context;
 use crate::objects::fencing::suspects::Fence;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
+use crate::replication::client::log_watch::LogWatch;
+use crate::replication::client::source_selection::Provider;
 use crate::replication::client::{self, Compared};
-use crate::replication::log_watch::LogWatch;
-use crate::replication::source_selection::Provider;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::FRAME_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -83,7 +83,7 @@ enum Durable {
     /// Operations were appended to the catalog's copy, at this sequence.
     Operations(u64),
     /// The checkpoint, and the resync result that it makes durable.
-    Checkpoint(Note, Option<(u64, u64)>),
+    Checkpoint(RecordHandle, Option<(u64, u64)>),
 }
 
 pub struct Session<'a> {
@@ -173,7 +173,7 @@ impl<'a> Session<'a> {
                     self.update_lag();
                 }
                 event = self.screening.next() => self.screening.handle(event, &mut self.catalog.plan),
-                () = subscription.confirmed.notified() => self.confirm_deletes(),
+                () = subscription.deletes_confirmed.notified() => self.confirm_deletes(),
                 Some(query) = queries.recv() => query(&mut self.catalog),
                 _ = tick.tick() => {
                     self.check_health()?;
@@ -206,7 +206,9 @@ impl<'a> Session<'a> {
     /// The provider has announced its catalog. Returns whether it has operations to pull.
     async fn on_announced(&mut self, logs: Vec<LogState>) -> Result<bool, SubscribeError> {
         let violation = |what: &str| SubscribeError::Violation(Rejection::Protocol, what.to_owned());
-        let (subscription, provider, state) = (self.subscription, self.provider, logs.into_iter().next());
+        let subscription = self.subscription;
+        let provider = self.provider;
+        let state = logs.into_iter().next();
         if let Some(state) = &state {
             let descriptor = &state.descriptor;
             if descriptor.author != subscription.author || descriptor.bucket_name() != Some(&subscription.remote) {
@@ -214,7 +216,7 @@ impl<'a> Session<'a> {
             }
             self.scheduler.live.announced(state.total.items);
             if self.catalog.listed().is_none() {
-                subscription.status.active();
+                subscription.status.set_active();
             }
             client::compare(
                 &self.cx.replication,
@@ -247,7 +249,8 @@ impl<'a> Session<'a> {
 
     async fn open_feed(&mut self) -> Result<(), SubscribeError> {
         let Some(copy) = self.catalog.copy() else { return Err(StreamError::Unexpected.into()) };
-        let (pull, head) = (copy.pull(), copy.chain.head());
+        let pull = copy.pull();
+        let head = copy.chain.head();
         let (acks, operations) = client::pull::<SubscribeError>(&self.provider.connection, pull, head).await?;
         self.feed = Feed::Open { acks, operations };
         Ok(())
@@ -261,7 +264,7 @@ impl<'a> Session<'a> {
         let received = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
         let puts = operation.entries().iter().filter(|entry| matches!(entry, CatalogEntry::Put(_))).count();
         self.catalog.receive(operation)?;
-        self.subscription.status.verified(received);
+        self.subscription.status.count_verified(received);
         self.subscription.status.count_announced(puts as u64);
         self.last_progress = Instant::now();
         Ok(())
@@ -279,9 +282,10 @@ impl<'a> Session<'a> {
             }));
         }
         if let Some((mut note, payload)) = self.catalog.begin_checkpoint() {
-            let (state, resynced) = (Arc::clone(&self.cx.state), self.resync.take_result());
+            let state = Arc::clone(&self.cx.state);
+            let resynced = self.resync.take_result();
             self.writes.push(Box::pin(async move {
-                state.write_note(&mut note, payload).await.map(|()| Durable::Checkpoint(note, resynced))
+                state.update_raw_record(&mut note, payload).await.map(|()| Durable::Checkpoint(note, resynced))
             }));
         }
     }
@@ -322,10 +326,11 @@ impl<'a> Session<'a> {
             grant.as_ref().is_some_and(|grant| grant.statement().terms(author, log.id()).is_some())
         };
         for descriptor in self.catalog.retire_old_epochs(is_granted) {
-            let (log, stored) = (descriptor.id(), StoredCatalogs::new(self.cx, self.subscription));
+            let log = descriptor.id();
+            let stored = StoredCatalogs::new(self.cx, self.subscription);
             let (checkpoint, _) = stored.settled(log).await?;
-            self.subscription.held.drop(log);
-            self.cx.state.forget(&descriptor, &stored.subject(log), Some(&checkpoint)).await?;
+            self.subscription.held.remove(log);
+            self.cx.state.delete_log(&descriptor, &stored.subject(log), Some(&checkpoint)).await?;
         }
         Ok(())
     }
@@ -339,12 +344,13 @@ impl<'a> Session<'a> {
             "mass delete confirmed; deleting the objects"
         );
         self.catalog.plan.confirm_deletes();
-        self.subscription.status.active();
+        self.subscription.status.set_active();
     }
 
     /// Updates the status, and fails if the provider has stalled or cannot be trusted.
     fn check_health(&mut self) -> Result<(), SubscribeError> {
-        let (subscription, provider) = (self.subscription, self.provider);
+        let subscription = self.subscription;
+        let provider = self.provider;
         if provider.is_replica() && subscription.sources.is_banned(&provider.peer) {
             let message = "object content that does not match the author's signed hash".to_owned();
             return Err(SubscribeError::Violation(Rejection::Digest, message));
@@ -359,11 +365,11 @@ impl<'a> Session<'a> {
                 held.of,
                 rhio_core::shell::operand(subscription.destination())
             );
-            subscription.status.waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
+            subscription.status.set_waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
         } else if self.catalog.listed().is_some() {
             match provider.is_replica() && self.scheduler.is_idle() && !self.catalog.lacks_operations() {
                 true => self.check_idle_replica()?,
-                false => subscription.status.active(),
+                false => subscription.status.set_active(),
             }
         } else if self.started.elapsed() > NO_CATALOG_TIMEOUT {
             if provider.has_others {
@@ -374,7 +380,7 @@ impl<'a> Session<'a> {
                 "the author is not serving the catalog of bucket '{}': its publication is still starting or waiting",
                 subscription.remote
             );
-            subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
+            subscription.status.set_waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
         self.update_lag();
         if let Some(listed) = self.catalog.listed().filter(|_| !self.catalog.lacks_operations()) {
@@ -383,10 +389,10 @@ impl<'a> Session<'a> {
             missing::check_prefix(subscription, &self.catalog.plan);
         }
         // Only the catalog is watched here, and a pause does not stop that.
-        self.stall.came(self.last_progress);
+        self.stall.restart(self.last_progress);
         if !self.catalog.lacks_operations() {
             self.last_progress = self.last_progress.max(Instant::now() - STALL_TIMEOUT / 2);
-        } else if self.stall.is_over(&provider.connection) {
+        } else if self.stall.is_expired(&provider.connection) {
             return Err(SubscribeError::Stalled);
         }
         Ok(())
@@ -403,10 +409,10 @@ impl<'a> Session<'a> {
         }
         let is_complete = || self.catalog.lag().is_some_and(|lag| lag.items <= self.catalog.plan.screened().denied);
         if self.subscription.held.reaches_author() && is_complete() {
-            self.subscription.status.active();
+            self.subscription.status.set_active();
         } else if self.last_progress.elapsed() > IDLE_STATUS_DELAY {
             let message = format!("replica {} has no newer objects from the author", self.provider.peer);
-            self.subscription.status.waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
+            self.subscription.status.set_waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));
         }
         Ok(())
     }

@@ -21,22 +21,21 @@ use super::session::Session;
 use super::{denial, lost_pins, missing, replicas};
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::Opened;
-use crate::objects::partial_readers;
-use crate::objects::shards;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::same_bucket;
+use crate::objects::{partial_readers, shards};
+use crate::replication::client::log_watch::LogWatch;
+use crate::replication::client::source_selection::Provider;
 use crate::replication::client::{Fault, LogConsumer, Subscriber};
 use crate::replication::control::Control;
-use crate::replication::log_watch::LogWatch;
-use crate::replication::replica::LogReplicas;
-use crate::replication::source_selection::Provider;
-use crate::runtime::supervisor::{self, Job, Supervised};
+use crate::replication::logs::replica::LogReplicas;
+use crate::runtime::supervisor::{self, BoxedTask, Supervised};
 use crate::status::diagnostic::Diagnostic;
 
 /// Runs one subscription until it is stopped.
-pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Job {
+pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask {
     let handover_start = shards::worker::start_time(&cx, &subscription);
     Box::pin(async move {
         let replication = Arc::clone(&cx.replication);
@@ -95,7 +94,8 @@ struct BucketSubscriber {
 impl BucketSubscriber {
     /// Checks the destination bucket. One that was re-created counts as missing once.
     async fn open_bucket(&self, catalog: &FollowedBucket) -> Result<(), SubscribeError> {
-        let (destination, bucket) = (&self.destination, self.destination.bucket());
+        let destination = &self.destination;
+        let bucket = self.destination.bucket();
         bucket.check().await?;
         let generation = bucket.generation().await;
         if bind_generation(destination, generation.as_deref()).await? || bucket.is_recreated().await {
@@ -137,7 +137,8 @@ impl LogConsumer for BucketSubscriber {
     }
 
     async fn prepare(&self) -> Result<Self::Recovered, SubscribeError> {
-        let (subscription, destination) = (&self.subscription, &self.destination);
+        let subscription = &self.subscription;
+        let destination = &self.destination;
         subscription.queries.park(None);
         denial::load(&destination.cx.state, &subscription.status).await?;
         let (mut catalog, opened) = load(destination).await?;
@@ -162,7 +163,8 @@ impl LogConsumer for BucketSubscriber {
 
     async fn idle(&self, recovered: &mut Self::Recovered) -> Infallible {
         let subscription = &self.subscription;
-        let (mut queries, mut pins) = (subscription.queries.receiver.lock().await, subscription.pins.watch());
+        let mut queries = subscription.queries.receiver.lock().await;
+        let mut pins = subscription.pins.watch();
         pins.mark_changed();
         loop {
             tokio::select! {
@@ -172,7 +174,7 @@ impl LogConsumer for BucketSubscriber {
                     if subscription.is_outdated(&recovered.catalog.plan) {
                         match self.prepare().await {
                             Ok(reloaded) => *recovered = reloaded,
-                            Err(error) => subscription.status.diagnostic(&Diagnostic::from(&error)),
+                            Err(error) => subscription.status.report_error(&Diagnostic::from(&error)),
                         }
                     }
                 }
@@ -190,7 +192,8 @@ impl LogConsumer for BucketSubscriber {
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, SubscribeError> {
-        let (cx, subscription) = (&self.destination.cx, &self.subscription);
+        let cx = &self.destination.cx;
+        let subscription = &self.subscription;
         let Recovered { catalog, opened } = recovered;
         subscription.status.set_denied(false);
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
@@ -223,8 +226,8 @@ impl LogConsumer for BucketSubscriber {
             SubscribeError::Violation(why, _) => Fault::Violation(*why, CloseCode::Unverified),
             SubscribeError::Reselected => Fault::Restart,
             SubscribeError::Stalled => Fault::Stalled,
-            SubscribeError::NoCatalog => Fault::Nothing,
-            SubscribeError::Write(WriteError::Fetch(_) | WriteError::Stream(_)) | SubscribeError::Reload => {
+            SubscribeError::NoCatalog => Fault::Unavailable,
+            SubscribeError::Write(TransferError::Fetch(_) | TransferError::Stream(_)) | SubscribeError::Reload => {
                 Fault::Transient
             }
             SubscribeError::PeerTimeout(_) => Fault::PeerTimeout,

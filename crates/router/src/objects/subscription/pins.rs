@@ -84,7 +84,6 @@ impl Pins {
 }
 
 /// Whether another pin is within the limits.
-// rename: has_capacity
-pub fn has_room(pins: &BTreeSet<String>, prefix: &str) -> bool {
+pub fn has_capacity(pins: &BTreeSet<String>, prefix: &str) -> bool {
     pins.len() < MAX_PINS && pins.iter().map(String::len).sum::<usize>() + prefix.len() <= MAX_PINS_LEN
 }

@@ -11,7 +11,7 @@ use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_core::objects::subscriber::transfer_plan::{LiveObject, PlannedObject, TransferPlan};
 use rhio_core::ranges::Ranges;
-use rhio_nats::state::Note;
+use rhio_nats::state::RecordHandle;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
 use super::losses::Losses;
@@ -21,7 +21,7 @@ const QUEUE_LEN: usize = 4;
 /// Objects, and where the next page begins.
 pub type Page = (Vec<PlannedObject>, Option<usize>);
 
-pub type Query = Box<dyn FnOnce(&mut CatalogReplica<Note>) + Send>;
+pub type Query = Box<dyn FnOnce(&mut CatalogReplica<RecordHandle>) + Send>;
 
 /// An object that the author has.
 #[derive(Clone, Debug)]
@@ -55,7 +55,7 @@ pub struct QueryHandle {
     sender: mpsc::Sender<Query>,
     /// Locked by the worker while it can respond.
     pub receiver: Mutex<mpsc::Receiver<Query>>,
-    parked: parking_lot::Mutex<Option<CatalogReplica<Note>>>,
+    parked: parking_lot::Mutex<Option<CatalogReplica<RecordHandle>>>,
     changes: watch::Sender<()>,
 }
 
@@ -68,7 +68,7 @@ impl Default for QueryHandle {
 
 impl QueryHandle {
     /// Responds from this catalog until the next call. The worker must not hold the receiver.
-    pub fn park(&self, catalog: Option<CatalogReplica<Note>>) {
+    pub fn park(&self, catalog: Option<CatalogReplica<RecordHandle>>) {
         *self.parked.lock() = catalog;
         self.respond_if_parked();
     }
@@ -85,11 +85,11 @@ impl QueryHandle {
 
     async fn query_replica<T: Send + 'static>(
         &self,
-        query: impl FnOnce(&mut CatalogReplica<Note>) -> T + Send + 'static,
+        query: impl FnOnce(&mut CatalogReplica<RecordHandle>) -> T + Send + 'static,
     ) -> Option<T> {
         let (respond, response) = oneshot::channel();
         // The requester may have timed out.
-        let query = |catalog: &mut CatalogReplica<Note>| {
+        let query = |catalog: &mut CatalogReplica<RecordHandle>| {
             if !respond.is_closed() {
                 let _ = respond.send(query(catalog));
             }
@@ -107,7 +107,7 @@ impl QueryHandle {
     /// Like [`read`](Self::read), for the whole replica.
     pub async fn read_replica<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&CatalogReplica<Note>) -> T + Send + 'static,
+        read: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,
     ) -> Option<T> {
         self.query_replica(|catalog| read(&*catalog)).await
     }
@@ -124,8 +124,9 @@ impl QueryHandle {
 
     /// `None` before the catalog's first operation. It drops the losses that the author has replaced or deleted.
     pub async fn held(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
-        let held = move |catalog: &mut CatalogReplica<Note>| {
-            let (plan, lost) = (&catalog.plan, &mut losses.keys().lost);
+        let held = move |catalog: &mut CatalogReplica<RecordHandle>| {
+            let plan = &catalog.plan;
+            let lost = &mut losses.keys().lost;
             let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
             if plan.is_complete() {
                 lost.retain(|key, lost| plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)));
@@ -138,7 +139,7 @@ impl QueryHandle {
 
     /// The object with this content leaves the bucket. If its key is selected, it is fetched again.
     pub async fn evicted(&self, key: ObjectKey, hash: BlobHash) {
-        let evict = move |catalog: &mut CatalogReplica<Note>| {
+        let evict = move |catalog: &mut CatalogReplica<RecordHandle>| {
             catalog.plan.evict(&key, &hash);
             catalog.mark_dirty();
         };

@@ -18,9 +18,9 @@ pub struct Resync(watch::Sender<Counters>);
 
 impl Resync {
     /// Requests a resync and returns how many objects are missing. After a timeout the request stays queued.
-    // rename: request
-    pub async fn ask(&self, timeout: Duration) -> Option<u64> {
-        let (mut results, mut id) = (self.0.subscribe(), 0);
+    pub async fn request(&self, timeout: Duration) -> Option<u64> {
+        let mut results = self.0.subscribe();
+        let mut id = 0;
         self.0.send_modify(|counters| {
             counters.requested += 1;
             id = counters.requested;
@@ -50,14 +50,14 @@ mod tests {
     #[tokio::test]
     async fn a_request_stays_pending_until_its_own_result() {
         let resync = Resync::default();
-        assert_eq!(resync.ask(Duration::from_millis(1)).await, None);
+        assert_eq!(resync.request(Duration::from_millis(1)).await, None);
         let worker = async {
             assert_eq!(resync.requested(1).await, 2);
             resync.complete(1, 5);
             assert_eq!(resync.requested(0).now_or_never(), Some(2));
             resync.complete(2, 7);
         };
-        assert_eq!(tokio::join!(resync.ask(Duration::from_secs(60)), worker).0, Some(7));
+        assert_eq!(tokio::join!(resync.request(Duration::from_secs(60)), worker).0, Some(7));
         assert_eq!(resync.requested(0).now_or_never(), None);
     }
 }

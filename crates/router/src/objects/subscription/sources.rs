@@ -12,7 +12,7 @@ use rhio_core::sources::balancer::{Availability, Balancer, Request, WantedConten
 use rhio_core::sources::redirect::Referral;
 use rhio_core::wire::LogState;
 use rhio_net::connection::Connection;
-use rhio_net::priority::Place;
+use rhio_net::priority::StreamPermit;
 use tokio::sync::Notify;
 
 use crate::runtime::clock::monotonic_millis;
@@ -143,7 +143,8 @@ impl Sources {
     /// Waits for a replica to have content of `len` bytes, while [that is worthwhile](Referral::defers) and until `deadline`.
     pub async fn defer(&self, wanted: WantedContent, len: u64, deadline: u64) {
         let defers = || {
-            let (inner, now) = (&mut *self.state.lock(), monotonic_millis());
+            let inner = &mut *self.state.lock();
+            let now = monotonic_millis();
             now < deadline && inner.referral.defers(&inner.availability, wanted, len, now)
         };
         while defers() {
@@ -152,14 +153,14 @@ impl Sources {
     }
 
     /// Selects a source for `len` bytes, other than those `tried`.
-    // rename: select
-    pub fn ask(
+    pub fn select(
         self: &Arc<Self>,
         tried: &BTreeSet<PublicKey>,
         wanted: WantedContent,
         len: u64,
     ) -> Option<ContentSource> {
-        let (now, inner) = (monotonic_millis(), &mut *self.state.lock());
+        let now = monotonic_millis();
+        let inner = &mut *self.state.lock();
         let peer = inner.balancer.choose(&inner.availability, tried, (wanted, len), now)?;
         let connection = inner.connections.get(&peer)?.clone();
         let request = inner.balancer.ask(peer, len, now);
@@ -194,7 +195,7 @@ pub struct ContentSource {
     pub peer: PublicKey,
     pub connection: Connection,
     /// A slot among the connection's content streams.
-    pub place: Option<Place>,
+    pub place: Option<StreamPermit>,
     request: Request,
 }
 

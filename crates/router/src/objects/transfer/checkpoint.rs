@@ -13,11 +13,11 @@ use rhio_blobs::bucket::{Bucket, BucketError, Denied, Etag, Labels, Part, Upload
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_nats::state::Note;
+use rhio_nats::state::RecordHandle;
 use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
-use super::error::WriteError;
+use super::error::TransferError;
 use crate::objects::bucket::capabilities;
 use crate::objects::context::Context;
 use crate::runtime::clock::now_micros;
@@ -109,7 +109,7 @@ fn name(bucket: &str, key: &ObjectKey) -> String {
 
 /// A multipart upload with its checkpoint.
 pub(crate) struct CheckpointedUpload {
-    slot: Note,
+    slot: RecordHandle,
     record: MultipartCheckpoint,
     upload: Upload,
     /// An earlier attempt created it.
@@ -125,7 +125,7 @@ impl CheckpointedUpload {
         bucket: &dyn Bucket,
         put: &Put,
         labels: &Labels,
-    ) -> Result<Self, WriteError> {
+    ) -> Result<Self, TransferError> {
         let (slot, stored) = cx.state.upload(&name(bucket.name(), &put.key)).await?;
         if let Some(record) = stored.and_then(|bytes| read(&bytes)) {
             let can_complete = capabilities::of(bucket).allows_part_size(put.size, record.part);
@@ -150,7 +150,7 @@ impl CheckpointedUpload {
         key: &ObjectKey,
         size: u64,
         labels: &Labels,
-    ) -> Result<Self, WriteError> {
+    ) -> Result<Self, TransferError> {
         abort(cx, bucket, key).await?;
         let (slot, _) = cx.state.upload(&name(bucket.name(), key)).await?;
         let record = MultipartCheckpoint::new(bucket, key, BlobHash::from_bytes([0; 32]), size, 0);
@@ -162,10 +162,10 @@ impl CheckpointedUpload {
     async fn begin(
         cx: &Context,
         bucket: &dyn Bucket,
-        mut slot: Note,
+        mut slot: RecordHandle,
         mut record: MultipartCheckpoint,
         labels: &Labels,
-    ) -> Result<Self, WriteError> {
+    ) -> Result<Self, TransferError> {
         let key = ObjectKey::new(record.key.clone()).map_err(|error| BucketError::Unsuitable(error.to_string()))?;
         write(cx, &mut slot, &record).await?;
         failpoint::hit("upload-intended");
@@ -189,7 +189,7 @@ impl CheckpointedUpload {
     }
 
     /// Records a confirmed part. A large upload stores the record only every few parts.
-    pub(crate) async fn confirm(&mut self, cx: &Context, part: &Part) -> Result<(), WriteError> {
+    pub(crate) async fn confirm(&mut self, cx: &Context, part: &Part) -> Result<(), TransferError> {
         self.record.confirmed.insert(part.number, fingerprint(&part.etag));
         self.unsaved += 1;
         let parts = self.record.size.div_ceil(self.record.part.max(1));
@@ -201,7 +201,7 @@ impl CheckpointedUpload {
     }
 
     /// Records whether the acknowledgement of a part or of the completion has matched a checksum.
-    pub(crate) async fn record_checksum(&mut self, cx: &Context, matches: bool) -> Result<(), WriteError> {
+    pub(crate) async fn record_checksum(&mut self, cx: &Context, matches: bool) -> Result<(), TransferError> {
         if self.record.checksummed && !matches {
             self.record.checksummed = false;
             write(cx, &mut self.slot, &self.record).await?;
@@ -210,17 +210,22 @@ impl CheckpointedUpload {
     }
 
     /// Deletes the record, once the outcome is known.
-    pub(crate) async fn forget(&mut self, cx: &Context) -> Result<(), WriteError> {
+    pub(crate) async fn forget(&mut self, cx: &Context) -> Result<(), TransferError> {
         forget(cx, &mut self.slot).await
     }
 
-    pub(crate) async fn abort(&mut self, cx: &Context, bucket: &dyn Bucket) -> Result<(), WriteError> {
+    pub(crate) async fn abort(&mut self, cx: &Context, bucket: &dyn Bucket) -> Result<(), TransferError> {
         bucket.abort(&self.upload).await?;
         self.forget(cx).await
     }
 
     /// Ends an upload that never resumes: deletes its record if it is complete, and aborts it otherwise.
-    pub(crate) async fn end(&mut self, cx: &Context, bucket: &dyn Bucket, is_complete: bool) -> Result<(), WriteError> {
+    pub(crate) async fn end(
+        &mut self,
+        cx: &Context,
+        bucket: &dyn Bucket,
+        is_complete: bool,
+    ) -> Result<(), TransferError> {
         if is_complete { self.forget(cx).await } else { self.abort(cx, bucket).await }
     }
 }
@@ -238,13 +243,13 @@ fn read(bytes: &[u8]) -> Option<MultipartCheckpoint> {
     known
 }
 
-async fn write(cx: &Context, slot: &mut Note, record: &MultipartCheckpoint) -> Result<(), WriteError> {
+async fn write(cx: &Context, slot: &mut RecordHandle, record: &MultipartCheckpoint) -> Result<(), TransferError> {
     let bytes = serde_json::to_vec(record).unwrap_or_default();
-    Ok(cx.state.write_note(slot, Bytes::from(bytes)).await?)
+    Ok(cx.state.update_raw_record(slot, Bytes::from(bytes)).await?)
 }
 
-async fn forget(cx: &Context, slot: &mut Note) -> Result<(), WriteError> {
-    Ok(cx.state.drop_note(slot).await?)
+async fn forget(cx: &Context, slot: &mut RecordHandle) -> Result<(), TransferError> {
+    Ok(cx.state.drop_record(slot).await?)
 }
 
 /// Aborts the upload that a record names.
@@ -268,12 +273,12 @@ async fn abandon(bucket: &dyn Bucket, record: &MultipartCheckpoint) -> Result<()
 }
 
 /// Whether a key has a record. The object under it may then be the result of that upload.
-pub(crate) async fn exists(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool, WriteError> {
+pub(crate) async fn exists(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool, TransferError> {
     Ok(cx.state.upload(&name(bucket.name(), key)).await?.1.is_some())
 }
 
 /// Aborts the upload of one object, if there is one.
-pub(crate) async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), WriteError> {
+pub(crate) async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), TransferError> {
     let (mut slot, stored) = cx.state.upload(&name(bucket.name(), key)).await?;
     let Some(stored) = stored else { return Ok(()) };
     if let Some(record) = read(&stored) {
@@ -292,7 +297,7 @@ pub async fn abort_orphans(cx: &Context) {
 }
 
 /// Aborts every recorded upload that is not `wanted`. After an error the remaining records stay.
-pub async fn sweep(cx: &Context, wanted: impl Fn(&MultipartCheckpoint) -> bool) -> Result<(), WriteError> {
+pub async fn sweep(cx: &Context, wanted: impl Fn(&MultipartCheckpoint) -> bool) -> Result<(), TransferError> {
     for stored in cx.state.uploads().await? {
         let Some(record) = read(&stored).filter(|record| !wanted(record)) else { continue };
         let (Some(bucket), Ok(key)) = (cx.store.bucket(&record.bucket), ObjectKey::new(record.key.clone())) else {

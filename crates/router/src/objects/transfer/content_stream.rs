@@ -15,7 +15,7 @@ use rhio_net::rpc::IdleTimeout;
 use rhio_net::savings::{Method, Savings};
 use rhio_net::stream::{self, FrameReader};
 
-use super::error::{WriteError, stall_timeout};
+use super::error::{TransferError, stall_timeout};
 use crate::runtime::timeouts::within;
 
 /// A request times out after this many [`stall_timeout`] periods, even if the connection carries other data.
@@ -31,7 +31,7 @@ pub(crate) struct Response {
 
 impl Response {
     /// The bytes of the iroh-blobs response.
-    pub(crate) fn into_body(self) -> Result<impl RecvStream, WriteError> {
+    pub(crate) fn into_body(self) -> Result<impl RecvStream, TransferError> {
         let recv = self.frames.into_stream()?;
         Ok(match self.savings {
             Some(savings) => ChunkReader::new(recv, move |bytes| savings.add(Method::Compression, bytes)),
@@ -44,7 +44,7 @@ impl Response {
 pub(crate) async fn open(
     connection: &Connection,
     priority: Priority,
-) -> Result<(impl SendStream + use<>, Response), WriteError> {
+) -> Result<(impl SendStream + use<>, Response), TransferError> {
     let supports = |name| connection.capabilities().is_some_and(|all| all.contains(name));
     let is_chunked = supports(content::ZSTD_CAPABILITY);
     let opening = async {
@@ -69,12 +69,12 @@ pub(crate) async fn fetch_range(
     hash: BlobHash,
     size: u64,
     range: Range<u64>,
-) -> Result<Fetch, WriteError> {
+) -> Result<Fetch, TransferError> {
     let (send, response) = open(connection, priority).await?;
     Ok(fetch(response.into_body()?, send, hash, size, range))
 }
 
-/// The timeout for a response about content. When it expires, the request fails with [`WriteError::Stalled`].
+/// The timeout for a response about content. When it expires, the request fails with [`TransferError::Stalled`].
 pub(crate) fn idle_timeout() -> IdleTimeout {
     IdleTimeout::new(stall_timeout(), stall_timeout() * MAX_STALLS)
 }

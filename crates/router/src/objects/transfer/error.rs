@@ -23,8 +23,7 @@ pub(crate) fn stall_timeout() -> Duration {
 }
 
 #[derive(Debug, Error)]
-// rename: TransferError
-pub enum WriteError {
+pub enum TransferError {
     #[error("{0}")]
     Bucket(#[from] BucketError),
     /// The stored version has no backup, so it stays.
@@ -55,31 +54,31 @@ pub enum WriteError {
     Superseded,
 }
 
-impl From<&WriteError> for ErrorCode {
-    fn from(error: &WriteError) -> Self {
+impl From<&TransferError> for ErrorCode {
+    fn from(error: &TransferError) -> Self {
         match error {
-            WriteError::Bucket(error) => error.into(),
-            WriteError::Backup(_) => Self::BackupFailed,
-            WriteError::State(error) => error.into(),
-            WriteError::Stream(error) => error.into(),
-            WriteError::Fetch(error) => match error {
+            TransferError::Bucket(error) => error.into(),
+            TransferError::Backup(_) => Self::BackupFailed,
+            TransferError::State(error) => error.into(),
+            TransferError::Stream(error) => error.into(),
+            TransferError::Fetch(error) => match error {
                 FetchError::Reset { code } => CloseCode::from_code(*code).into(),
                 FetchError::Lost { .. } => Self::ConnectionLost,
                 FetchError::Ended { .. } => Self::PeerUnavailable,
                 FetchError::Violation { .. } | FetchError::Size { .. } | FetchError::Excess => Self::Violation,
                 FetchError::Range { .. } => Self::Internal,
             },
-            WriteError::Refused(diagnostic) => diagnostic.cause(),
-            WriteError::Unread => Self::ObjectUnread,
-            WriteError::NoSource => Self::HeldByNobody,
-            WriteError::Stalled => Self::NoProgress,
-            WriteError::Retry(_) | WriteError::Superseded => Self::ObjectChanging,
-            WriteError::Stopped => Self::Internal,
+            TransferError::Refused(diagnostic) => diagnostic.cause(),
+            TransferError::Unread => Self::ObjectUnread,
+            TransferError::NoSource => Self::HeldByNobody,
+            TransferError::Stalled => Self::NoProgress,
+            TransferError::Retry(_) | TransferError::Superseded => Self::ObjectChanging,
+            TransferError::Stopped => Self::Internal,
         }
     }
 }
 
-impl From<FetchError> for WriteError {
+impl From<FetchError> for TransferError {
     fn from(error: FetchError) -> Self {
         match error {
             FetchError::Reset { code } if CloseCode::from_code(code) == CloseCode::Unread => Self::Unread,
@@ -88,13 +87,13 @@ impl From<FetchError> for WriteError {
     }
 }
 
-impl From<PeerTimeout> for WriteError {
+impl From<PeerTimeout> for TransferError {
     fn from(_: PeerTimeout) -> Self {
         Self::Stalled
     }
 }
 
-impl WriteError {
+impl TransferError {
     pub const CONCURRENT: Self = Self::Retry("the destination object was modified concurrently");
 
     /// Whether the connection to the provider is gone, or the node stops.

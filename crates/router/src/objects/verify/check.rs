@@ -53,7 +53,8 @@ impl Checker<'_> {
     }
 
     async fn expectation(&self, key: &ObjectKey) -> Result<Expectation> {
-        let (key, cut) = (key.clone(), self.cut);
+        let key = key.clone();
+        let cut = self.cut;
         query(self.subscription, move |plan| plan.expectation(&key, cut)).await
     }
 
@@ -78,8 +79,10 @@ impl Checker<'_> {
     }
 
     async fn check_absent(&self, key: &ObjectKey) -> Result<Finding> {
-        let (cx, subscription) = (self.cx, self.subscription);
-        let (bucket, local) = (&*subscription.bucket, subscription.keys.local(key)?);
+        let cx = self.cx;
+        let subscription = self.subscription;
+        let bucket = &*subscription.bucket;
+        let local = subscription.keys.local(key)?;
         if !subscription.selects(key.as_str()) {
             return Ok(Finding::Excused);
         }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::objects::context::Context;
 use crate::objects::integrity::query;
 use crate::objects::subscription::BucketSubscription;
-use crate::replication::log_watch::LogWatch;
+use crate::replication::client::log_watch::LogWatch;
 use crate::runtime::progress::Progress;
 
 /// How long a wait may see no progress.
@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Requests the catalog's current state. What the session has last received may be from an author that is gone.
 async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result<LogState> {
-    let (replication, author) = (&cx.replication, subscription.author);
+    let replication = &cx.replication;
+    let author = subscription.author;
     let connection = replication.links.get(&author).context("the author is not connected")?;
     let interest = Interest::Bucket(subscription.remote.clone());
     let opening = LogWatch::open::<anyhow::Error>(replication, &connection, author, interest);
@@ -55,7 +56,9 @@ pub async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> R
 /// Waits for the transfers before the cut, as long as they make progress.
 pub async fn await_transfers(subscription: &BucketSubscription, cut: u64, progress: &Progress) -> Result<()> {
     let started = Instant::now();
-    let (mut initial, mut fewest, mut last_progress) = (None, u64::MAX, started);
+    let mut initial = None;
+    let mut fewest = u64::MAX;
+    let mut last_progress = started;
     while !subscription.control.is_paused()
         && last_progress.elapsed() < STALL_TIMEOUT
         && started.elapsed() < TRANSFER_TIMEOUT

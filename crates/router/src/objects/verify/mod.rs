@@ -80,13 +80,16 @@ async fn compare(
 
 /// Reports the extra objects. Returns the fingerprints of the copies that are listed with the source's size and ETag.
 async fn scan_bucket(checker: &Checker<'_>, report: &mut Report, progress: &Progress) -> Result<HashSet<[u8; 16]>> {
-    let (subscription, cut) = (checker.subscription, checker.cut);
-    let (mut matching, mut token) = (HashSet::new(), None::<String>);
+    let subscription = checker.subscription;
+    let cut = checker.cut;
+    let mut matching = HashSet::new();
+    let mut token = None::<String>;
     let mut identical = None;
     progress.phase("listing the bucket", None);
     loop {
         let page = subscription.bucket.list(token.as_deref()).await?;
-        let (listed, keys) = (page.objects, subscription.keys.clone());
+        let listed = page.objects;
+        let keys = subscription.keys.clone();
         let count = listed.len();
         let compare = move |plan: &TransferPlan| {
             (match_page(plan, &keys, &listed, cut), same_bucket::find_identical(plan, &keys, &listed))
@@ -108,7 +111,8 @@ async fn scan_bucket(checker: &Checker<'_>, report: &mut Report, progress: &Prog
 
 /// The fingerprints of a page's matching copies, and its keys that the catalog lacks.
 fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> (Vec<[u8; 16]>, Vec<ObjectKey>) {
-    let (mut matching, mut unexpected) = (Vec::new(), Vec::new());
+    let mut matching = Vec::new();
+    let mut unexpected = Vec::new();
     for listed in page {
         let Some(key) = keys.remote(listed.key.as_str()) else { continue };
         match plan.expectation(&key, cut) {
@@ -130,7 +134,8 @@ async fn scan_catalog(
     report: &mut Report,
     progress: &Progress,
 ) -> Result<()> {
-    let (subscription, cut) = (checker.subscription, checker.cut);
+    let subscription = checker.subscription;
+    let cut = checker.cut;
     let (selected, unselected) = query(subscription, |plan| plan.key_counts()).await?;
     report.verification.excused += unselected;
     progress.phase(if checker.deep { "hashing objects" } else { "comparing objects" }, Some(selected));

@@ -84,7 +84,8 @@ impl Report {
     }
 
     pub fn finish(mut self, is_paused: bool) -> Verification {
-        let (behind, kept) = (self.behind, self.kept);
+        let behind = self.behind;
+        let kept = self.kept;
         self.verification.in_flight += behind;
         self.verification.excused += kept;
         if is_paused && self.verification.in_flight > 0 {

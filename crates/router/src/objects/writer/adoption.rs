@@ -15,7 +15,7 @@ use rhio_nats::state::subject::StateSubject;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::context::Context;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 #[derive(Serialize, Deserialize)]
 struct Record {
@@ -52,7 +52,9 @@ pub async fn record(
     origin: &Origin,
 ) -> Result<(), StateError> {
     let Origin { hash, author, attributes } = origin.clone();
-    let (etag, size, modified) = (object.etag.0.clone(), object.size, object.modified);
+    let etag = object.etag.0.clone();
+    let size = object.size;
+    let modified = object.modified;
     let (note, _) = cx.state.record::<Record>(&subject(bucket, key)).await?;
     cx.state.write_record(note, &Record { etag, size, modified, hash, author, attributes }).await
 }
@@ -86,10 +88,15 @@ pub async fn resolve(
 }
 
 /// Deletes the record of a key in an archive, unless it is of the version that was just verified.
-pub async fn forget_other(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey, etag: &Etag) -> Result<(), WriteError> {
+pub async fn forget_other(
+    cx: &Context,
+    bucket: &dyn Bucket,
+    key: &ObjectKey,
+    etag: &Etag,
+) -> Result<(), TransferError> {
     let (mut note, Some(record)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(()) };
     if bucket.head(key).await?.is_some_and(|object| object.etag == *etag && !record.is_of(&object)) {
-        cx.state.drop_note(&mut note).await?;
+        cx.state.drop_record(&mut note).await?;
     }
     Ok(())
 }
@@ -97,7 +104,7 @@ pub async fn forget_other(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey, et
 /// Deletes the record of an object that has been replaced or deleted.
 pub async fn forget(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), StateError> {
     match cx.state.record::<Record>(&subject(bucket, key)).await? {
-        (mut note, Some(_)) => cx.state.drop_note(&mut note).await,
+        (mut note, Some(_)) => cx.state.drop_record(&mut note).await,
         (_, None) => Ok(()),
     }
 }

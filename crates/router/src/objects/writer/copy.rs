@@ -9,7 +9,7 @@ use tracing::debug;
 use super::destination::Destination;
 use super::inspect::Inspection;
 use super::{adoption, verify};
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// Copies a replica that has the same content under another key.
 pub async fn from_key(
@@ -19,7 +19,7 @@ pub async fn from_key(
     labels: &Labels,
     condition: &Condition,
     stop: &CancellationToken,
-) -> Result<Option<Etag>, WriteError> {
+) -> Result<Option<Etag>, TransferError> {
     let bucket = destination.bucket();
     if *from == put.key || put.size == 0 || !destination.subscription.strategy().can_copy(put.size) {
         return Ok(None);
@@ -50,7 +50,7 @@ pub async fn in_place(
     labels: &Labels,
     etag: &Etag,
     is_adopted: bool,
-) -> Result<Option<Etag>, WriteError> {
+) -> Result<Option<Etag>, TransferError> {
     if !destination.subscription.strategy().can_copy(put.size) {
         return Ok(None);
     }
@@ -60,7 +60,7 @@ pub async fn in_place(
     };
     match copied {
         Ok(written) => verify::by_head(destination, put, written).await.map(Some),
-        Err(BucketError::Conflict | BucketError::Changed) => Err(WriteError::CONCURRENT),
+        Err(BucketError::Conflict | BucketError::Changed) => Err(TransferError::CONCURRENT),
         Err(error) if error.is_general() => Err(error.into()),
         Err(error) => {
             let span = destination.subscription.status.span();

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::destination::Destination;
 use super::inspect::Inspection;
 use super::{adoption, backup};
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// Why a replica is deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub async fn delete(
     key: &ObjectKey,
     cause: Cause,
     stop: &CancellationToken,
-) -> Result<(), WriteError> {
+) -> Result<(), TransferError> {
     let bucket = destination.bucket();
     let found = match bucket.head(key).await {
         // The bucket cannot store this key, so nothing is under it.
@@ -47,12 +47,12 @@ pub async fn delete(
         let was_read =
             [Check::MatchesOrigin, Check::MatchesSideFile].iter().any(|check| inspection.evidence.get(*check).is_ok());
         if (was_read || needs_backup) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
-            return Err(WriteError::CONCURRENT);
+            return Err(TransferError::CONCURRENT);
         }
         destination.check_freshness().await?;
         // This is the last safe point to stop: an abandoned DELETE could remove the next version.
         if stop.is_cancelled() {
-            return Err(WriteError::Superseded);
+            return Err(TransferError::Superseded);
         }
         bucket.delete_version(key, &object.etag).await?;
         failpoint::hit("object-removed");

@@ -18,7 +18,7 @@ use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
 use crate::objects::store::RESERVED_WRITES;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// The cache is cleared when it has this many entries.
 const MAX_CACHED_HASHES: usize = 20_000;
@@ -82,7 +82,7 @@ impl Destination {
     }
 
     /// Fails if an object that was just inspected may be newer than this process's catalog. A fence rules that out.
-    pub async fn check_freshness(&self) -> Result<(), WriteError> {
+    pub async fn check_freshness(&self) -> Result<(), TransferError> {
         if self.fence.is_some() {
             return Ok(());
         }

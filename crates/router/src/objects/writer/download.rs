@@ -20,7 +20,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::sources::ContentSource;
 use crate::objects::transfer::content_stream::{fetch_range, idle_timeout};
 use crate::objects::transfer::download::{Download, Event, Sources};
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::status::Rejection;
 use crate::status::diagnostic::Diagnostic;
 
@@ -48,7 +48,7 @@ pub(super) struct BalancedSources {
     /// Sources that have failed.
     tried: BTreeSet<PublicKey>,
     /// The author's error, or else the first.
-    failure: Option<WriteError>,
+    failure: Option<TransferError>,
     switches: u32,
     /// When it last checked for a faster source.
     checked: Instant,
@@ -56,7 +56,7 @@ pub(super) struct BalancedSources {
 
 impl Remote {
     /// Returns once a source has accepted the request.
-    pub(super) async fn download(&self, range: Range<u64>) -> Result<Download<BalancedSources>, WriteError> {
+    pub(super) async fn download(&self, range: Range<u64>) -> Result<Download<BalancedSources>, TransferError> {
         let sources = BalancedSources {
             was_advertised: self.subscription.sources.is_advertised(self.wanted),
             remote: self.clone(),
@@ -74,15 +74,15 @@ impl Remote {
 
 impl Sources for BalancedSources {
     type Source = ContentSource;
-    type Error = WriteError;
+    type Error = TransferError;
 
     fn select(&mut self, remaining: &Range<u64>) -> Option<ContentSource> {
-        self.remote.subscription.sources.ask(&self.tried, self.remote.wanted, remaining.end - remaining.start)
+        self.remote.subscription.sources.select(&self.tried, self.remote.wanted, remaining.end - remaining.start)
     }
 
     async fn request(&mut self, mut source: ContentSource, remaining: &Range<u64>) -> bool {
         let Remote { put, priority, .. } = &self.remote;
-        source.place = source.connection.place(*priority).await;
+        source.place = source.connection.content_permit(*priority).await;
         match fetch_range(&source.connection, *priority, put.hash, put.size, remaining.clone()).await {
             Ok(body) => self.current = Some((source, body)),
             Err(error) => self.record_failure(source.peer, error),
@@ -90,7 +90,7 @@ impl Sources for BalancedSources {
         self.current.is_some()
     }
 
-    async fn receive(&mut self, remaining: &Range<u64>) -> Result<Event, WriteError> {
+    async fn receive(&mut self, remaining: &Range<u64>) -> Result<Event, TransferError> {
         let mut idle = idle_timeout();
         let error = loop {
             if !remaining.is_empty() && self.is_slow() {
@@ -107,8 +107,8 @@ impl Sources for BalancedSources {
                 }
                 Ok(None) => return Ok(Event::End),
                 Ok(Some(Err(error))) => break error.into(),
-                Err(_) if source.connection.is_yielding(self.remote.priority) => idle.came(Instant::now()),
-                Err(_) if idle.is_over(&source.connection) => break WriteError::Stalled,
+                Err(_) if source.connection.is_yielding(self.remote.priority) => idle.restart(Instant::now()),
+                Err(_) if idle.is_expired(&source.connection) => break TransferError::Stalled,
                 Err(_) => {}
             }
         };
@@ -118,8 +118,8 @@ impl Sources for BalancedSources {
         if remaining.is_empty() && self.remote.put.size > 0 { Err(self.take_failure()) } else { Ok(Event::Failover) }
     }
 
-    fn exhausted(&mut self, _: &Range<u64>) -> WriteError {
-        if self.was_advertised && self.failure.as_ref().is_some_and(WriteError::is_crowded) {
+    fn exhausted(&mut self, _: &Range<u64>) -> TransferError {
+        if self.was_advertised && self.failure.as_ref().is_some_and(TransferError::is_crowded) {
             self.remote.subscription.sources.undelivered();
         }
         self.take_failure()
@@ -137,12 +137,13 @@ impl BalancedSources {
         self.remote.subscription.sources.has_faster(source, &self.tried, self.remote.wanted)
     }
 
-    fn take_failure(&mut self) -> WriteError {
-        self.failure.take().unwrap_or(WriteError::NoSource)
+    fn take_failure(&mut self) -> TransferError {
+        self.failure.take().unwrap_or(TransferError::NoSource)
     }
 
-    fn record_failure(&mut self, peer: PublicKey, error: WriteError) {
-        let (subscription, key) = (&self.remote.subscription, &self.remote.put.key);
+    fn record_failure(&mut self, peer: PublicKey, error: TransferError) {
+        let subscription = &self.remote.subscription;
+        let key = &self.remote.put.key;
         let is_author = peer == subscription.author;
         let is_gone = is_author && error.is_not_found();
         if !error.is_crowded() && !is_gone {
@@ -162,11 +163,11 @@ impl BalancedSources {
         self.tried.insert(peer);
         self.remote.wanted.is_rare |= !is_author && error.is_unavailable();
         let error = match error {
-            _ if is_gone => WriteError::Retry("the author has deleted or replaced this version"),
+            _ if is_gone => TransferError::Retry("the author has deleted or replaced this version"),
             error if is_author => error,
             // A replica's lost connection does not end the session.
-            error if error.is_connection() && subscription.provider() != Some(peer) => WriteError::NoSource,
-            error if error.is_unavailable() => WriteError::NoSource,
+            error if error.is_connection() && subscription.provider() != Some(peer) => TransferError::NoSource,
+            error if error.is_unavailable() => TransferError::NoSource,
             error => error,
         };
         if is_author || self.failure.is_none() {
@@ -176,9 +177,14 @@ impl BalancedSources {
 }
 
 /// Reports and bans a peer whose data failed verification.
-pub(super) fn reject_content(subscription: &BucketSubscription, peer: PublicKey, key: &ObjectKey, error: &WriteError) {
+pub(super) fn reject_content(
+    subscription: &BucketSubscription,
+    peer: PublicKey,
+    key: &ObjectKey,
+    error: &TransferError,
+) {
     let diagnostic = Diagnostic::from(error).with_message(format!("rejected the content of '{key}': {error}"));
-    if subscription.status.refused_part(Rejection::Digest, &diagnostic) {
+    if subscription.status.count_item_rejection(Rejection::Digest, &diagnostic) {
         warn!(
             parent: subscription.status.span(),
             code = "peer_content_rejected",

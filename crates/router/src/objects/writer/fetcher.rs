@@ -21,7 +21,7 @@ use super::destination::Destination;
 use super::download::{BalancedSources, Remote};
 use crate::objects::store::transfers::{Counter, TransferMeter};
 use crate::objects::transfer::download::Download;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// What a streamed body counts against the memory budget. It is one segment of a delta transfer. Other bodies use
 /// less, but more concurrency gains nothing.
@@ -54,7 +54,7 @@ enum Source {
 }
 
 impl Source {
-    async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
+    async fn next(&mut self) -> Result<Option<Bytes>, TransferError> {
         match self {
             Self::Full(download, counter) => {
                 Ok(download.next().await?.inspect(|bytes| counter.add(bytes.len() as u64)))
@@ -76,7 +76,7 @@ impl Fetcher<'_> {
         Remote { subscription, wanted: self.wanted, put: self.put.clone(), priority: self.priority }
     }
 
-    async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, WriteError> {
+    async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, TransferError> {
         let basis = self.basis.get().and_then(Option::as_ref);
         Ok(match basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter())) {
             Some(reader) => Source::Delta(reader),
@@ -94,7 +94,8 @@ impl Fetcher<'_> {
 
     /// A small object is quick to rehash, so it gets none.
     fn assembly(&self) -> Option<Arc<Assembly>> {
-        let (outboards, Put { hash, size, .. }) = (&self.destination.cx.store.outboards, self.put);
+        let outboards = &self.destination.cx.store.outboards;
+        let Put { hash, size, .. } = self.put;
         let start = || {
             (*size > MAX_SMALL_OBJECT_SIZE).then(|| Assembly::new(outboards, *hash, *size).ok()).flatten().map(Arc::new)
         };
@@ -107,25 +108,28 @@ impl Fetcher<'_> {
         range: Range<u64>,
         meter: &TransferMeter,
         upload: impl FnOnce(Content) -> F,
-    ) -> Result<T, WriteError> {
+    ) -> Result<T, TransferError> {
         if let Some(bytes) = &self.prefetched {
             return Ok(upload(Content::from_bytes(bytes.slice(range.start as usize..range.end as usize))).await?);
         }
-        let (destination, len) = (self.destination, range.end - range.start);
+        let destination = self.destination;
+        let len = range.end - range.start;
         let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
         let reserved =
             if self.priority == Priority::History { &destination.reserved } else { &destination.reserved_live };
         let memory = self.stop.run_until_cancelled(destination.cx.store.reserve_memory(reserved, cost));
-        let _memory = memory.await.ok_or(WriteError::Superseded)?.ok_or(WriteError::Stopped)?;
+        let _memory = memory.await.ok_or(TransferError::Superseded)?.ok_or(TransferError::Stopped)?;
 
         self.is_requested.store(true, Ordering::Relaxed);
-        let (assembly, mut offset) = (self.assembly(), range.start);
-        let source = self.stop.run_until_cancelled(self.source(range, meter)).await.ok_or(WriteError::Superseded)??;
+        let assembly = self.assembly();
+        let mut offset = range.start;
+        let source =
+            self.stop.run_until_cancelled(self.source(range, meter)).await.ok_or(TransferError::Superseded)??;
         let failure = Arc::new(Mutex::new(None));
         let state = (source, Arc::clone(&failure), self.stop.clone());
         let body = futures_util::stream::unfold(Some(state), |state| async {
             let (mut source, failure, stop) = state?;
-            match stop.run_until_cancelled(source.next()).await.unwrap_or(Err(WriteError::Superseded)) {
+            match stop.run_until_cancelled(source.next()).await.unwrap_or(Err(TransferError::Superseded)) {
                 Ok(bytes) => {
                     let bytes = bytes?;
                     failpoint::hit("bytes-verified");

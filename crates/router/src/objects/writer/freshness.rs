@@ -9,8 +9,8 @@ use rhio_nats::state::StateStore;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::objects::transfer::error::WriteError;
-use crate::replication::replica::LogReplicas;
+use crate::objects::transfer::error::TransferError;
+use crate::replication::logs::replica::LogReplicas;
 
 /// How long this process may take to see the acknowledgement of its own append.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ impl Freshness {
     }
 
     /// Fails if the stored catalog has entries that this process lacks. To be called between the HEAD and the conditional write.
-    pub async fn check(&self, state: &StateStore, catalogs: &LogReplicas) -> Result<(), WriteError> {
+    pub async fn check(&self, state: &StateStore, catalogs: &LogReplicas) -> Result<(), TransferError> {
         let requested = Instant::now();
         let mut checked = self.0.lock().await;
         let newest = catalogs.all().into_iter().max_by_key(|catalog| catalog.descriptor.epoch);
@@ -46,7 +46,7 @@ impl Freshness {
             let mut end = catalog.end();
             let is_known = async { end.wait_for(|end| end.head.map(|head| head.seq) >= stored).await.is_ok() };
             if timeout(APPEND_TIMEOUT, is_known).await != Ok(true) {
-                return Err(WriteError::Retry("another process with this node's key has newer catalog entries"));
+                return Err(TransferError::Retry("another process with this node's key has newer catalog entries"));
             }
             checked.seq = last.seq;
         }

@@ -14,7 +14,7 @@ use tracing::{debug, info};
 use super::destination::Destination;
 use crate::objects::bucket::origin::marked_hash;
 use crate::objects::transfer::checkpoint;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// Reading back an object of at least this size is logged.
 const LOGGED_SIZE: u64 = 256 * 1024 * 1024;
@@ -55,7 +55,7 @@ impl<'a> Inspection<'a> {
         &mut self,
         stop: &CancellationToken,
         rule: impl Fn(&Existing, &Evidence) -> Result<T, Check>,
-    ) -> Result<T, WriteError> {
+    ) -> Result<T, TransferError> {
         loop {
             let check = match rule(&self.existing, &self.evidence) {
                 Ok(decision) => return Ok(decision),
@@ -66,7 +66,7 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    async fn run(&mut self, check: Check, stop: &CancellationToken) -> Result<bool, WriteError> {
+    async fn run(&mut self, check: Check, stop: &CancellationToken) -> Result<bool, TransferError> {
         let Self { destination, key, object, .. } = *self;
         let bucket = destination.bucket();
         match check {
@@ -81,7 +81,7 @@ impl<'a> Inspection<'a> {
                     return Ok(matches);
                 }
                 let reading = stop.run_until_cancelled(has_content(bucket, key, object, &hash, object.size));
-                let matches = reading.await.ok_or(WriteError::Superseded)??;
+                let matches = reading.await.ok_or(TransferError::Superseded)??;
                 destination.hashes.insert(key, &object.etag, &hash, matches);
                 Ok(matches)
             }
@@ -91,9 +91,9 @@ impl<'a> Inspection<'a> {
                 // An earlier attempt's write is visible already, so it is verified even if it is superseded.
                 let content = match self.existing.is_same_version(put.size) {
                     true => reading.await,
-                    false => stop.run_until_cancelled(reading).await.ok_or(WriteError::Superseded)?,
+                    false => stop.run_until_cancelled(reading).await.ok_or(TransferError::Superseded)?,
                 };
-                let is_archived = matches!(content, Err(WriteError::Bucket(BucketError::Archived(_))));
+                let is_archived = matches!(content, Err(TransferError::Bucket(BucketError::Archived(_))));
                 if is_archived && self.is_checksummed().await? {
                     return Ok(true);
                 }
@@ -101,19 +101,19 @@ impl<'a> Inspection<'a> {
                 Ok(self.content == Some(put.hash))
             }
             Check::MatchesSideFile => {
-                stop.run_until_cancelled(self.matches_side_file()).await.ok_or(WriteError::Superseded)?
+                stop.run_until_cancelled(self.matches_side_file()).await.ok_or(TransferError::Superseded)?
             }
         }
     }
 
     /// Whether the server's checksums vouch that an unreadable replica has the source's content.
-    async fn is_checksummed(&self) -> Result<bool, WriteError> {
+    async fn is_checksummed(&self) -> Result<bool, TransferError> {
         Ok(matches!(self.existing.origin, Origin::ThisKey { same_hash: true, .. })
             && self.object.is_as_written == Some(true)
             && !self.destination.bucket().keeps_stale_metadata(self.key).await?)
     }
 
-    async fn matches_side_file(&self) -> Result<bool, WriteError> {
+    async fn matches_side_file(&self) -> Result<bool, TransferError> {
         let Self { destination, key, object, .. } = *self;
         let source = (destination.subscription.author, destination.subscription.remote.as_str());
         let side_file = destination.side_files.read(key).await?;
@@ -138,12 +138,12 @@ pub async fn has_content(
     object: &Object,
     hash: &BlobHash,
     size: u64,
-) -> Result<bool, WriteError> {
+) -> Result<bool, TransferError> {
     Ok(object.size == size && read_hash(bucket, key, object).await? == Some(*hash))
 }
 
 /// Reads an object, and returns its hash. `None` if the content cannot be hashed.
-async fn read_hash(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Result<Option<BlobHash>, WriteError> {
+async fn read_hash(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Result<Option<BlobHash>, TransferError> {
     let size = object.size;
     if size >= LOGGED_SIZE {
         info!(
@@ -161,7 +161,7 @@ async fn read_hash(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Res
         match hash_of(bucket, key, object).await {
             Ok(found) => return Ok(found),
             Err(BucketError::Changed) => {
-                return Err(WriteError::Retry("the object changed while it was being verified"));
+                return Err(TransferError::Retry("the object changed while it was being verified"));
             }
             // If the server is down, the next request reports that.
             Err(BucketError::Body(reason)) => failure = reason,

@@ -18,6 +18,3 @@ pub mod put;
 pub mod same_bucket;
 pub mod source_query;
 pub mod verify;
-
-pub use crate::objects::transfer::checkpoint as multipart_checkpoint; // alias
-pub use crate::objects::transfer::error; // alias

@@ -13,7 +13,7 @@ use super::fetcher::Fetcher;
 use super::{adoption, verify};
 use crate::objects::store::transfers::TransferMeter;
 use crate::objects::transfer::checkpoint::CheckpointedUpload;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::transfer::multipart::{PartUploads, layout};
 
 /// Parts of one object that are in flight, so that downloads and uploads overlap.
@@ -25,14 +25,14 @@ pub async fn upload(
     labels: &Labels,
     condition: &Condition,
     meter: &TransferMeter,
-) -> Result<Etag, WriteError> {
+) -> Result<Etag, TransferError> {
     let Fetcher { destination, put, .. } = *content;
     let mut rejected = Vec::new();
     loop {
         let upload = CheckpointedUpload::open(&destination.cx, destination.bucket(), put, labels).await?;
         rejected.push(upload.record().part);
         let reason = match run(content, upload, condition, meter).await {
-            Err(WriteError::Bucket(BucketError::NotAtOnce(reason))) => reason,
+            Err(TransferError::Bucket(BucketError::NotAtOnce(reason))) => reason,
             result => return result,
         };
         let part = destination.subscription.capabilities().part_size(put.size);
@@ -50,13 +50,15 @@ async fn run(
     mut upload: CheckpointedUpload,
     condition: &Condition,
     meter: &TransferMeter,
-) -> Result<Etag, WriteError> {
+) -> Result<Etag, TransferError> {
     let Fetcher { destination, put, .. } = *content;
-    let (cx, bucket, span) = (&destination.cx, destination.bucket(), destination.subscription.status.span());
+    let cx = &destination.cx;
+    let bucket = destination.bucket();
+    let span = destination.subscription.status.span();
     let stored = match stored_parts(bucket, &upload).await {
         Err(BucketError::NoUpload) => {
             upload.forget(cx).await?;
-            return Err(WriteError::Retry("the multipart upload no longer exists"));
+            return Err(TransferError::Retry("the multipart upload no longer exists"));
         }
         stored => stored?,
     };
@@ -78,7 +80,7 @@ async fn run(
         return Err(error.into());
     }
     let parts = match upload_parts(content, &mut upload, stored, meter).await {
-        Err(error @ WriteError::Bucket(BucketError::NotAtOnce(_) | BucketError::NotKept(_))) => {
+        Err(error @ TransferError::Bucket(BucketError::NotAtOnce(_) | BucketError::NotKept(_))) => {
             upload.abort(cx, bucket).await?;
             return Err(error);
         }
@@ -114,7 +116,7 @@ async fn run(
 }
 
 /// Records that checksums have verified this version, for later attempts that cannot read it.
-async fn record_verified(content: &Fetcher<'_>, etag: &Etag) -> Result<(), WriteError> {
+async fn record_verified(content: &Fetcher<'_>, etag: &Etag) -> Result<(), TransferError> {
     let Fetcher { destination, put, .. } = *content;
     let found = destination.bucket().head(&put.key).await?;
     if let Some(object) = found.filter(|object| object.etag == *etag && object.size == put.size)
@@ -127,12 +129,12 @@ async fn record_verified(content: &Fetcher<'_>, etag: &Etag) -> Result<(), Write
 
 /// A resumed upload is read back if it can be: a part that an earlier attempt had in flight may be stored late, over one that
 /// was confirmed since.
-async fn verify_upload(content: &Fetcher<'_>, upload: &CheckpointedUpload, etag: Etag) -> Result<Etag, WriteError> {
+async fn verify_upload(content: &Fetcher<'_>, upload: &CheckpointedUpload, etag: Etag) -> Result<Etag, TransferError> {
     let Fetcher { destination, put, .. } = *content;
     let checked = upload.record().checksummed;
     if checked && upload.is_resumed() {
         match verify::by_head(destination, put, Written { what: etag.clone(), checked: false }).await {
-            Err(WriteError::Bucket(BucketError::Archived(_))) => {}
+            Err(TransferError::Bucket(BucketError::Archived(_))) => {}
             verified => return verified,
         }
     }
@@ -157,7 +159,7 @@ async fn upload_parts(
     upload: &mut CheckpointedUpload,
     stored: BTreeMap<u32, Part>,
     meter: &TransferMeter,
-) -> Result<Vec<Part>, WriteError> {
+) -> Result<Vec<Part>, TransferError> {
     let parts = layout(content.put.size, upload.record().part);
     let mut missing: Vec<_> = parts.filter(|(number, _)| !stored.contains_key(number)).collect();
     if missing.last().is_some_and(|(number, _)| BucketCapabilities::probes_part_count(u64::from(*number))) {
@@ -180,8 +182,9 @@ async fn upload_part(
     number: u32,
     range: Range<u64>,
     meter: &TransferMeter,
-) -> Result<Written<Part>, WriteError> {
-    let (destination, offset) = (content.destination, range.start);
+) -> Result<Written<Part>, TransferError> {
+    let destination = content.destination;
+    let offset = range.start;
     let part = content.pipe(range, meter, |body| destination.bucket().put_part(id, number, offset, body)).await?;
     failpoint::hit("part-stored");
     let mut upload = upload.lock().await;
@@ -196,8 +199,10 @@ async fn complete(
     upload: &mut CheckpointedUpload,
     parts: &[Part],
     condition: &Condition,
-) -> Result<Written<Etag>, WriteError> {
-    let (cx, bucket, id) = (&destination.cx, destination.bucket(), upload.id());
+) -> Result<Written<Etag>, TransferError> {
+    let cx = &destination.cx;
+    let bucket = destination.bucket();
+    let id = upload.id();
     let mut attempts = WriteAttempts::new(true);
     let completed = loop {
         let condition = if attempts.requires_absent() { condition } else { &Condition::None };
@@ -216,7 +221,7 @@ async fn complete(
         Err(BucketError::NoUpload) => {
             // A response may have been lost. The retry's HEAD shows whether the object exists.
             upload.forget(cx).await?;
-            Err(WriteError::Retry("the multipart upload disappeared before it was completed"))
+            Err(TransferError::Retry("the multipart upload disappeared before it was completed"))
         }
         Err(error @ (BucketError::Conflict | BucketError::Changed | BucketError::NotKept(_))) => {
             upload.abort(cx, bucket).await?;

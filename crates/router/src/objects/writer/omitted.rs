@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{adoption, source_query};
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::replication::services::{self, PeerRequestError};
 
 const UNCONFIRMED: &str = "the author has not confirmed the delete";
@@ -43,11 +43,11 @@ pub async fn confirm(
     subscription: &BucketSubscription,
     key: &ObjectKey,
     epoch: u64,
-) -> Result<(), WriteError> {
+) -> Result<(), TransferError> {
     match is_deleted(cx, subscription, key, epoch, MAX_HOPS).await? {
         Some(true) => Ok(()),
-        Some(false) => Err(WriteError::Retry("the author's catalog omits the object, but its bucket still has it")),
-        None => Err(WriteError::Retry(UNCONFIRMED)),
+        Some(false) => Err(TransferError::Retry("the author's catalog omits the object, but its bucket still has it")),
+        None => Err(TransferError::Retry(UNCONFIRMED)),
     }
 }
 
@@ -60,7 +60,7 @@ async fn is_deleted(
     key: &ObjectKey,
     epoch: u64,
     hops: u8,
-) -> Result<Option<bool>, WriteError> {
+) -> Result<Option<bool>, TransferError> {
     if let Some(author) = cx.replication.links.get(&subscription.author) {
         return match author.try_supports(exists::CAPABILITY).await {
             Some(true) => {
@@ -79,7 +79,7 @@ async fn is_deleted(
         epoch,
         hops,
     };
-    let body = serde_json::to_vec(&request).map_err(|_| WriteError::Retry(UNCONFIRMED))?;
+    let body = serde_json::to_vec(&request).map_err(|_| TransferError::Retry(UNCONFIRMED))?;
     Ok(match Box::pin(services::request(&cx.replication, &replica, CONFIRM_DELETE, &body)).await {
         Ok(body) => serde_json::from_slice::<Response>(&body).ok().map(|response| response.is_deleted),
         Err(PeerRequestError::Unsupported) => Some(true),

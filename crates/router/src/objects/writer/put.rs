@@ -23,7 +23,7 @@ use super::{adoption, backup, copy, multipart, same_bucket, verify};
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::store::transfers::Direction;
 use crate::objects::transfer::checkpoint;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::status::diagnostic::Diagnostic;
 
 /// The start of a download of at least this size is logged.
@@ -60,7 +60,8 @@ impl<'a> ObjectWriter<'a> {
         rejection: Option<&'a Diagnostic>,
         is_marker: bool,
     ) -> Self {
-        let (put, subscription) = (content.put, &content.destination.subscription);
+        let put = content.put;
+        let subscription = &content.destination.subscription;
         // Most servers use MD5 ETags, so until one differs the source's ETag saves computing the sum.
         let matching_etags = subscription.capabilities().matching_etags;
         let labels = Labels {
@@ -72,7 +73,7 @@ impl<'a> ObjectWriter<'a> {
         Self { content, labels, copy_from, rejection, is_marker, replaces_adopted: AtomicBool::new(false) }
     }
 
-    pub async fn store(&self, before: PriorState) -> Result<Stored, WriteError> {
+    pub async fn store(&self, before: PriorState) -> Result<Stored, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let stored = self.store_object(before).await?;
         let Stored::Written(etag) = &stored else { return Ok(stored) };
@@ -96,7 +97,7 @@ impl<'a> ObjectWriter<'a> {
         }
     }
 
-    async fn store_object(&self, before: PriorState) -> Result<Stored, WriteError> {
+    async fn store_object(&self, before: PriorState) -> Result<Stored, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         same_bucket::check_nesting(&destination.cx, &destination.subscription).await?;
         if is_folder_marker(&put.key, put.size) {
@@ -124,19 +125,19 @@ impl<'a> ObjectWriter<'a> {
                     }
                     return Ok(Stored::Written(etag));
                 }
-                Err(WriteError::Bucket(BucketError::Conflict)) => {}
-                Err(WriteError::Bucket(BucketError::Changed)) => return Err(WriteError::CONCURRENT),
-                Err(WriteError::Bucket(BucketError::Retained(_))) if condition == Condition::Absent => {}
+                Err(TransferError::Bucket(BucketError::Conflict)) => {}
+                Err(TransferError::Bucket(BucketError::Changed)) => return Err(TransferError::CONCURRENT),
+                Err(TransferError::Bucket(BucketError::Retained(_))) if condition == Condition::Absent => {}
                 Err(error) => return Err(error),
             }
             found = self.head(before).await?;
             attempts.rejected(found.is_none() && condition == Condition::Absent);
         }
-        let object = found.ok_or(WriteError::CONCURRENT)?;
-        self.reconcile(object, PriorState::Other).await?.break_value().ok_or(WriteError::CONCURRENT)
+        let object = found.ok_or(TransferError::CONCURRENT)?;
+        self.reconcile(object, PriorState::Other).await?.break_value().ok_or(TransferError::CONCURRENT)
     }
 
-    async fn head(&self, before: PriorState) -> Result<Option<Object>, WriteError> {
+    async fn head(&self, before: PriorState) -> Result<Option<Object>, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let found = destination.bucket().head(&put.key).await?;
         if before == PriorState::Nothing {
@@ -145,7 +146,7 @@ impl<'a> ObjectWriter<'a> {
         Ok(found)
     }
 
-    async fn store_folder_marker(&self, before: PriorState) -> Result<Stored, WriteError> {
+    async fn store_folder_marker(&self, before: PriorState) -> Result<Stored, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let found = destination.bucket().head(&put.key).await?;
         let existing = found.map(|object| Inspection::new(destination, &put.key, &object, Some(put)).existing);
@@ -165,7 +166,7 @@ impl<'a> ObjectWriter<'a> {
         &self,
         mut object: Object,
         before: PriorState,
-    ) -> Result<ControlFlow<Stored, Condition>, WriteError> {
+    ) -> Result<ControlFlow<Stored, Condition>, TransferError> {
         let Fetcher { destination, put, stop, .. } = self.content;
         let bucket = destination.bucket();
         bucket.check_key(&put.key, put.size).await?;
@@ -219,7 +220,7 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Makes a replica of an identical object. It is marked if that changes nothing else, and recorded otherwise.
-    async fn adopt(&self, object: Object) -> Result<Etag, WriteError> {
+    async fn adopt(&self, object: Object) -> Result<Etag, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
         let marked = match bucket.can_relabel(&put.key).await {
@@ -227,7 +228,7 @@ impl<'a> ObjectWriter<'a> {
             Ok(_) if destination.subscription.shard().is_some() => None,
             Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, true).await?,
             Ok(false) => None,
-            Err(BucketError::Changed) => return Err(WriteError::CONCURRENT),
+            Err(BucketError::Changed) => return Err(TransferError::CONCURRENT),
             Err(error) => return Err(error.into()),
         };
         // Under a published key a record would be ignored. The object's side file stands in for it.
@@ -245,12 +246,12 @@ impl<'a> ObjectWriter<'a> {
         Ok(marked.unwrap_or(object.etag))
     }
 
-    async fn repair(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, WriteError> {
+    async fn repair(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let verified = match verify::by_reading(destination, put, object).await {
             Err(error) if error.is_not_kept() => {
                 let message = format!("failed to verify '{}': {error}; fetching it again", put.key);
-                destination.subscription.status.diagnostic(&Diagnostic::from(&error).with_message(message));
+                destination.subscription.status.report_error(&Diagnostic::from(&error).with_message(message));
                 None
             }
             verified => Some(verified?),
@@ -268,9 +269,10 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Writes the content with a copy, a single PUT or a multipart upload.
-    async fn write(&self, mut condition: Condition) -> Result<Etag, WriteError> {
+    async fn write(&self, mut condition: Condition) -> Result<Etag, TransferError> {
         let Fetcher { destination, put, stop, .. } = self.content;
-        let (subscription, span) = (&destination.subscription, destination.subscription.status.span());
+        let subscription = &destination.subscription;
+        let span = destination.subscription.status.span();
         if let Some(from) = self.copy_from {
             match copy::from_key(destination, from, put, &self.labels, &condition, stop).await {
                 Ok(Some(etag)) => return Ok(etag),
@@ -281,9 +283,10 @@ impl<'a> ObjectWriter<'a> {
             }
         }
         if let Some(rejection) = self.rejection {
-            return Err(WriteError::Refused(rejection.clone()));
+            return Err(TransferError::Refused(rejection.clone()));
         }
-        let (name, provider) = (destination.bucket().name(), subscription.provider());
+        let name = destination.bucket().name();
+        let provider = subscription.provider();
         let meter = destination.cx.store.transfers.begin(Direction::Receive, name, &put.key, put.size, provider);
         let record_rate = || {
             let transfer = meter.report();
@@ -304,7 +307,7 @@ impl<'a> ObjectWriter<'a> {
             self.content.pipe(0..put.size, &meter, |content| self.single_put(content, &condition)).await
         };
         let etag = match single {
-            Err(WriteError::Bucket(BucketError::NotAtOnce(reason))) => {
+            Err(TransferError::Bucket(BucketError::NotAtOnce(reason))) => {
                 debug!(parent: span, key = %put.key, reason, "using a multipart upload");
                 let uploaded = multipart::upload(&self.content, &self.labels, &condition, &meter).await;
                 record_rate();

@@ -17,12 +17,12 @@ use crate::objects::bucket::probe::Overlap;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::keys::KeyMap;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const NOTICE: &str = "local_bucket";
-const NO_RESPONSE: WriteError =
-    WriteError::Retry("the author has not confirmed that the destination is not its own bucket");
+const NO_RESPONSE: TransferError =
+    TransferError::Retry("the author has not confirmed that the destination is not its own bucket");
 
 /// Whether a probe has found the author's bucket.
 pub fn is_detected(subscription: &BucketSubscription) -> bool {
@@ -57,7 +57,7 @@ pub async fn recheck(cx: &Context, subscription: &BucketSubscription, sample: Op
 }
 
 /// Fails if the destination is the author's bucket. `sample` is a catalog entry, with the author's key.
-pub async fn check(cx: &Context, subscription: &BucketSubscription, sample: Option<Put>) -> Result<(), WriteError> {
+pub async fn check(cx: &Context, subscription: &BucketSubscription, sample: Option<Put>) -> Result<(), TransferError> {
     check_nesting(cx, subscription).await?;
     match sample {
         Some(put) => check_sample(cx, subscription, &put).await,
@@ -65,7 +65,7 @@ pub async fn check(cx: &Context, subscription: &BucketSubscription, sample: Opti
     }
 }
 
-async fn check_sample(cx: &Context, subscription: &BucketSubscription, put: &Put) -> Result<(), WriteError> {
+async fn check_sample(cx: &Context, subscription: &BucketSubscription, put: &Put) -> Result<(), TransferError> {
     let key = subscription.keys.local(&put.key)?;
     let Some(object) = subscription.bucket.head(&key).await? else { return Ok(()) };
     check_object(cx, subscription, &Put { key, ..put.clone() }, &object).await
@@ -77,7 +77,7 @@ pub async fn check_object(
     subscription: &BucketSubscription,
     put: &Put,
     object: &Object,
-) -> Result<(), WriteError> {
+) -> Result<(), TransferError> {
     // A replica can have its source's ETag and time, but rhio adds `mtime` to it.
     let is_identical = object.size == put.size
         && object.etag.0 == put.etag
@@ -92,9 +92,9 @@ pub async fn check_object(
 }
 
 /// Fails if the author would publish the copies again, or if any probe has found its bucket.
-pub async fn check_nesting(cx: &Context, subscription: &BucketSubscription) -> Result<(), WriteError> {
+pub async fn check_nesting(cx: &Context, subscription: &BucketSubscription) -> Result<(), TransferError> {
     if let Some(diagnostic) = subscription.notices.get(NOTICE) {
-        return Err(WriteError::Refused(diagnostic));
+        return Err(TransferError::Refused(diagnostic));
     }
     if subscription.keys.local_prefix.is_empty() || subscription.bucket.name() != subscription.remote {
         return Ok(());
@@ -113,7 +113,7 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    async fn check(self, cx: &Context, subscription: &BucketSubscription) -> Result<(), WriteError> {
+    async fn check(self, cx: &Context, subscription: &BucketSubscription) -> Result<(), TransferError> {
         let mut results = subscription.overlaps.lock().await;
         let known = results.iter().find(|(overlap, _)| *overlap == self.overlap).map(|(_, is_found)| *is_found);
         let is_found = match known {
@@ -134,23 +134,24 @@ impl Probe<'_> {
         );
         let diagnostic = Diagnostic::new(ErrorCode::SameBucket, message);
         if subscription.notices.record(NOTICE, &diagnostic) {
-            subscription.status.diagnostic(&diagnostic);
+            subscription.status.report_error(&diagnostic);
             subscription.queries.notify();
         }
-        Err(WriteError::Refused(diagnostic))
+        Err(TransferError::Refused(diagnostic))
     }
 
     /// `None` if the author cannot be queried. A site that only reaches replicas must replicate too, and is never
     /// audited.
-    async fn run(&self, cx: &Context, subscription: &BucketSubscription) -> Result<Option<bool>, WriteError> {
+    async fn run(&self, cx: &Context, subscription: &BucketSubscription) -> Result<Option<bool>, TransferError> {
         let Some(author) = cx.replication.links.get(&subscription.author) else {
             return if subscription.provider() == Some(subscription.author) { Err(NO_RESPONSE) } else { Ok(None) };
         };
         if !author.try_supports(exists::CAPABILITY).await.ok_or(NO_RESPONSE)? {
             return Ok(None);
         }
-        let paused =
-            WriteError::Retry("the destination may be the author's own bucket; resume the subscription to check that");
+        let paused = TransferError::Retry(
+            "the destination may be the author's own bucket; resume the subscription to check that",
+        );
         let _permit = subscription.control.permit().ok_or(paused)?;
         let name = self.overlap.probe_name(&cx.me, &subscription.id());
         let key = |folder: &str| {

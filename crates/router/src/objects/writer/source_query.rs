@@ -5,8 +5,8 @@ use rhio_net::connection::Connection;
 use rhio_net::protocol::exists;
 use rhio_net::rpc;
 
-use super::error::WriteError;
 use crate::objects::transfer::content_stream::idle_timeout;
+use crate::objects::transfer::error::TransferError;
 
 /// `None` if the author refuses or its check is inconclusive. It must have [`exists::CAPABILITY`]. `epoch` is the
 /// oldest that a copy may stem from.
@@ -15,9 +15,9 @@ pub async fn exists(
     bucket: &str,
     key: &ObjectKey,
     epoch: Option<u64>,
-) -> Result<Option<bool>, WriteError> {
+) -> Result<Option<bool>, TransferError> {
     let takes_epoch = author.supports(exists::EPOCH_CAPABILITY).await;
     let request = exists::Request { bucket: bucket.to_owned(), key: key.clone(), epoch: epoch.filter(|_| takes_epoch) };
-    let response = idle_timeout().run(author, rpc::call(author, &request)).await.ok_or(WriteError::Stalled)?;
+    let response = idle_timeout().run(author, rpc::call(author, &request)).await.ok_or(TransferError::Stalled)?;
     Ok(response.ok().map(|response| response.exists))
 }

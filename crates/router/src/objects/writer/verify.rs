@@ -13,37 +13,38 @@ use tracing::debug;
 
 use super::destination::Destination;
 use super::inspect::{Inspection, has_content};
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 
 /// Like [`by_head`], but sends no request if the acknowledgement matches a checksum.
 pub async fn unless_checksummed(
     destination: &Destination,
     put: &Put,
     written: Written<Etag>,
-) -> Result<Etag, WriteError> {
+) -> Result<Etag, TransferError> {
     if written.checked { Ok(written.what) } else { by_head(destination, put, written).await }
 }
 
 /// Verifies an acknowledged write with a HEAD, and by reading it back if no checksum proves it. Fails with
 /// [`BucketError::NotKept`] if the object is missing or corrupt.
-pub async fn by_head(destination: &Destination, put: &Put, written: Written<Etag>) -> Result<Etag, WriteError> {
+pub async fn by_head(destination: &Destination, put: &Put, written: Written<Etag>) -> Result<Etag, TransferError> {
     let Some(object) = destination.bucket().head(&put.key).await? else {
         return Err(BucketError::NotKept("the object is missing after a successful write".to_owned()).into());
     };
     // The object is visible already, so nothing cancels this.
-    let (same_etag, never) = (object.etag == written.what, CancellationToken::new());
+    let same_etag = object.etag == written.what;
+    let never = CancellationToken::new();
     let verification = Inspection::new(destination, &put.key, &object, Some(put))
         .decide(&never, |existing, evidence| existing.after_write(put.size, same_etag, written.checked, evidence))
         .await?;
     match verification {
         Verification::Proven => Ok(object.etag),
-        Verification::Replaced => Err(WriteError::CONCURRENT),
+        Verification::Replaced => Err(TransferError::CONCURRENT),
         Verification::ReadBack => by_reading(destination, put, object).await,
     }
 }
 
 /// Reads a replica back. A corrupt one is deleted where that is allowed, and fails with [`BucketError::NotKept`].
-pub async fn by_reading(destination: &Destination, put: &Put, object: Object) -> Result<Etag, WriteError> {
+pub async fn by_reading(destination: &Destination, put: &Put, object: Object) -> Result<Etag, TransferError> {
     let bucket = destination.bucket();
     if has_content(bucket, &put.key, &object, &put.hash, put.size).await? {
         return Ok(object.etag);
@@ -85,7 +86,10 @@ pub async fn before_commit<T, F: Future<Output = Result<T, BucketError>>>(
     put: impl FnOnce(Content) -> F,
 ) -> Result<T, BucketError> {
     let failure = Arc::new(Mutex::new(None));
-    let (bucket, key, condition, failed) = (Arc::clone(bucket), key.clone(), condition.clone(), Arc::clone(&failure));
+    let bucket = Arc::clone(bucket);
+    let key = key.clone();
+    let condition = condition.clone();
+    let failed = Arc::clone(&failure);
     let check = async move {
         let error = precondition(&*bucket, &key, &condition).await.err()?;
         let message = error.to_string();

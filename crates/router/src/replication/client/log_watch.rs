@@ -21,8 +21,7 @@ use crate::replication::grants::Grants;
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 
 /// Completes when a watch on a replica should end.
-// rename: Preemption
-pub type Event = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type Preemption = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// An open watch.
 pub struct LogWatch {
@@ -43,7 +42,7 @@ struct Replica {
     interest: Interest,
     logs: Vec<LogState>,
     /// Completes when a better provider is available.
-    preempted: Fuse<Event>,
+    preempted: Fuse<Preemption>,
 }
 
 impl LogWatch {
@@ -79,7 +78,7 @@ impl LogWatch {
         connection: &Connection,
         author: PublicKey,
         interest: Interest,
-        preempted: Event,
+        preempted: Preemption,
     ) -> Result<Self, E>
     where
         E: From<StreamError> + From<PeerTimeout>,
@@ -102,7 +101,8 @@ impl LogWatch {
         let requesting = async {
             let (mut writer, reader) = stream::open(connection).await?;
             writer.send(&request).await?;
-            let (grants, gossip) = (Arc::clone(&cx.grants), Arc::clone(&cx.gossip));
+            let grants = Arc::clone(&cx.grants);
+            let gossip = Arc::clone(&cx.gossip);
             let mut watch =
                 Self { _writer: writer, reader, first: None, author, grants, gossip, replica, referred: Vec::new() };
             watch.first = Some(watch.next().await?);
@@ -131,7 +131,7 @@ impl LogWatch {
                     return self.listed();
                 }
                 Some(Frame::Charter(raw)) => {
-                    self.grants.learn(self.author, raw).map_err(|error| match error {
+                    self.grants.receive(self.author, raw).map_err(|error| match error {
                         StatementError::Decode(error) => error,
                         StatementError::Signature(_) => DecodeError::Invalid("forwarding grant signature"),
                     })?;

@@ -21,7 +21,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::log_watch::{Event, LogWatch};
+use super::log_watch::{LogWatch, Preemption};
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;
 use crate::runtime::clock::now_millis;
@@ -70,8 +70,7 @@ impl Provider {
     }
 
     /// What a replica may report as deleted; `None` for the author, who is trusted.
-    // rename: loss_bounds
-    pub fn conceded(&self, log: &LogDescriptor) -> Option<LossBounds> {
+    pub fn loss_bounds(&self, log: &LogDescriptor) -> Option<LossBounds> {
         let Replica { grants, agreed, .. } = self.replica.as_ref()?;
         let id = log.id();
         let grant = grants.get(log.author, Offer::of(log).name());
@@ -161,7 +160,7 @@ where
         }
         // A gap that no replica has is the more useful diagnostic.
         if !providers.is_stuck(now_millis()) {
-            wanted.status.waiting(cx.unreachable(&author, refused));
+            wanted.status.set_waiting(cx.unreachable(&author, refused));
         }
     }
 }
@@ -179,7 +178,7 @@ async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
     for (index, peer) in (0..).zip(peers) {
         dials.push(async move {
             tokio::time::sleep(DIAL_STAGGER * index).await;
-            cx.links.reach(peer).await;
+            cx.links.connect(peer).await;
         });
     }
     matches!(tokio::time::timeout(Duration::from_millis(DIAL_TIMEOUT), dials.next()).await, Ok(Some(())))
@@ -216,14 +215,15 @@ async fn try_replicas(
         if may_use_author && started.elapsed() >= SEARCH_TIMEOUT && cx.links.get(&wanted.author).is_some() {
             return None;
         }
-        let (mut preferred, mut timeout) = (advertisers(cx, wanted.author), CONNECT_TIMEOUT);
+        let mut preferred = advertisers(cx, wanted.author);
+        let mut timeout = CONNECT_TIMEOUT;
         if is_redirected(cx, wanted.author, providers) {
             preferred.retain(|peer| cx.links.get(peer).is_some());
             timeout = Duration::from_millis(DIAL_TIMEOUT);
         }
         let choice = providers.choose(replicas, &preferred, now_millis())?;
         let peer = choice.peer;
-        let Ok(connection) = tokio::time::timeout(timeout, cx.links.reach(&peer)).await else {
+        let Ok(connection) = tokio::time::timeout(timeout, cx.links.connect(&peer)).await else {
             providers.failed(peer, now_millis());
             continue;
         };
@@ -263,7 +263,7 @@ async fn try_replicas(
 
 /// Reports a replica's protocol violation, and closes the connection.
 pub fn reject(status: &EntryStatus, peer: PublicKey, connection: &Connection, error: &StreamError) {
-    status.refused(Rejection::Protocol, &Diagnostic::from(error));
+    status.count_rejection(Rejection::Protocol, &Diagnostic::from(error));
     warn!(
         parent: status.span(),
         code = "peer_data_rejected",
@@ -275,7 +275,7 @@ pub fn reject(status: &EntryStatus, peer: PublicKey, connection: &Connection, er
 }
 
 /// Completes when the author's backoff is over and it is connected.
-fn author_returns(cx: &Context, author: PublicKey, backoff_ms: u64) -> Event {
+fn author_returns(cx: &Context, author: PublicKey, backoff_ms: u64) -> Preemption {
     let links = cx.links.clone();
     Box::pin(async move {
         tokio::time::sleep(Duration::from_millis(backoff_ms)).await;

@@ -65,7 +65,9 @@ impl GrantIssuer {
     /// Waits until [`issue`](Self::issue) is to be called again: for the poll interval, and then up to `max` while
     /// `observe` returns what it did at first.
     pub async fn wait_for_change<T: PartialEq>(&self, max: Duration, observe: impl Fn() -> T) {
-        let (started, before, interval) = (Instant::now(), observe(), self.poll_interval());
+        let started = Instant::now();
+        let before = observe();
+        let interval = self.poll_interval();
         loop {
             sleep(interval).await;
             if observe() != before || started.elapsed() + interval > max.min(self.renew / 2) {
@@ -141,7 +143,7 @@ impl GrantIssuer {
         };
         // Readers that lose access still have to be notified.
         if let Some(before) = before.filter(|before| !before.statement().admission.is_kept_by(&terms.readers)) {
-            cx.grants.remember(before);
+            cx.grants.record_superseded(before);
         }
         let signed = SignedGrant::sign(&cx.key, grant);
         cx.grants.insert(signed.clone());
@@ -151,8 +153,7 @@ impl GrantIssuer {
 }
 
 /// Revokes the grants of publications that are no longer configured.
-// rename: revoke_unpublished
-pub fn end_unpublished(cx: &Context, offered: &BTreeSet<String>) {
+pub fn revoke_unpublished(cx: &Context, offered: &BTreeSet<String>) {
     for grant in cx.grants.of(cx.me) {
         let last = grant.statement();
         if last.until > 0 && !offered.contains(&last.offer.name()) {

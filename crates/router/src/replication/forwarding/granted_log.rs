@@ -91,7 +91,7 @@ impl<F: Forwarder> LogAccess for F {
     }
 
     fn state_lost(&self) {
-        self.parts().replicas.forget();
+        self.parts().replicas.report_state_loss();
     }
 
     fn watch(&self) -> GrantedLogWatch {

@@ -70,10 +70,12 @@ impl Upstream {
         replicas: &LogReplicas,
         control: &Control,
     ) -> Infallible {
-        let (mut positions, mut retries) = (HashMap::new(), backoff());
+        let mut positions = HashMap::new();
+        let mut retries = backoff();
         loop {
             let logs = if cx.links.get(&self.author).is_none() { self.open_logs(cx, interest) } else { Vec::new() };
-            let (before, mut is_current) = (std::mem::take(&mut positions), !logs.is_empty());
+            let before = std::mem::take(&mut positions);
+            let mut is_current = !logs.is_empty();
             for log in logs {
                 let Some(target) = self.heartbeat(cx, log).await else {
                     is_current = false;

@@ -53,7 +53,8 @@ impl Forks {
 
     /// These authors' recent forks. Only time clears one; otherwise anyone with the author's key could hide it.
     pub fn recent(&self, authors: &BTreeSet<PublicKey>) -> Vec<Arc<Fork>> {
-        let (known, now) = (self.known.lock(), now_millis());
+        let known = self.known.lock();
+        let now = now_millis();
         let is_recent = |(found, fork): &&(u64, Arc<Fork>)| {
             now < found.saturating_add(REPORT_PERIOD_MS) && authors.contains(&fork.first().author())
         };
@@ -61,8 +62,7 @@ impl Forks {
     }
 
     /// Compares a peer's version of a log with the local replica. Returns whether that proved a new fork.
-    // rename: check
-    pub async fn examine(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> bool {
+    pub async fn check(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> bool {
         if self.known.lock().contains_key(&replica.log) || self.known.lock().len() >= MAX_FORKS {
             return false;
         }

@@ -13,13 +13,13 @@ use rhio_core::log::body;
 use rhio_core::log::descriptor::{Kind, LogDescriptor};
 use rhio_core::log::operation::{self, Operation, OperationError};
 use rhio_nats::state::format1::VERSION;
-use rhio_nats::state::{StateError, StateStore, Stored};
+use rhio_nats::state::{StateError, StateStore, StoredCommit};
 
 /// The header extension that names the log.
 const LOG: &str = "rhio";
 
 /// The operations of a commit in either format.
-pub fn operations(state: &StateStore, stored: &Stored) -> Result<Vec<Operation>, StateError> {
+pub fn operations(state: &StateStore, stored: &StoredCommit) -> Result<Vec<Operation>, StateError> {
     let read = |raw: Bytes| match raw.first() {
         Some(&VERSION) => convert(raw, |_| {}),
         _ => Operation::read_stored(raw),
@@ -28,7 +28,7 @@ pub fn operations(state: &StateStore, stored: &Stored) -> Result<Vec<Operation>,
 }
 
 /// The last operation of a commit in either format.
-pub fn last_operation(state: &StateStore, stored: &Stored) -> Result<Option<Operation>, StateError> {
+pub fn last_operation(state: &StateStore, stored: &StoredCommit) -> Result<Option<Operation>, StateError> {
     Ok(operations(state, stored)?.pop())
 }
 
@@ -37,9 +37,10 @@ pub async fn drop_passed(
     state: &StateStore,
     log: &LogDescriptor,
     subscription: &str,
-    is_durable: fn(&Stored) -> bool,
+    is_durable: fn(&StoredCommit) -> bool,
 ) -> Result<(), StateError> {
-    let through = |stored: &Stored| Ok(last_operation(state, stored)?.map(|last| last.through()).unwrap_or_default());
+    let through =
+        |stored: &StoredCommit| Ok(last_operation(state, stored)?.map(|last| last.through()).unwrap_or_default());
     state.drop_passed_format1(log, subscription, through, is_durable).await
 }
 

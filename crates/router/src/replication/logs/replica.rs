@@ -68,7 +68,7 @@ impl LogReplicas {
             if !wanted {
                 continue;
             }
-            let subject = state.applied(author, descriptor.id(), id);
+            let subject = state.copy_subject(author, descriptor.id(), id);
             let last = match state.last(&subject).await {
                 Ok(last) => last.map(|stored| stored.operations(state)).transpose()?,
                 // A format that is no longer read.
@@ -84,8 +84,7 @@ impl LogReplicas {
     }
 
     /// Registers a log's replica, or advances it to `end`.
-    // rename: register
-    pub fn hold(&self, descriptor: &LogDescriptor, subject: &LogSubject, end: Tail) -> Arc<LogReplica> {
+    pub fn register(&self, descriptor: &LogDescriptor, subject: &LogSubject, end: Tail) -> Arc<LogReplica> {
         if let Some(known) = self.find(descriptor.id()).filter(|known| known.subject == *subject) {
             known.advance(end);
             return known;
@@ -98,21 +97,18 @@ impl LogReplicas {
         new
     }
 
-    // rename: remove
-    pub fn drop(&self, log: LogId) {
+    pub fn remove(&self, log: LogId) {
         self.logs.send_modify(|(_, logs)| logs.retain(|replica| replica.log != log));
     }
 
     /// Reports that the state stream has lost commits. While the author is idle, only a forwarding session notices.
-    // rename: report_state_loss
-    pub fn forget(&self) {
+    pub fn report_state_loss(&self) {
         // A worker that is not waiting reloads the state anyway.
         self.state_loss.notify_waiters();
     }
 
     /// Waits for [`Self::report_state_loss`].
-    // rename: state_lost
-    pub async fn forgotten(&self) {
+    pub async fn state_lost(&self) {
         self.state_loss.notified().await;
     }
 

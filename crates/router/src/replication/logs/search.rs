@@ -50,7 +50,8 @@ pub async fn message(
 pub async fn entry(state: &StateStore, subject: &LogSubject, key: &ObjectKey) -> Result<Option<Found>, StateError> {
     let Some(last) = state.last(subject).await? else { return Ok(None) };
     let mut from = last.operations(state)?.last().map_or(0, |operation| operation.seq().0);
-    let (mut end, mut window) = (last.seq + 1, FIRST_WINDOW);
+    let mut end = last.seq + 1;
+    let mut window = FIRST_WINDOW;
     loop {
         from = from.saturating_sub(window);
         let Some(start) = state.find(subject, OpSeq(from)).await? else { return Ok(None) };
@@ -77,7 +78,8 @@ pub async fn following(
     found: &Found,
     count: usize,
 ) -> Result<Vec<Operation>, StateError> {
-    let (mut following, mut from) = (Vec::new(), found.commit);
+    let mut following = Vec::new();
+    let mut from = found.commit;
     while following.len() < count {
         let Some(stored) = state.first(subject, from).await? else { break };
         for operation in stored.operations(state)?.into_iter().filter(|of| of.seq() > found.operation.seq()) {

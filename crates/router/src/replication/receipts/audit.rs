@@ -165,7 +165,9 @@ impl Auditor {
         let distinct = Arc::new(Distinct::default());
         for &node in nodes {
             let distinct = Arc::clone(&distinct);
-            let (cx, request, sender) = (Arc::clone(cx), request.clone(), sender.clone());
+            let cx = Arc::clone(cx);
+            let request = request.clone();
+            let sender = sender.clone();
             let report = move |progress| sender.send_modify(|audits| drop(audits.0.insert(node, progress)));
             tasks.spawn(async move { audit(&cx, node, &request, &distinct, grace, report).await });
         }

@@ -37,7 +37,7 @@ impl ChainCheck {
                 Some((checked, is_valid)) if *checked == head => *is_valid,
                 _ => {
                     // A pruned operation lists only what the source has dropped.
-                    let hash = cx.state.hash_of(&cx.state.own(log), head.seq).await?;
+                    let hash = cx.state.hash_of(&cx.state.own_subject(log), head.seq).await?;
                     let is_valid = hash.is_none_or(|hash| hash == head.hash);
                     self.0.insert(receipt.key(), (head, is_valid));
                     is_valid

@@ -42,7 +42,8 @@ impl<'a> Exchange<'a> {
 
     /// Keeps a receipt that the peer has sent.
     pub fn accept(&self, receipt: Receipt) {
-        let (key, new) = (receipt.key(), Ranked::from(receipt));
+        let key = receipt.key();
+        let new = Ranked::from(receipt);
         self.known.lock().insert(key, new.rank);
         self.store.insert(new);
         // This bounds the map by the store.

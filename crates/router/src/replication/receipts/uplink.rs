@@ -31,7 +31,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 
 /// Keeps a stream open for each author and next hop.
 pub async fn run(cx: Arc<Context>) {
-    let (mut links, mut board) = (cx.links.changes(), cx.receipts.board.changes());
+    let mut links = cx.links.changes();
+    let mut board = cx.receipts.board.changes();
     let mut running = BTreeMap::new();
     loop {
         let mut routes = BTreeSet::new();
@@ -101,7 +102,8 @@ async fn session(
         Err(StreamError::Unexpected)
     };
     let sending = async {
-        let (mut receipts, mut board) = (store.changes(), store.board.changes());
+        let mut receipts = store.changes();
+        let mut board = store.board.changes();
         let mut next = Instant::now();
         loop {
             // Every wait audits the connected nodes, but not those behind a replica.
@@ -136,14 +138,17 @@ fn is_expedited(cx: &Context) -> bool {
 /// Signs the statements that differ from the latest known receipts, and withdraws the receipts without a statement.
 pub(super) fn sign(cx: &Context, author: PublicKey) {
     let _signing = cx.receipts.signing.lock();
-    let (store, board) = (&cx.receipts, cx.receipts.board.of(author));
+    let store = &cx.receipts;
+    let board = cx.receipts.board.of(author);
     let own = store.select(|of| of.receipt.signer() == cx.me && of.receipt.claim().author == author);
     for claim in own.iter().map(|of| of.receipt.claim()) {
         let is_backed = board.get(&claim.subscription).is_some_and(|statements| {
             statements.as_ref().is_none_or(|statements| statements.iter().any(|of| of.log == claim.log))
         });
         if !is_backed {
-            let (log, scope, numbers) = (claim.log, claim.scope.clone(), NumberSet::default());
+            let log = claim.log;
+            let scope = claim.scope.clone();
+            let numbers = NumberSet::default();
             update(cx, author, claim.subscription, &Statement { log, head: None, scope, numbers });
         }
     }

@@ -54,26 +54,23 @@ impl Readership {
         matches!(*self.allowed.read(), Readers::Anyone)
     }
 
-    // rename: allowed
-    pub fn rule(&self) -> Readers {
+    pub fn allowed(&self) -> Readers {
         self.allowed.read().clone()
     }
 
     /// Changes who may read.
-    // rename: set_allowed
-    pub fn allow(&self, readers: Readers) {
+    pub fn set_allowed(&self, readers: Readers) {
         *self.allowed.write() = readers;
     }
 
     /// Registers a session until the guard is dropped.
-    // rename: register
-    pub fn enter(&self, peer: PublicKey, subjects: Option<Filter>) -> Presence {
+    pub fn register(&self, peer: PublicKey, subjects: Option<Filter>) -> SessionGuard {
         let number = self.sessions.with(|(next, sessions)| {
             *next += 1;
             sessions.insert(*next, (Reader { peer, since: SystemTime::now(), applied: None }, subjects));
             *next
         });
-        Presence { sessions: Arc::clone(&self.sessions), number }
+        SessionGuard { sessions: Arc::clone(&self.sessions), number }
     }
 
     /// Each reader once, though it may have a session for every epoch.
@@ -90,8 +87,7 @@ impl Readership {
     }
 
     /// Whether one of the peer's sessions covers this filter.
-    // rename: covers
-    pub fn gets_all(&self, peer: &PublicKey, filter: &Filter) -> bool {
+    pub fn covers(&self, peer: &PublicKey, filter: &Filter) -> bool {
         let is_all = |(reader, subjects): &Session| {
             reader.peer == *peer && subjects.as_ref().is_some_and(|subjects| subjects.covers(filter))
         };
@@ -101,13 +97,12 @@ impl Readership {
 
 /// Keeps a session registered.
 #[derive(Debug)]
-// rename: SessionGuard
-pub struct Presence {
+pub struct SessionGuard {
     sessions: Arc<Sessions>,
     number: u64,
 }
 
-impl Presence {
+impl SessionGuard {
     /// Records an acknowledgement.
     pub fn applied(&self, seq: OpSeq) {
         self.sessions.with(|(_, sessions)| {
@@ -118,7 +113,7 @@ impl Presence {
     }
 }
 
-impl Drop for Presence {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         self.sessions.with(|(_, sessions)| sessions.remove(&self.number));
     }
@@ -132,7 +127,7 @@ mod tests {
     fn a_reader_is_listed_once_while_it_reads() {
         let readership = Readership::new(Readers::Anyone);
         let peer = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
-        let (first, second) = (readership.enter(peer, None), readership.enter(peer, None));
+        let (first, second) = (readership.register(peer, None), readership.register(peer, None));
         second.applied(OpSeq(4));
         let [reader] = &readership.list()[..] else { panic!("one reader") };
         assert_eq!(reader.applied, Some(OpSeq(4)));

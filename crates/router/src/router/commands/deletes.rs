@@ -56,7 +56,7 @@ fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, Command
         )));
     }
     publication.folder.confirm();
-    publication.look();
+    publication.request_listing();
     Ok(format!("publishing the held deletes of bucket '{}'", publication.bucket.name()))
 }
 
@@ -83,7 +83,7 @@ fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, C
     match &found[..] {
         [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
         [only] => {
-            only.confirmed.notify_one();
+            only.deletes_confirmed.notify_one();
             Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
         }
         several => {

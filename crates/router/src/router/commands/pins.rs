@@ -9,7 +9,7 @@ use rhio_core::settings::router::Fetch;
 
 use super::subscriptions::store_error;
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_room};
+use crate::objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_capacity};
 use crate::router::Router;
 
 /// The subscriptions that list keys under `NODE/BUCKET/PREFIX`, and the prefix.
@@ -37,7 +37,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
     let mut replies = Vec::new();
     for subscription in found.iter().filter(|entry| entry.takes_pins()) {
         let pinned = subscription.pins.update(&router.layers.objects.state, |pins| {
-            pins.contains(prefix) || has_room(pins, prefix) && pins.insert(prefix.to_owned())
+            pins.contains(prefix) || has_capacity(pins, prefix) && pins.insert(prefix.to_owned())
         });
         if !pinned.await.map_err(store_error)? {
             let reason = format!(

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use rhio_api::CommandError;
-use rhio_nats::survey::{Retention, Survey};
+use rhio_nats::client::inspector::AccountInspector;
+use rhio_nats::jetstream::facts::Retention;
 use tokio::time::timeout;
 
 use super::subscriptions::{Target, find, store_error};
@@ -32,7 +33,7 @@ pub async fn run(layers: &Layers, name: &str) -> Result<String, CommandError> {
 /// Stores a request to resync a stream, and returns its id.
 pub async fn request_resync(layers: &Layers, subscription: &Subscription) -> Result<u64, CommandError> {
     let Subscription { stream, control, .. } = subscription;
-    let facts = Survey::new(&layers.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
+    let facts = AccountInspector::new(&layers.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
     if facts.is_ok_and(|facts| facts.retention != Retention::Limits) {
         let reason = format!(
             "cannot resync stream '{stream}': it deletes consumed messages, so they would be delivered again; to replay \
@@ -102,7 +103,7 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
     }
     let bucket = subscription.destination();
     let when = subscription.control.starts_when();
-    match subscription.resync.ask(RESYNC_REPLY_TIMEOUT).await {
+    match subscription.resync.request(RESYNC_REPLY_TIMEOUT).await {
         Some(0) => audit_bucket(subscription).await,
         Some(1) => format!(
             "1 object is missing from bucket '{bucket}' or differs; re-fetching it{when}, unless another writer's object has the key"
@@ -117,7 +118,7 @@ async fn resync_bucket(subscription: &BucketSubscription) -> String {
 /// The reply to a resync whose listing has every object. A listing does not show every overwrite, so an audit follows.
 async fn audit_bucket(subscription: &BucketSubscription) -> String {
     let bucket = subscription.destination();
-    if subscription.here().messages == 0 {
+    if subscription.stored().messages == 0 {
         return format!("bucket '{bucket}' has no replicated objects, and the subscription selects none");
     }
     let outcome = subscription.losses.audits.push(&subscription.keys.prefix);

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::total::Total;
 use rhio_core::messages::publisher::signer::Tail;
-use rhio_net::advertiser::{self, Held};
+use rhio_net::discovery::advertiser;
+use rhio_net::discovery::advertiser::StoredLog;
 
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::grants::Grants;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 use crate::runtime::clock::now_millis;
 use crate::{messages, objects};
 
@@ -24,12 +25,12 @@ pub struct AdvertisedLogs {
     pub forwards: bool,
 }
 
-fn advertised(author: PublicKey, log: LogId, end: Tail) -> Option<Held> {
-    Some(Held { author, log, head: end.head?, total: end.total })
+fn advertised(author: PublicKey, log: LogId, end: Tail) -> Option<StoredLog> {
+    Some(StoredLog { author, log, head: end.head?, total: end.total })
 }
 
 /// The replicated catalogs of a subscription. Only entries whose objects are stored here count.
-fn catalogs(of: &BucketSubscription) -> Vec<Held> {
+fn catalogs(of: &BucketSubscription) -> Vec<StoredLog> {
     let advertise = |replica: Arc<LogReplica>| {
         let end = *replica.end().borrow();
         let total = Total { items: end.total.items.min(of.settled(replica.log).count()), ..end.total };
@@ -39,17 +40,17 @@ fn catalogs(of: &BucketSubscription) -> Vec<Held> {
 }
 
 impl advertiser::AdvertisedLogs for AdvertisedLogs {
-    fn holds(&self) -> Vec<Held> {
+    fn holds(&self) -> Vec<StoredLog> {
         let own = self.messages.publications();
         let own = own.iter().filter_map(|publication| publication.logs().borrow().live.clone());
         let own = own.filter_map(|live| advertised(self.me, live.log, live.progress().borrow().tail));
         let buckets = self.objects.publications();
         let own = own.chain(buckets.iter().filter_map(|publication| {
             let view = publication.view().borrow().clone()?;
-            Some(Held { author: self.me, log: view.log, head: view.head?, total: view.total })
+            Some(StoredLog { author: self.me, log: view.log, head: view.head?, total: view.total })
         }));
         let others = if self.forwards { self.messages.subscriptions() } else { Vec::new() };
-        let others = others.iter().flat_map(|of| of.held.all().into_iter().map(|replica| (of.author, replica)));
+        let others = others.iter().flat_map(|of| of.replicas.all().into_iter().map(|replica| (of.author, replica)));
         let others = others.filter_map(|(author, replica)| advertised(author, replica.log, *replica.end().borrow()));
         let buckets = if self.forwards { self.objects.full_replicas() } else { Vec::new() };
         others.chain(buckets.iter().flat_map(|of| catalogs(of))).chain(own).collect()
@@ -78,7 +79,7 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
     fn feeds(&self, peer: &PublicKey, log: LogId) -> bool {
         let subscriptions = self.messages.subscriptions();
         let buckets = self.objects.subscriptions();
-        let of_streams = subscriptions.iter().filter(|subscription| subscription.held.find(log).is_some());
+        let of_streams = subscriptions.iter().filter(|subscription| subscription.replicas.find(log).is_some());
         let of_buckets = buckets.iter().filter(|subscription| subscription.held.find(log).is_some());
         let mut readerships = of_streams.map(|of| &of.readership).chain(of_buckets.map(|of| &of.readership));
         readerships.any(|readership| readership.list().iter().any(|reader| reader.peer == *peer))

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use p2panda_core::SigningKey;
 use rhio_core::settings::router::Settings;
 use rhio_nats::state::StateStore;
-use rhio_net::advertiser::{AdvertisedLogs, Advertiser};
-use rhio_net::discovery::Discovery;
-use rhio_net::gossip::{Gossip, Topics};
-use rhio_net::introducer::Introducer;
+use rhio_net::discovery::advertiser::{AdvertisedLogs, Advertiser};
+use rhio_net::discovery::gossip::{Gossip, Topics};
+use rhio_net::discovery::introducer::Introducer;
+use rhio_net::discovery::own_addresses::OwnAddresses;
+use rhio_net::discovery::{Discovery, mdns};
 use rhio_net::links::Links;
-use rhio_net::mdns;
-use rhio_net::place::Place;
 
 use crate::replication::peer_records;
 use crate::router::reconcile::gate::Gate;
@@ -26,7 +25,7 @@ pub fn start(
     tasks: &Tasks,
     gate: &Gate,
 ) -> Arc<Gossip> {
-    let place = Arc::new(Place::new(links.clone(), settings.addresses.clone()));
+    let place = Arc::new(OwnAddresses::new(links.clone(), settings.addresses.clone()));
     let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
     let advertiser = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
     let introducer = || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
@@ -39,8 +38,8 @@ pub fn start(
     let gossip = Arc::new(Gossip::new(links.clone(), place, topics.clone()));
     tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
     if let Some(discovery) = topics.discovery {
-        let (gate, records) =
-            (gate.clone(), peer_records::keep(Arc::clone(state), Arc::clone(&discovery), tasks.stop.clone()));
+        let gate = gate.clone();
+        let records = peer_records::persist(Arc::clone(state), Arc::clone(&discovery), tasks.stop.clone());
         tasks.spawn_cancellable(async move {
             // Wait for the joined peers: the task drops the stored addresses of nodes that are not in the directory.
             gate.loaded(None).await;
@@ -55,7 +54,9 @@ pub fn start(
         tasks.spawn(|stop| async move { introducer.run(stop).await });
     }
     if settings.mdns {
-        let (me, network_id, links) = (key.verifying_key().into(), settings.network_id.clone(), links.clone());
+        let me = key.verifying_key().into();
+        let network_id = settings.network_id.clone();
+        let links = links.clone();
         tasks.spawn(|stop| async move { mdns::run(me, &network_id, links, stop).await });
     }
     gossip

@@ -119,7 +119,8 @@ impl Membership {
         check_peer_name(name)?;
         let token = Token::parse(token.trim())
             .map_err(|error| invalid(format!("invalid token: {error}; copy the whole output of `rhio invite`")))?;
-        let (inviter, digest) = (token.inviter, token.proof().digest());
+        let inviter = token.inviter;
+        let digest = token.proof().digest();
         if inviter == self.cx.me {
             return Err(invalid("this node issued the token; run `rhio join` at the other site".into()));
         }

@@ -111,7 +111,7 @@ impl RosterStore {
             }
         }
         // The health checks report an unreachable NATS.
-        let is_reportable = matches!(error, Some(StateError::Damaged { .. }))
+        let is_reportable = matches!(error, Some(StateError::Corrupt { .. }))
             || failure.as_ref().is_some_and(|failure| failure.cause() == ErrorCode::StateFull);
         let failure = failure.filter(|_| is_reportable && failures >= MAX_SILENT_FAILURES);
         let mut shown = self.failure.lock();

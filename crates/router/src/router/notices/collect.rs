@@ -12,7 +12,7 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::notices::format::{Notices, Scope, Skipped};
 use crate::replication::notices::store::Published;
-use crate::replication::readership::Readership;
+use crate::replication::server::readership::Readership;
 use crate::router::layers::Layers;
 use crate::status::EntryStatus;
 
@@ -39,7 +39,7 @@ pub fn refresh(layers: &Layers) {
     let mut add = |status: &EntryStatus, readership: &Readership, mut notices: Notices| {
         notices.skipped.retain(|skipped| skipped.author != layers.replication.me);
         if !notices.is_empty() {
-            published.push(Published { id: status.id().to_owned(), readers: readership.rule(), notices });
+            published.push(Published { id: status.id().to_owned(), readers: readership.allowed(), notices });
         }
     };
     let subscriptions = layers.messages.registry.subscriptions();
@@ -101,7 +101,7 @@ fn of_stream(publication: &Publication, subscriptions: &[&Subscription]) -> Noti
 
 /// Whether a subscription has applied a log with messages for these local subjects.
 fn has_replicated(subscription: &Subscription, local: &Filter) -> bool {
-    subscription.held.all().iter().any(|replica| {
+    subscription.replicas.all().iter().any(|replica| {
         replica.end().borrow().total.items > 0 && subscription.local_filter_of(&replica.descriptor).overlaps(local)
     })
 }

@@ -126,7 +126,7 @@ async fn read(reader: &mut FrameReader, kind: u8) -> Result<Notices, StreamError
 pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
     let store = &layers.replication.notices;
-    let Some(_permit) = store.streams.try_take(peer) else {
+    let Some(_permit) = store.streams.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };

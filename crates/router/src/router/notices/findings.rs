@@ -14,7 +14,7 @@ use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::notices::format::{self, Scope, Skipped};
 use crate::replication::notices::store::{Published, Received};
-use crate::replication::readership::Readership;
+use crate::replication::server::readership::Readership;
 use crate::router::layers::Layers;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

@@ -12,7 +12,7 @@ use rhio_core::objects::keys::KeyPatterns;
 use rhio_core::objects::listing::{Filter, Page};
 use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_core::objects::subscriber::slots::overlap;
-use rhio_nats::state::Note;
+use rhio_nats::state::RecordHandle;
 
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
@@ -106,8 +106,8 @@ impl CatalogInfo {
     fn object(&self, Entry { key, known, size, is_stored }: Entry) -> CatalogObject {
         let Self { author, node, bucket } = self.clone();
         let content_type = known.as_ref().and_then(|known| known.attributes().get("content-type").map(str::to_owned));
-        let (hash, modified) =
-            (known.as_ref().map(ObjectVersion::hash), known.as_ref().map_or(0, ObjectVersion::modified));
+        let hash = known.as_ref().map(ObjectVersion::hash);
+        let modified = known.as_ref().map_or(0, ObjectVersion::modified);
         CatalogObject { author, node, bucket, key, hash, size, modified, content_type, is_local: is_stored }
     }
 
@@ -142,9 +142,9 @@ fn own_entry(key: &ObjectKey, known: &ObjectVersion) -> Entry {
 
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
-    read: impl FnOnce(&CatalogReplica<Note>) -> T + Send + 'static,
+    read: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,
 ) -> Result<T, &'static str> {
-    let read = |replica: &CatalogReplica<Note>| {
+    let read = |replica: &CatalogReplica<RecordHandle>| {
         let has_arrived = replica.plan.received() > 0 || replica.plan.live_objects().next().is_some();
         has_arrived.then(|| read(replica))
     };
@@ -171,7 +171,7 @@ impl Source {
                 Ok(page)
             }
             Self::Subscribed(subscription) => {
-                let list = move |replica: &CatalogReplica<Note>| {
+                let list = move |replica: &CatalogReplica<RecordHandle>| {
                     replica.plan.list(&mut page, |object| object.into());
                     page
                 };
@@ -195,7 +195,7 @@ impl Source {
                 (entry, inventory.is_complete())
             }
             Self::Subscribed(subscription) => {
-                let get = move |replica: &CatalogReplica<Note>| {
+                let get = move |replica: &CatalogReplica<RecordHandle>| {
                     let plan = &replica.plan;
                     let object = match &lookup {
                         Lookup::Key(key) => plan.live_object(key),
@@ -235,7 +235,8 @@ impl Router {
         node: Option<&str>,
         bucket: Option<&str>,
     ) -> Result<Vec<(CatalogInfo, Vec<Source>)>, CommandError> {
-        let (cx, author) = (&self.layers.objects, node.map(|node| self.resolve_node(node)).transpose()?);
+        let cx = &self.layers.objects;
+        let author = node.map(|node| self.resolve_node(node)).transpose()?;
         let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for entry in cx.registry.publications() {
             found.entry((cx.me, entry.bucket.name().to_owned())).or_default().push(Source::Own(entry));
@@ -272,11 +273,13 @@ impl Router {
         let glob = glob.map_err(|error| CommandError::invalid(format!("the glob {error}")))?;
         let after =
             after.map(|cursor| parse_cursor(&cursor).ok_or_else(|| CommandError::invalid("the cursor is invalid")));
-        let (after, filter) = (after.transpose()?, Filter { prefix: query.prefix, glob, delimiter, after: None });
+        let after = after.transpose()?;
+        let filter = Filter { prefix: query.prefix, glob, delimiter, after: None };
         let catalogs = self.catalogs(node.as_deref(), bucket.as_deref())?;
         let mut result =
             CatalogPage { catalogs: catalogs.iter().map(|(info, _)| info.clone()).collect(), ..Default::default() };
-        let (mut remaining, mut last) = (query.limit.clamp(1, MAX_LIMIT), None);
+        let mut remaining = query.limit.clamp(1, MAX_LIMIT);
+        let mut last = None;
         for (info, sources) in &catalogs {
             let after = match &after {
                 Some((author, bucket, _)) if (&info.author, &info.bucket) < (author, bucket) => continue,
@@ -316,8 +319,8 @@ impl Router {
                 format!("no catalog of this node lists the hash {hash}"),
             ),
             ObjectRef::Path { node, bucket, key } => {
-                let (catalogs, unknown) =
-                    (self.catalogs(Some(&node), Some(&bucket))?, format!("'{node}/{bucket}' has no object '{key}'"));
+                let catalogs = self.catalogs(Some(&node), Some(&bucket))?;
+                let unknown = format!("'{node}/{bucket}' has no object '{key}'");
                 let key =
                     ObjectKey::new(key).map_err(|error| CommandError::invalid(format!("invalid key: {error}")))?;
                 (catalogs, Lookup::Key(key), unknown)
@@ -328,7 +331,8 @@ impl Router {
             Lookup::Hash(_) => true,
         };
         let sources = catalogs.iter().flat_map(|(info, sources)| sources.iter().map(move |source| (info, source)));
-        let (mut remote, mut failure) = (None, CommandError::not_found(unknown));
+        let mut remote = None;
+        let mut failure = CommandError::not_found(unknown);
         for (info, source) in sources.filter(|(_, source)| covers(source)).collect::<Vec<_>>() {
             match source.get(lookup.clone()).await {
                 Ok(Some(entry)) if entry.is_stored => return Ok(info.object(entry)),

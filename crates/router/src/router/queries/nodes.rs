@@ -12,7 +12,8 @@ const MIN_KEY_PREFIX: usize = 8;
 impl Router {
     /// The node with this name or public key, or whose key starts with these 8 or more hex digits. `self` is this node.
     pub fn resolve_node(&self, node: &str) -> Result<PublicKey, CommandError> {
-        let (cx, objects) = (&self.layers.replication, &self.layers.objects);
+        let cx = &self.layers.replication;
+        let objects = &self.layers.objects;
         let mut known = cx.links.known();
         if let Some(named) = known.iter().find(|peer| cx.links.name(peer).as_deref() == Some(node)) {
             return Ok(*named);

@@ -35,8 +35,10 @@ fn parse_cursor(cursor: &str) -> Option<(usize, usize)> {
 
 pub async fn page(cx: &Context, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
     let (mut entry, mut from) = cursor.map_or(Some((0, 0)), parse_cursor)?;
-    let (published, subscribed) = (cx.registry.publications(), cx.registry.subscriptions());
-    let (entries, is_wanted) = (published.len() + subscribed.len(), |name| bucket.is_none_or(|wanted| wanted == name));
+    let published = cx.registry.publications();
+    let subscribed = cx.registry.subscriptions();
+    let entries = published.len() + subscribed.len();
+    let is_wanted = |name| bucket.is_none_or(|wanted| wanted == name);
     let mut objects = Vec::new();
     while objects.len() < max && entry < entries {
         let left = max - objects.len();
@@ -92,7 +94,8 @@ async fn subscribed_page(subscription: &BucketSubscription, from: usize, max: us
 }
 
 pub fn failures(cx: &Context, id: &str, after: Option<&str>, max: usize) -> Option<Vec<ObjectFailure>> {
-    let (published, subscribed) = (cx.registry.publications(), cx.registry.subscriptions());
+    let published = cx.registry.publications();
+    let subscribed = cx.registry.subscriptions();
     let published = published.iter().map(|entry| (&entry.status, &entry.failures));
     let mut all = published.chain(subscribed.iter().map(|entry| (&entry.status, &entry.failures)));
     all.find(|(status, _)| status.id() == id).map(|(_, failures)| failures.list(after, max))

@@ -16,8 +16,9 @@ use rhio_core::receipts::format::{MAX_CHAIN_LEN, Proof, Selector};
 use rhio_nats::state::{LogSubject, StateError};
 
 use crate::messages::publication::Publication;
-use crate::replication::log_search::{self, Found, Missing};
-use crate::replication::replica::LogReplicas;
+use crate::replication::logs::replica::LogReplicas;
+use crate::replication::logs::search;
+use crate::replication::logs::search::{Found, Missing};
 use crate::router::Router;
 use crate::runtime::clock::now_millis;
 
@@ -60,7 +61,8 @@ impl Router {
         else {
             return Err(CommandError::invalid(format!("'{item}' is not BUCKET/KEY or STREAM/SEQUENCE")));
         };
-        let (me, node) = (self.layers.replication.me, node.map(|node| self.resolve_node(&node)).transpose()?);
+        let me = self.layers.replication.me;
+        let node = node.map(|node| self.resolve_node(&node)).transpose()?;
         let sequence = decimal(rest.as_bytes()).map(SourceSeq);
         let mut origins = self.origins(name);
         origins.retain(|(author, of)| node.is_none_or(|node| node == *author) && kind.is_none_or(|kind| kind == *of));
@@ -92,8 +94,9 @@ impl Router {
 
     /// The authors that have a bucket or stream with this name.
     fn origins(&self, name: &str) -> Vec<(PublicKey, Kind)> {
-        let (me, messages, objects) =
-            (self.layers.replication.me, &self.layers.messages.registry, &self.layers.objects.registry);
+        let me = self.layers.replication.me;
+        let messages = &self.layers.messages.registry;
+        let objects = &self.layers.objects.registry;
         let own_bucket = objects.publication(name).map(|_| me);
         let buckets = objects.subscriptions().into_iter().filter(|of| of.remote == name).map(|of| of.author);
         let own_stream = messages.publications().iter().any(|of| of.stream == name).then_some(me);
@@ -104,14 +107,14 @@ impl Router {
 
     fn replicated_streams(&self, stream: &str) -> Vec<Log> {
         let subscriptions = self.layers.messages.registry.subscriptions();
-        let logs = subscriptions.iter().flat_map(|of| copies(&of.held));
+        let logs = subscriptions.iter().flat_map(|of| copies(&of.replicas));
         logs.filter(|log| log.descriptor.source().is_some_and(|source| source.stream == stream)).collect()
     }
 
     async fn prove_object(&self, author: PublicKey, bucket: &str, key: &ObjectKey) -> Result<Proof, CommandError> {
         let state = &self.layers.replication.state;
         for log in self.catalogs_with(author, bucket, key)? {
-            let Some(found) = log_search::entry(state, &log.subject, key).await.map_err(unavailable)? else { continue };
+            let Some(found) = search::entry(state, &log.subject, key).await.map_err(unavailable)? else { continue };
             return match found.operation.entries().get(found.index) {
                 Some(CatalogEntry::Put(_)) => self.assemble(&log, &found, None).await,
                 Some(CatalogEntry::Unread(_)) => Err(unreadable(bucket, key)),
@@ -157,7 +160,7 @@ impl Router {
         let mut logs = self.replicated_streams(stream);
         logs.retain(|log| log.descriptor.author == author);
         let own = publications.iter().flat_map(|of| descriptors(of));
-        logs.extend(own.map(|descriptor| Log { subject: cx.state.own(descriptor.id()), descriptor }));
+        logs.extend(own.map(|descriptor| Log { subject: cx.state.own_subject(descriptor.id()), descriptor }));
         logs.sort_by_key(|log| Reverse(log.descriptor.epoch));
         // A stream that was recreated uses its sequences again.
         let newest = logs.first().ok_or_else(|| not_ready(stream))?.descriptor.clone();
@@ -170,9 +173,11 @@ impl Router {
         };
         // Several logs may list the sequence, each with its own receipts. The newest log determines which message is
         // meant.
-        let (mut best, mut signed, mut is_pruned) = (None::<Proof>, None, false);
+        let mut best = None::<Proof>;
+        let mut signed = None;
+        let mut is_pruned = false;
         for log in &logs {
-            let found = match log_search::message(&cx.state, &log.subject, sequence).await.map_err(unavailable)? {
+            let found = match search::message(&cx.state, &log.subject, sequence).await.map_err(unavailable)? {
                 Ok(found) => found,
                 Err(missing) => {
                     is_pruned |= missing == Missing::Pruned;
@@ -221,7 +226,7 @@ impl Router {
         let receipts = cx.receipts.of(log.descriptor.id());
         let distances = receipts.iter().filter_map(|of| of.claim().head?.seq.0.checked_sub(found.operation.seq().0));
         let count = distances.filter(|distance| *distance <= MAX_CHAIN_LEN as u64).max().unwrap_or(0) as usize;
-        let following = log_search::following(&cx.state, &log.subject, found, count).await.map_err(unavailable)?;
+        let following = search::following(&cx.state, &log.subject, found, count).await.map_err(unavailable)?;
         let subject = record.map(|record| (record.subject().to_vec().into(), record.proof()));
         let selector = Selector { index: found.index, subject };
         Proof::export(&cx.key, now_millis(), &log.descriptor, &found.operation, &selector, &following, &receipts)

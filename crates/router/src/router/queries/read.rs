@@ -64,7 +64,8 @@ impl Router {
 
 /// Checks that the object has content, and that the range is within it.
 pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<Wanted, CommandError> {
-    let (key, size) = (object.key.clone(), object.size);
+    let key = object.key.clone();
+    let size = object.size;
     let Some(hash) = object.hash else {
         let reason = format!("the author cannot read '{key}'; run 'rhio status' on the author");
         return Err(CommandError::unavailable(reason));
@@ -75,6 +76,8 @@ pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<Wante
             format!("the range is outside '{key}', which has {size} bytes"),
         ));
     }
-    let (author, bucket, is_local) = (object.author, object.bucket.clone(), object.is_local);
+    let author = object.author;
+    let bucket = object.bucket.clone();
+    let is_local = object.is_local;
     Ok(Wanted { author, bucket, key, hash, size, is_local })
 }

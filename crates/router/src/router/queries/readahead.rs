@@ -116,7 +116,8 @@ impl Router {
     }
 
     async fn prefetch_footer(&self, file: Wanted, range: Range<u64>) {
-        let (key, hash) = (file.key.clone(), file.hash);
+        let key = file.key.clone();
+        let hash = file.hash;
         let fetch = async {
             let _permit = self.readahead.fetches.acquire().await;
             self.reads.prefetch(&self.layers.objects, file, range).await

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::messages::receipts::wait::StreamWait;
 use crate::objects::receipts::wait;
-use crate::replication::readership::Readership;
+use crate::replication::server::readership::Readership;
 use crate::router::layers::Layers;
 use crate::router::notices::Findings;
 
@@ -31,7 +31,7 @@ pub(super) fn is_unsupported(cx: &Layers, peer: &PublicKey) -> bool {
 
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
 fn readers(cx: &Layers, readership: &Readership, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
-    let listed = match readership.rule() {
+    let listed = match readership.allowed() {
         Readers::Listed(listed) => listed,
         Readers::Anyone => BTreeSet::new(),
     };
@@ -118,7 +118,8 @@ pub(super) fn describe_missing(
 
 /// One row for each publication and reader.
 pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
-    let (deadline, mut all) = (Instant::now() + REPORT_TIMEOUT, Vec::new());
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    let mut all = Vec::new();
     let timed_out = |_| Err(anyhow!("timed out comparing the receipts"));
     let _ = timeout_at(deadline, cx.replication.receipts.loaded()).await;
     let findings = Findings::refreshed(cx);

@@ -68,7 +68,8 @@ impl Router {
     /// last may be empty.
     pub async fn candidates(&self, cursor: &CandidateCursor, max: usize) -> (Vec<Candidate>, Option<CandidateCursor>) {
         let cx = &self.layers.objects;
-        let (publications, subscriptions) = (cx.registry.publications(), cx.registry.subscriptions());
+        let publications = cx.registry.publications();
+        let subscriptions = cx.registry.subscriptions();
         let ids = publications.iter().map(|entry| entry.status.id());
         let ids = ids.chain(subscriptions.iter().map(|entry| entry.status.id()));
         let Some(id) = ids.clone().filter(|id| **id >= *cursor.entry).min() else { return (Vec::new(), None) };

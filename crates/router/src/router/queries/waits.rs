@@ -188,7 +188,9 @@ impl Router {
         }
         let (sender, state) = watch::channel(State { snapshot, ..State::default() });
         running.insert(id, (target.clone(), sender.clone()));
-        let (cx, target, budget) = (self.layers.clone(), target.clone(), Arc::clone(&self.waits.objects));
+        let cx = self.layers.clone();
+        let target = target.clone();
+        let budget = Arc::clone(&self.waits.objects);
         let running = Arc::clone(&self.waits.running);
         self.tasks.spawn_cancellable(async move {
             tokio::select! {
@@ -273,11 +275,14 @@ async fn abandoned(state: &watch::Sender<State>) {
 
 /// Evaluates until a poll receives the verdict. Without a waiting poll it evaluates again, so a verdict is never stale.
 async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
-    let (mut stream, mut bucket) = (None, None);
+    let mut stream = None;
+    let mut bucket = None;
     let mut receipts = cx.replication.receipts.changes();
-    let (mut auditor, mut has_repeated) = (start_audits(cx, target), false);
+    let mut auditor = start_audits(cx, target);
+    let mut has_repeated = false;
     loop {
-        let (started, mut audits) = (Instant::now(), Audits::default());
+        let started = Instant::now();
+        let mut audits = Audits::default();
         let evaluating = async {
             if let Some(name) = target.stream.as_ref().filter(|_| stream.is_none()) {
                 let resumed = state.borrow().snapshot;

@@ -42,7 +42,7 @@ impl Gate {
             let load = changes.borrow_and_update().clone();
             match (load, status) {
                 (Load::Done, _) => return,
-                (Load::Failed(failure), Some(status)) => status.waiting(failure),
+                (Load::Failed(failure), Some(status)) => status.set_waiting(failure),
                 _ => {}
             }
             let _ = changes.changed().await;

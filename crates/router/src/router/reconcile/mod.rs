@@ -116,8 +116,8 @@ impl Reconciler {
             let placeholder = before.unwrap_or_else(|| Placeholder::new(entry));
             match load {
                 Load::Pending => {}
-                Load::Failed(failure) => placeholder.status.waiting(failure.clone()),
-                Load::Done => placeholder.status.waiting(reason),
+                Load::Failed(failure) => placeholder.status.set_waiting(failure.clone()),
+                Load::Done => placeholder.status.set_waiting(reason),
             }
             placeholder
         };

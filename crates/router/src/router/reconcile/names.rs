@@ -35,7 +35,8 @@ pub fn is_own_name(configured: &Desired, name: &str) -> bool {
 
 pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved {
     let mut desired = Desired { nodes: roster.nodes(&configured.nodes), ..configured.clone() };
-    let (nodes, mut blocked) = (&desired.nodes, Vec::new());
+    let nodes = &desired.nodes;
+    let mut blocked = Vec::new();
 
     // The configuration check cannot see that a name and a key are one joined author. The key wins: it may be running already.
     let subjects = &configured.subscribe.nats_subjects;

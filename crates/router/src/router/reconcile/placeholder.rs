@@ -19,14 +19,17 @@ impl Placeholder {
     pub fn new(entry: Blocked) -> Self {
         let (status, label, is_paused) = match &entry {
             Blocked::Subject(entry) => {
-                let (subject, stream, author) = (&entry.subject, &entry.stream, &entry.author);
+                let subject = &entry.subject;
+                let stream = &entry.stream;
+                let author = &entry.author;
                 let id = format!("subscription:subject:{subject}:{stream}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %stream, %subject, peer_name = %author);
                 let name = format!("subscription to '{subject}' from {author} into stream '{stream}'");
                 (EntryStatus::new(id, name, span), &entry.name, entry.paused)
             }
             Blocked::Bucket(entry) => {
-                let (bucket, author) = (entry.local_bucket.as_deref().unwrap_or_default(), &entry.author);
+                let bucket = entry.local_bucket.as_deref().unwrap_or_default();
+                let author = &entry.author;
                 let (remote, local) = KeyMap::of(entry).ends(&entry.remote_bucket, bucket);
                 let id = format!("subscription:bucket:{remote}:{local}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %bucket, peer_name = %author);

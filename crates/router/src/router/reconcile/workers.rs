@@ -18,10 +18,10 @@ use crate::messages::subscription::Subscription;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::no_bucket::NoBucket;
-use crate::replication::grant_issuer;
+use crate::replication::forwarding::grant_issuer;
 use crate::router::layers::Layers;
 use crate::router::tasks::Tasks;
-use crate::runtime::supervisor::{Job, Supervised, reconcile};
+use crate::runtime::supervisor::{BoxedTask, Supervised, reconcile};
 use crate::status::EntryStatus;
 use crate::{messages, objects};
 
@@ -64,16 +64,18 @@ fn directory(desired: &Desired, settings: &Settings, me: PublicKey) -> Directory
             .chain(members.filter(|member| **member != PeerRef::Key(me)))
             .filter_map(|peer| peer.resolve(nodes))
             .collect(),
-        keeps_company: settings.discovery,
+        dials_known_peers: settings.discovery,
         max_rate: desired.max_rate,
         max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
     }
 }
 
 /// Starts a publication's worker and grant issuer once the joined peers are loaded.
-fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, worker: Job, issuer: Job) {
-    let (gate, tracker) = (gate.clone(), tasks.tracker.clone());
-    let (status, stop) = (publication.status().clone(), publication.stop().clone());
+fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, worker: BoxedTask, issuer: BoxedTask) {
+    let gate = gate.clone();
+    let tracker = tasks.tracker.clone();
+    let status = publication.status().clone();
+    let stop = publication.stop().clone();
     tasks.tracker.spawn(stop.run_until_cancelled_owned(async move {
         gate.loaded(Some(&status)).await;
         tracker.spawn(worker);
@@ -115,7 +117,7 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));
-        running.demand(entry.signatures);
+        running.set_signatures(entry.signatures);
         running.set_consumers(entry.consumers.clone());
         running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
         running.status.set_label(entry.name.clone());
@@ -126,7 +128,9 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
         |running, entry| running.filter == entry.subject && running.stream == entry.stream,
         update,
         |entry| {
-            let (filter, stream, stop) = (entry.subject.clone(), entry.stream.clone(), tasks.stop.child_token());
+            let filter = entry.subject.clone();
+            let stream = entry.stream.clone();
+            let stop = tasks.stop.child_token();
             let publication =
                 Arc::new(Publication::new(filter, stream, readers(desired, entry.allow.as_deref()), stop));
             update(&publication, entry);
@@ -139,7 +143,7 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
         &with_scopes(desired),
-        |running, (entry, author, scope)| running.author == *author && running.is(entry, scope),
+        |running, (entry, author, scope)| running.author == *author && running.matches_config(entry, scope),
         |running, (entry, ..)| {
             running.update(entry);
             running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
@@ -159,7 +163,8 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
 }
 
 fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
-    let (published, subscribed) = (&desired.publish.s3_buckets, &desired.subscribe.s3_buckets);
+    let published = &desired.publish.s3_buckets;
+    let subscribed = &desired.subscribe.s3_buckets;
     let update = |running: &BucketPublication, entry: &PublishBucket| {
         running.status.set_label(entry.name.clone());
         running.set_max_direct(entry.max_direct);
@@ -228,5 +233,5 @@ async fn revoke_grants(Layers { replication, messages, objects }: Layers) {
     let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });
     let buckets = objects.registry.publications().into_iter().map(|of| Offer::Bucket(of.bucket.name().to_owned()));
     let offered: BTreeSet<String> = subjects.chain(buckets).map(|offer| offer.name()).collect();
-    grant_issuer::end_unpublished(&replication, &offered);
+    grant_issuer::revoke_unpublished(&replication, &offered);
 }

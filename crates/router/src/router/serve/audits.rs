@@ -19,7 +19,7 @@ use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
     let is_author = cx.replication.receipts.board.providers().contains_key(&peer);
-    let Some(_permit) = cx.replication.receipts.audits.try_take(peer) else {
+    let Some(_permit) = cx.replication.receipts.audits.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
@@ -46,7 +46,8 @@ const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
 
 async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Findings, String> {
     let filters: Vec<_> = request.subjects.iter().filter_map(|filter| Filter::parse(filter).ok()).collect();
-    let (mut outcomes, mut follows_deletes) = (Vec::new(), false);
+    let mut outcomes = Vec::new();
+    let mut follows_deletes = false;
     let mut destinations = Vec::new();
     for subscription in cx.messages.registry.subscriptions() {
         if subscription.author == author && filters.iter().any(|filter| filter.overlaps(&subscription.filter)) {
@@ -58,7 +59,8 @@ async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Find
         }
     }
     for subscription in cx.objects.registry.subscriptions() {
-        let (own, requested) = (&subscription.keys.prefix, &request.prefix);
+        let own = &subscription.keys.prefix;
+        let requested = &request.prefix;
         if subscription.author == author
             && request.bucket.as_ref() == Some(&subscription.remote)
             && (own.starts_with(requested) || requested.starts_with(own))

@@ -8,7 +8,7 @@ use rhio_core::log::query::{Heartbeat, Query, QueryKind, SignedHeartbeat};
 use tokio::time::timeout;
 
 use crate::messages::omissions;
-use crate::replication::upstream::{QUERY_TIMEOUT, Upstream};
+use crate::replication::forwarding::upstream::{QUERY_TIMEOUT, Upstream};
 use crate::router::layers::Layers;
 use crate::runtime::clock::now_millis;
 
@@ -52,7 +52,8 @@ fn heartbeat(cx: &Layers, log: LogId, nonce: [u8; 32], head: Option<Head>) -> By
 }
 
 async fn relay(cx: &Layers, peer: PublicKey, query: Query) -> Option<Bytes> {
-    let (replication, upstream) = (&cx.replication, route(cx, query.log, peer)?);
+    let replication = &cx.replication;
+    let upstream = route(cx, query.log, peer)?;
     if !replication.forwarding.enabled
         || !replication.grants.admits_to(&peer, &upstream.author, query.log, now_millis())
     {

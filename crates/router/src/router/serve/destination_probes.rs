@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::messages::subscription::Subscription;
-use crate::objects::bucket_probe::{is_probe, marker_name};
+use crate::objects::bucket::probe::{is_probe, marker_name};
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::receipts::destinations::{Destination, Marker, PROBE_TIMEOUT, Probe, ProbeResponse};
 use crate::replication::session_error::SessionError;

@@ -19,7 +19,7 @@ use crate::objects::publisher::{redirect, watch as bucket_watch};
 use crate::objects::shards;
 use crate::replication::session_error::SessionError;
 use crate::runtime::quotas::Quotas;
-use crate::runtime::supervisor::Job;
+use crate::runtime::supervisor::BoxedTask;
 
 mod audits;
 mod author_queries;
@@ -45,7 +45,7 @@ pub fn run(
     mut incoming: mpsc::Receiver<Incoming>,
     stop: CancellationToken,
     tasks: TaskTracker,
-) -> Job {
+) -> BoxedTask {
     Box::pin(async move {
         let quotas = Quotas::new(MAX_STREAMS, MAX_STREAMS_PER_PEER);
         loop {
@@ -55,11 +55,13 @@ pub fn run(
             };
             let Some(opened) = opened else { return };
             // Waiting for a permit would block all peers.
-            let Some(permit) = quotas.try_take(opened.peer) else {
+            let Some(permit) = quotas.try_acquire(opened.peer) else {
                 refuse(&cx, opened);
                 continue;
             };
-            let (cx, services, stop) = (cx.clone(), services.clone(), stop.clone());
+            let cx = cx.clone();
+            let services = services.clone();
+            let stop = stop.clone();
             tasks.spawn(async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
@@ -142,7 +144,7 @@ async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -
             bucket_watch::serve(&cx.objects, incoming, &bucket).await
         }
         Ok(Ok(Some(Frame::Seek { author, interest: Interest::Messages(filter) }))) if author == cx.replication.me => {
-            watch::tell(&cx.messages, incoming, filter).await
+            watch::serve_without_redirect(&cx.messages, incoming, filter).await
         }
         Ok(Ok(Some(Frame::Seek { author, interest: Interest::Bucket(bucket) }))) if author == cx.replication.me => {
             redirect::fall_back(&cx.objects, incoming, &bucket).await;
@@ -150,7 +152,7 @@ async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -
         }
         Ok(Ok(Some(Frame::Seek { author, interest }))) => replica_watch::serve(cx, incoming, author, &interest).await,
         Ok(Ok(Some(Frame::Hello { seen_at }))) => {
-            cx.replication.gossip.answer(incoming, seen_at).await.map_err(Into::into)
+            cx.replication.gossip.serve(incoming, seen_at).await.map_err(Into::into)
         }
         Ok(Ok(Some(Frame::Pull(pull)))) => Box::pin(pull::serve(cx, incoming, pull)).await,
         Ok(Ok(Some(Frame::Blob))) => serve_content(cx, incoming, RequestOptions::PLAIN).await,
@@ -162,7 +164,8 @@ async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -
 }
 
 async fn serve_content(cx: &Layers, incoming: Incoming, options: RequestOptions) -> Result<(), SessionError> {
-    let (peer, connection) = (incoming.peer, incoming.connection.clone());
+    let peer = incoming.peer;
+    let connection = incoming.connection.clone();
     match content_server::serve(&cx.objects, incoming, options).await {
         Err(BlobError::Stream(error)) => Err(error.into()),
         Err(error) if error.is_violation() => {

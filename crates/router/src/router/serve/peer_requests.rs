@@ -106,7 +106,7 @@ impl PeerRequests {
 
     async fn respond(&self, incoming: &mut Incoming) -> Result<(), SessionError> {
         let unavailable = || SessionError::Refused(CloseCode::Unavailable);
-        let _permit = timeout(HANDLER_TIMEOUT, self.quotas.take(incoming.peer)).await.map_err(|_| unavailable())?;
+        let _permit = timeout(HANDLER_TIMEOUT, self.quotas.acquire(incoming.peer)).await.map_err(|_| unavailable())?;
         let reading = rpc::receive::<service::Request>(&mut incoming.reader);
         let request = IdleTimeout::default().run(&incoming.connection, reading).await.ok_or(PeerTimeout)??;
         let handler = self.handlers.lock().get(request.service()).cloned();

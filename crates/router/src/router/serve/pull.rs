@@ -18,7 +18,7 @@ pub async fn serve(cx: &Layers, mut incoming: Incoming, pull: Pull) -> Result<()
     let started = Instant::now();
     // An author that recovers its log must query all peers before any of them stores or forwards more of it.
     let barrier = match pull.want {
-        Want::Settle => Some(recovery::hold(&cx.replication, incoming.peer).await),
+        Want::Settle => Some(recovery::pause_subscriptions(&cx.replication, incoming.peer).await),
         Want::Messages { .. } | Want::Bucket => None,
     };
     let outcome = match &barrier {
@@ -41,7 +41,8 @@ pub async fn serve(cx: &Layers, mut incoming: Incoming, pull: Pull) -> Result<()
 
 async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Result<(), SessionError> {
     let Pull { log, next, held, want } = pull;
-    let (peer, asked) = (incoming.peer, LogRequest { log, next, held });
+    let peer = incoming.peer;
+    let asked = LogRequest { log, next, held };
     if want == Want::Settle {
         // A recovering author requests its own log. It gets every stored replica, including those of removed
         // subscriptions.
@@ -49,7 +50,8 @@ async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Res
         return recovery::serve(&cx.replication, incoming, &copies, next).await;
     }
     let Layers { replication, messages, objects } = cx;
-    let (forwards, unavailable) = (replication.forwarding.enabled, SessionError::Refused(CloseCode::Unavailable));
+    let forwards = replication.forwarding.enabled;
+    let unavailable = SessionError::Refused(CloseCode::Unavailable);
     if let Want::Messages { filter, floors } = want {
         return match messages.registry.publisher_of(log) {
             Some(publication) if publication.readership.admits(&peer) => {

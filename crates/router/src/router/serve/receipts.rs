@@ -22,7 +22,7 @@ fn admits(cx: &Layers, reader: &PublicKey, author: &PublicKey, log: LogId) -> bo
 /// Loads and stores the receipts of other nodes.
 pub async fn maintain(cx: Layers) {
     let is_admitted = |receipt: &Receipt| admits(&cx, &receipt.signer(), &receipt.claim().author, receipt.claim().log);
-    cx.replication.receipts.keep(&cx.replication.state, is_admitted).await;
+    cx.replication.receipts.persist(&cx.replication.state, is_admitted).await;
 }
 
 /// Serves a peer's receipt stream.

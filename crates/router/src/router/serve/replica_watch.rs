@@ -12,7 +12,7 @@ use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_net::links::Incoming;
 use rhio_net::stream::StreamError;
 
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 use crate::replication::session_error::SessionError;
 use crate::router::layers::Layers;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
@@ -83,7 +83,7 @@ pub async fn serve(
 fn logs_for_author(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
     let Interest::Messages(filter) = interest else { return Vec::new() };
     let subscriptions = cx.messages.registry.subscriptions();
-    let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.held.all());
+    let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.replicas.all());
     let logs = logs.filter(|replica| replica.descriptor.filter().is_some_and(|covered| covered.overlaps(filter)));
     let state = |replica: Arc<LogReplica>| {
         let Tail { head, through, total } = *replica.end().borrow();

@@ -1,22 +1,22 @@
 //! Maps the errors of `rhio_nats` to error codes.
 
-use rhio_nats::connect::ConnectError;
+use rhio_nats::client::connect::ConnectError;
+use rhio_nats::client::inspector;
+use rhio_nats::connection::raw::Lost;
+use rhio_nats::connection::raw::exchange::AskError;
 use rhio_nats::fault::{Limit, ServerFault, Setting};
-use rhio_nats::raw::connection::Lost;
-use rhio_nats::raw::exchange::AskError;
-use rhio_nats::reader::ReadError;
+use rhio_nats::jetstream::facts::{Retention, StreamFacts};
+use rhio_nats::read::ReadError;
 use rhio_nats::sink::SinkError;
 use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
-use rhio_nats::survey::{self, Retention, StreamFacts};
 
 use super::{Diagnostic, ErrorCode};
 
 impl Diagnostic {
     /// A warning if a source stream deletes inactive consumers, which loses messages during a long outage of rhio.
-    // rename: inactive_threshold
-    pub fn foreseen(stream: &StreamFacts) -> Option<Self> {
-        let threshold = stream.waits_for()?;
+    pub fn inactive_threshold(stream: &StreamFacts) -> Option<Self> {
+        let threshold = stream.max_reader_downtime()?;
         let message = format!(
             "stream '{}' deletes rhio's consumer after {threshold:?} of inactivity (inactive_threshold in \
              consumer_limits); if rhio is down for longer, pending messages and those published until it returns are \
@@ -137,7 +137,7 @@ impl From<&SourceError> for ErrorCode {
     fn from(error: &SourceError) -> Self {
         match error {
             SourceError::Missing(_) => Self::StreamMissing,
-            SourceError::NotCaptured { .. } | SourceError::Changes { .. } => Self::NotCaptured,
+            SourceError::NotCaptured { .. } | SourceError::Transformed { .. } => Self::NotCaptured,
             SourceError::Consumer { fault, .. } => of_fault(*fault, Self::StreamRefuses),
             SourceError::Nats { source, .. } => of_fault(source.fault(), Self::StreamFailed),
             SourceError::Interrupted(_) => Self::StreamFailed,
@@ -152,7 +152,7 @@ impl From<&SinkError> for ErrorCode {
             SinkError::Connect(error) => error.into(),
             SinkError::Missing(_) => Self::StreamMissing,
             SinkError::NotCaptured { .. } => Self::NotCaptured,
-            SinkError::Changes { .. } | SinkError::Mapped { .. } => Self::StreamChanges,
+            SinkError::Transformed { .. } | SinkError::Mapped { .. } => Self::StreamChanges,
             SinkError::IsSource(_) => Self::StreamIsSource,
             SinkError::Overlap(overlap) if overlap.is_loop() => Self::ReplicationLoop,
             SinkError::Overlap(_) => Self::StreamFailed,
@@ -160,7 +160,7 @@ impl From<&SinkError> for ErrorCode {
             SinkError::TooLarge { .. } => Self::MessageTooLarge,
             SinkError::TooLong(_) => Self::SubjectTooLong,
             SinkError::Denied(_) => Self::NatsPermission,
-            SinkError::Unsayable(_) => Self::Unreplicable,
+            SinkError::Encode(_) => Self::Unreplicable,
             SinkError::Lost(lost) if lost.is_long_line() => Self::SubjectTooLong,
             SinkError::Lost(lost) => lost.into(),
             SinkError::Occupied(_) => Self::SameKey,
@@ -175,9 +175,9 @@ impl From<&StateError> for ErrorCode {
     fn from(error: &StateError) -> Self {
         match error {
             StateError::Nats { source, .. } => of_state_fault(source.fault()),
-            StateError::Ask { error, .. } => error.into(),
-            StateError::Refused { .. } => Self::SameKey,
-            StateError::Damaged { .. } | StateError::Format { .. } => Self::StateDamaged,
+            StateError::Request { error, .. } => error.into(),
+            StateError::Conflict { .. } => Self::SameKey,
+            StateError::Corrupt { .. } | StateError::Format { .. } => Self::StateDamaged,
             StateError::Read(ReadError::Nats(error)) => of_state_fault(error.fault()),
             StateError::Read(ReadError::Ask(error)) => error.into(),
             StateError::Read(
@@ -188,12 +188,12 @@ impl From<&StateError> for ErrorCode {
     }
 }
 
-impl From<&survey::StreamError> for ErrorCode {
-    fn from(error: &survey::StreamError) -> Self {
+impl From<&inspector::StreamError> for ErrorCode {
+    fn from(error: &inspector::StreamError) -> Self {
         match error {
-            survey::StreamError::Missing => Self::StreamMissing,
-            survey::StreamError::Refused(fault, _) => of_fault(*fault, Self::StreamRefuses),
-            survey::StreamError::Silent(_) => Self::NatsSilent,
+            inspector::StreamError::Missing => Self::StreamMissing,
+            inspector::StreamError::Refused(fault, _) => of_fault(*fault, Self::StreamRefuses),
+            inspector::StreamError::Silent(_) => Self::NatsSilent,
         }
     }
 }

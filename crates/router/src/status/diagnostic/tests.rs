@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
-use rhio_nats::connect::ConnectError;
+use rhio_nats::client::connect::ConnectError;
+use rhio_nats::connection::raw::Lost;
 use rhio_nats::fault::{Limit, ServerFault};
-use rhio_nats::raw::connection::Lost;
 use rhio_nats::sink::SinkError;
 use rhio_nats::state::StateError;
 
@@ -71,7 +71,7 @@ fn common_errors_have_a_code_and_a_remedy() {
         (Diagnostic::from(&full(Limit::Bytes)), "stream-full-bytes", "max_bytes"),
         (Diagnostic::from(&full(Limit::Storage)), "nats-storage-full", "free space"),
         (Diagnostic::from(&not_captured), "stream-does-not-capture", "nats stream edit"),
-        (Diagnostic::from(&StateError::Refused { stream: stream() }), "same-key-twice", "one rhio per private key"),
+        (Diagnostic::from(&StateError::Conflict { stream: stream() }), "same-key-twice", "one rhio per private key"),
         (Diagnostic::from(&refused), "not-published-for-us", "'allow'"),
         (Diagnostic::from(&BucketError::Missing(stream())), "bucket-missing", "create the bucket"),
         (Diagnostic::from(&forbidden(Denied::Credentials)), "s3-credentials", "s3.credentials"),

@@ -16,7 +16,7 @@ fn lag_age_is_unknown_without_a_bound() {
     assert_eq!(entry.report().lag_age, Some(Duration::ZERO));
     entry.set_lag(lag(Some(1)));
     assert!(entry.report().lag_age.is_some_and(|age| age < Duration::from_secs(60)));
-    entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is offline"));
+    entry.set_waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is offline"));
     assert_eq!((entry.report().lag_age, entry.report().lag), (None, Lag::default()));
 }
 
@@ -29,11 +29,11 @@ fn waiting_or_slow_start_is_logged_every_minute() {
     assert_eq!(logged(61).map(|diagnostic| diagnostic.cause()), Some(ErrorCode::NotStarted));
     assert_eq!((logged(62), logged(120)), (None, None));
     assert!(logged(122).is_some());
-    entry.progress(Count::default());
+    entry.count_done(Count::default());
     assert_eq!(logged(200), None, "it has made progress");
-    entry.active();
+    entry.set_active();
     assert_eq!(logged(300), None);
-    entry.waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is offline"));
+    entry.set_waiting(Diagnostic::new(ErrorCode::NotConnected, "the author is offline"));
     assert_eq!(logged(50), None, "it was just logged");
     assert_eq!(logged(400), Some(Diagnostic::new(ErrorCode::NotConnected, "the author is offline")));
     assert_eq!(logged(459), None);
@@ -44,8 +44,8 @@ fn flapping_entry_is_rate_limited() {
     let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
     let is_logged = || {
         let before = entry.with(|inner| inner.logged_at);
-        entry.active();
-        entry.waiting(Diagnostic::new(ErrorCode::StreamFullBytes, "full"));
+        entry.set_active();
+        entry.set_waiting(Diagnostic::new(ErrorCode::StreamFullBytes, "full"));
         entry.with(|inner| inner.logged_at) != before
     };
     assert_eq!((0..20).filter(|_| is_logged()).count(), MAX_CHANGES as usize);
@@ -76,9 +76,9 @@ fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
         conditions.iter().map(Diagnostic::cause).collect::<Vec<_>>()
     };
     assert_eq!((causes(Duration::ZERO), causes(LOG_INTERVAL)), (vec![], vec![ErrorCode::NotStarted]));
-    entry.active();
+    entry.set_active();
     assert_eq!(causes(LOG_INTERVAL), []);
-    entry.diagnostic(&Diagnostic::new(ErrorCode::StreamAltered, "message 2"));
+    entry.report_error(&Diagnostic::new(ErrorCode::StreamAltered, "message 2"));
     assert_eq!(causes(Duration::ZERO), [ErrorCode::StreamAltered]);
 }
 
@@ -86,8 +86,8 @@ fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
 fn rejections_are_counted_by_reason() {
     let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
     let diagnostic = Diagnostic::new(ErrorCode::Violation, "no");
-    entry.refused(Rejection::Digest, &diagnostic);
-    entry.refused_part(Rejection::Other, &diagnostic);
+    entry.count_rejection(Rejection::Digest, &diagnostic);
+    entry.count_item_rejection(Rejection::Other, &diagnostic);
     assert_eq!(entry.report().rejections, [0, 0, 1, 0, 1]);
 }
 
@@ -95,14 +95,14 @@ fn rejections_are_counted_by_reason() {
 fn errors_are_counted_by_code_and_a_persistent_one_counts_once() {
     let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
     let offline = |message: &str| Diagnostic::new(ErrorCode::NotConnected, message);
-    entry.waiting(offline("not connected"));
-    entry.waiting(offline("not connected, still"));
-    entry.waiting(Diagnostic::new(ErrorCode::StreamMissing, "no stream"));
-    entry.waiting(offline("not connected"));
-    entry.active();
-    entry.waiting(offline("not connected"));
-    entry.diagnostic(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
-    entry.unreplicable("a message");
+    entry.set_waiting(offline("not connected"));
+    entry.set_waiting(offline("not connected, still"));
+    entry.set_waiting(Diagnostic::new(ErrorCode::StreamMissing, "no stream"));
+    entry.set_waiting(offline("not connected"));
+    entry.set_active();
+    entry.set_waiting(offline("not connected"));
+    entry.report_error(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
+    entry.count_unreplicable("a message");
     let counts: Vec<_> = entry.report().errors.iter().collect();
     let expected = [
         (ErrorCode::StreamMissing, 1),

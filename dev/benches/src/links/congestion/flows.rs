@@ -9,10 +9,11 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use p2panda_core::SigningKey;
 use parking_lot::Mutex;
+use rhio_net::congestion::LibraryController;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
 use rhio_net::priority::Priority;
-use rhio_net::settings::{LibraryController, Transport};
+use rhio_net::settings::Transport;
 use testkit::wan::{Site, Wan};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
@@ -115,7 +116,7 @@ async fn send(connection: &Connection, epoch: Instant) -> anyhow::Result<()> {
     let lane = connection.lane(Priority::History, u64::MAX);
     let bulk = async {
         loop {
-            let len = lane.turn(CHUNK.len()).await;
+            let len = lane.acquire(CHUNK.len()).await;
             bulk.write_chunk(Bytes::from_static(&CHUNK[..len])).await?;
         }
     };

@@ -47,7 +47,8 @@ impl BucketClient {
     }
 
     async fn exchange(&self, request: &Request, payload: Payload) -> Result<Received, SendError> {
-        let (operation, stall) = (request.operation(), self.server.config.stall);
+        let operation = request.operation();
+        let stall = self.server.config.stall;
         let is_slow = operation.is_slow();
         let is_long = is_slow || matches!(payload, Payload::Streamed(_));
         let content = match payload {
@@ -87,7 +88,8 @@ impl BucketClient {
         stall: Duration,
     ) -> Result<Response, SendError> {
         let mut builder = self.signed(request, content.is_some()).await.map_err(SendError::Fatal)?;
-        let (mut progress, mut body_error) = (Arc::new(IdleTimer::new()), None);
+        let mut progress = Arc::new(IdleTimer::new());
+        let mut body_error = None;
         if let Some(content) = content {
             (progress, body_error) = (content.progress(), Some(content.error_slot()));
             progress.reset();

@@ -178,7 +178,8 @@ struct Incoming {
 impl Incoming {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
-            let (since, missing) = (Instant::now(), self.rest.end - self.rest.start);
+            let since = Instant::now();
+            let missing = self.rest.end - self.rest.start;
             let (cause, reason) = match tokio::time::timeout(self.stall, self.response.chunk()).await {
                 Ok(Ok(Some(chunk))) if chunk.len() as u64 <= missing => {
                     self.rest.start += chunk.len() as u64;

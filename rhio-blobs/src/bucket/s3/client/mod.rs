@@ -112,7 +112,8 @@ impl BucketClient {
         request: &Request,
         payload: impl Fn() -> Payload,
     ) -> Result<Response, BucketError> {
-        let (operation, retrier) = (request.operation(), &self.server.retrier);
+        let operation = request.operation();
+        let retrier = &self.server.retrier;
         let mut retries = Retries::default();
         loop {
             let started = Instant::now();
@@ -172,7 +173,9 @@ impl BucketClient {
         };
         let client = self.clone();
         Some(Resume(Arc::new(move |interrupted| {
-            let (client, request, etag) = (client.clone(), request.clone(), etag.clone());
+            let client = client.clone();
+            let request = request.clone();
+            let etag = etag.clone();
             Box::pin(async move { client.resume(request, &etag, start, interrupted).await })
         })))
     }
@@ -185,8 +188,10 @@ impl BucketClient {
         interrupted: Interrupted,
     ) -> Option<(Response, Retries)> {
         let Interrupted { rest, error, since, mut retries } = interrupted;
-        let (operation, retrier) = (Operation::GET_OBJECT.name, &self.server.retrier);
-        let (first, last) = (start.checked_add(rest.start)?, start.checked_add(rest.end)?.checked_sub(1)?);
+        let operation = Operation::GET_OBJECT.name;
+        let retrier = &self.server.retrier;
+        let first = start.checked_add(rest.start)?;
+        let last = start.checked_add(rest.end)?.checked_sub(1)?;
         if !retrier.back_off(operation, &mut retries, &error, since).await {
             return None;
         }

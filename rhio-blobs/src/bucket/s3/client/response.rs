@@ -58,7 +58,8 @@ impl BucketClient {
 
     /// Reads a document that may report an error despite status 200.
     pub(super) async fn read_result(&self, response: Response) -> Result<Result<String, ErrorResponse>, BucketError> {
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let text = self.read_text(response).await?;
         Ok(match xml::error_document(&text) {
             Some(_) => Err(self.parse_error(status, &headers, text.as_bytes())),

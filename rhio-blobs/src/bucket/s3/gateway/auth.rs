@@ -34,8 +34,10 @@ pub fn authenticate(head: RequestHead<'_>, access_key: &str, secret_key: &str, n
     }
     signature.check_time(now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())?;
 
-    let (key, mac) = (signing_key(secret_key, scope), hex::decode(signature.mac).unwrap_or_default());
-    let (query, payload) = (canonical_query(&query), signature.payload.as_str());
+    let key = signing_key(secret_key, scope);
+    let mac = hex::decode(signature.mac).unwrap_or_default();
+    let query = canonical_query(&query);
+    let payload = signature.payload.as_str();
     let covers = |path: &str| {
         let request = CanonicalRequest { method: head.method, path, query: &query, headers: &headers, payload };
         hmac::verify(&key, request.string_to_sign(&time, scope).as_bytes(), &mac).is_ok()

@@ -109,7 +109,8 @@ pub fn parse(head: RequestHead<'_>) -> Result<Operation, S3Error> {
         }
         _ => return Err(S3Error::new(Code::MethodNotAllowed, "only GET and HEAD are allowed")),
     };
-    let (path, mut query) = (head.decoded_path()?, head.decoded_query()?);
+    let path = head.decoded_path()?;
+    let mut query = head.decoded_query()?;
     let invalid_path = || S3Error::new(Code::InvalidUri, "the path must be /BUCKET/KEY");
     let path = path.strip_prefix('/').ok_or_else(invalid_path)?;
     let operation = match path.split_once('/').unwrap_or((path, "")) {
@@ -151,7 +152,8 @@ fn list_request(bucket: &str, query: &mut Query) -> Result<ListRequest, S3Error>
     let (after, version) = match take("list-type").as_deref() {
         None | Some("1") => (take("marker"), ListVersion::V1),
         Some("2") => {
-            let (token, start_after) = (take("continuation-token"), take("start-after"));
+            let token = take("continuation-token");
+            let start_after = take("start-after");
             let after = token.as_deref().map(decode_token).transpose()?.or_else(|| start_after.clone());
             (after, ListVersion::V2 { token, start_after })
         }
@@ -164,7 +166,8 @@ fn list_request(bucket: &str, query: &mut Query) -> Result<ListRequest, S3Error>
     };
     let max_keys = take("max-keys").map_or(Ok(MAX_KEYS), |text| text.parse::<usize>());
     let max_keys = max_keys.map_err(|_| invalid("max-keys must be a non-negative integer"))?.min(MAX_KEYS);
-    let (prefix, delimiter) = (take("prefix").unwrap_or_default(), take("delimiter"));
+    let prefix = take("prefix").unwrap_or_default();
+    let delimiter = take("delimiter");
     Ok(ListRequest { bucket: bucket.to_owned(), prefix, delimiter, after, max_keys, is_url_encoded, version })
 }
 

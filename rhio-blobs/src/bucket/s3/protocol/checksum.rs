@@ -75,7 +75,8 @@ impl BufferedContent {
     /// Reads the content without copying it. Fails if the body fails or does not have the declared length.
     pub(crate) async fn read(content: Content) -> Result<Self, BucketError> {
         let Content { len, mut body } = content;
-        let (mut missing, mut chunks) = (len, Vec::new());
+        let mut missing = len;
+        let mut chunks = Vec::new();
         while let Some(chunk) = body.next().await {
             let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
             missing = missing

@@ -134,7 +134,8 @@ impl ErrorResponse {
 
     /// Classifies the failure of any request.
     pub(crate) fn into_error(self) -> BucketError {
-        let (mut reason, is_quota) = (self.reason(), self.is_quota());
+        let mut reason = self.reason();
+        let is_quota = self.is_quota();
         if let Some(settings) = self.rejected_settings() {
             reason = format!("{reason}; check {settings}");
         }

@@ -117,7 +117,8 @@ impl WriteRecord {
 fn write_record(headers: &HeaderMap) -> Option<WriteRecord> {
     let mut parts = headers.get(FOR_ATTRIBUTE)?.to_str().ok()?.split('-');
     let bytes = |hex: &str| HEXLOWER.decode(hex.as_bytes()).ok();
-    let (key, attributes) = (bytes(parts.next()?)?, bytes(parts.next()?)?);
+    let key = bytes(parts.next()?)?;
+    let attributes = bytes(parts.next()?)?;
     let expected_etag = parts.next().map(str::to_owned);
     let crc = parts.next().map(str::to_owned);
     Some(WriteRecord { key: key.try_into().ok()?, attributes: attributes.try_into().ok()?, expected_etag, crc })

@@ -61,9 +61,11 @@ pub(crate) fn sign(headers: &mut HeaderMap, input: &SigningInput<'_>, credential
     // Google's front end appends to it before the signature is checked.
     signed.remove("accept-encoding");
     signed.insert("host", host(input.url)?.into_bytes());
-    let (path, query) = (input.url.path(), input.url.query().unwrap_or_default());
+    let path = input.url.path();
+    let query = input.url.query().unwrap_or_default();
     let request = CanonicalRequest { method: input.method, path, query, headers: &signed, payload: &payload };
-    let (names, scope) = (request.signed_headers(), format!("{day}/{}/s3/aws4_request", input.region));
+    let names = request.signed_headers();
+    let scope = format!("{day}/{}/s3/aws4_request", input.region);
     let text = request.string_to_sign(&time, &scope);
     let signature =
         HEXLOWER.encode(hmac::sign(&signing_key(&credentials.secret_key, &scope), text.as_bytes()).as_ref());

@@ -106,7 +106,8 @@ pub(crate) fn list_page(body: &[u8]) -> Result<ListPage, String> {
             None if object.key.contains(MASK) => (object.key, NameFidelity::Masked),
             None => (object.key, NameFidelity::Exact),
         };
-        let (size, modified) = (object.size.trim().parse().ok(), timestamp(&object.modified).map(whole_seconds));
+        let size = object.size.trim().parse().ok();
+        let modified = timestamp(&object.modified).map(whole_seconds);
         Entry { name, fidelity, size, etag: unquoted(&object.etag), modified }
     };
     let entries = result.objects.into_iter().map(entry).collect();

@@ -161,7 +161,9 @@ impl<'a> Metadata<'a> {
     /// Records and logs the omissions, once the server has accepted the object.
     pub(super) fn accepted(&self, detected: &Detected) {
         for (group, reason) in &self.omitted {
-            let (bucket, key, what) = (self.bucket, self.key, group.description());
+            let bucket = self.bucket;
+            let key = self.key;
+            let what = group.description();
             detected.behavior().rejects_attributes = true;
             if detected.is_first_warning(what) {
                 warn!(

@@ -78,7 +78,8 @@ impl PartCrcs {
         let element = |Part { number, etag, .. }: &Part| {
             let crc = uploads.get(&upload.id).and_then(|crcs| crcs.get(number));
             let crc = crc.map(|crc| format!("<ChecksumCRC64NVME>{}</ChecksumCRC64NVME>", escape(crc)));
-            let (etag, crc) = (escape(&etag.0), crc.unwrap_or_default());
+            let etag = escape(&etag.0);
+            let crc = crc.unwrap_or_default();
             format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag>{crc}</Part>")
         };
         let parts: String = parts.iter().map(element).collect();

@@ -141,7 +141,8 @@ impl Writer<'_> {
         refused: ErrorResponse,
         condition: &Condition,
     ) -> BucketError {
-        let (reason, is_transient) = (refused.reason(), refused.is_transient());
+        let reason = refused.reason();
+        let is_transient = refused.is_transient();
         let error = match refused.status {
             StatusCode::BAD_REQUEST => refused.into_missing_checksum_error(condition),
             _ => explain_denial(self.client, key, refused.into_write_error(condition)).await,

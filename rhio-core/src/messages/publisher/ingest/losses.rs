@@ -68,7 +68,8 @@ pub(super) struct PossibleLosses {
 impl PossibleLosses {
     /// Resumes at a checkpoint, for a reader that starts after `after`.
     pub fn new(log: LogId, checkpoint: LossCheckpoint, after: SourceSeq, first_ever: SourceSeq, created: u64) -> Self {
-        let (next, is_blank) = (after.next().max(first_ever), checkpoint == LossCheckpoint::default());
+        let next = after.next().max(first_ever);
+        let is_blank = checkpoint == LossCheckpoint::default();
         Self {
             log,
             unseen: if is_blank { LossEstimator::new(next) } else { LossEstimator::resume(checkpoint, next) },
@@ -117,7 +118,8 @@ impl PossibleLosses {
         is_counted: bool,
         now: u64,
     ) -> (u64, u64) {
-        let (has_begun, from) = (is_idle || self.unseen.has_gaps(), self.unseen.checkpoint().next);
+        let has_begun = is_idle || self.unseen.has_gaps();
+        let from = self.unseen.checkpoint().next;
         let missing =
             self.unseen.poll(SourceSnapshot { first: bounds.first, last: bounds.last, holes: bounds.holes }, is_idle);
         let max_missing = max_messages_in(now.saturating_sub(std::mem::replace(&mut self.polled_at, now)));
@@ -130,7 +132,8 @@ impl PossibleLosses {
         let stored = self.stored.unwrap_or_default();
         // A checkpoint behind the log's end counts as reported.
         let hides_loss = self.unreported > 0 && (stored.unsaid != self.unreported || stored.next <= self.last_read);
-        let (first, next) = (bounds.first.0, stored.next.max(self.last_read.next()).0);
+        let first = bounds.first.0;
+        let next = stored.next.max(self.last_read.next()).0;
         let is_about_to_expire = first > 1 && next < first.midpoint(bounds.last.0);
         self.is_stale = hides_loss || is_about_to_expire;
         if count == 0 {

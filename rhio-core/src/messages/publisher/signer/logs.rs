@@ -230,7 +230,8 @@ async fn roll_over<L: OwnLogs>(
         after = Position::default();
     }
     let mut closed: Vec<_> = known.iter().map(KnownLog::closed).collect();
-    let (tail, state_seq) = (Tail::default(), 0);
+    let tail = Tail::default();
+    let state_seq = 0;
     if let Some((descriptor, noted)) = spare.filter(|_| !full && wanted.doubt.is_none()) {
         // A restore may have shortened the stream since, without a restart of the server.
         let after = if after.seq < noted.seq { after } else { noted };

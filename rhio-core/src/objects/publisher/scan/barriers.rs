@@ -230,7 +230,8 @@ impl ScanScheduler {
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.
         if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
-            let (key, barriers) = (&seen.key, &mut self.barriers);
+            let key = &seen.key;
+            let barriers = &mut self.barriers;
             if barriers.markers.is_commit(key.as_str()) {
                 self.deletes.await_commit(&seen);
             }

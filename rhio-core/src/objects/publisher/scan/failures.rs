@@ -31,7 +31,8 @@ impl Failure {
 
     /// The state of a listed object that was absent when read.
     pub fn vanished(seen: &ScannedObject, listing: u32, reason: &str, now_ms: u64) -> Self {
-        let (seen, reason) = (Some(seen.clone()), reason.to_owned());
+        let seen = Some(seen.clone());
+        let reason = reason.to_owned();
         Self { attempts: 1, due: now_ms, seen, vanished: Some(listing), reason, ..Self::default() }
     }
 

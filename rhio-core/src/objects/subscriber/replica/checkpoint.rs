@@ -57,7 +57,8 @@ impl Checkpoint {
             let len = rest.try_get_u32().ok()? as usize;
             (len <= rest.len()).then(|| rest.split_to(len))
         };
-        let (selection, stored_unselected) = (field()?, Progress::decode(field()?).ok()?);
+        let selection = field()?;
+        let stored_unselected = Progress::decode(field()?).ok()?;
         Some(Self { selection, stored_unselected, ..Self::decode_progress(&rest)? })
     }
 

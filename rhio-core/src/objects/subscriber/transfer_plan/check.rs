@@ -75,7 +75,9 @@ impl TransferPlan {
     /// Requeues a lost copy. `is_taken` means that another object may have the key, so the write needs a HEAD first.
     pub(super) fn requeue_missing(&mut self, slot: usize, is_taken: bool) {
         let Some((_, object)) = self.objects.get(slot) else { return };
-        let (stored, entry, is_current_epoch) = (object.stored.clone(), object.entry, object.epoch == self.epoch);
+        let stored = object.stored.clone();
+        let entry = object.entry;
+        let is_current_epoch = object.epoch == self.epoch;
         if is_taken {
             self.set_certainty(slot, Certainty::MaybeChanged);
         } else {

@@ -66,7 +66,8 @@ impl TransferPlan {
 
     fn live_remote<'a>(&self, key: &'a ObjectKey, remote: &'a Remote) -> LiveObject<'a> {
         let size = remote.listed.as_ref().map_or_else(|size| *size, ObjectVersion::size);
-        let (known, entry) = (remote.listed.as_ref().ok(), (remote.epoch == self.epoch).then_some(remote.entry));
+        let known = remote.listed.as_ref().ok();
+        let entry = (remote.epoch == self.epoch).then_some(remote.entry);
         LiveObject { key, known, size, entry, is_stored: remote.is_stored(), is_selected: false }
     }
 

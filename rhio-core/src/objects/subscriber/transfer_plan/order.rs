@@ -103,7 +103,8 @@ impl TransferPlan {
     /// Registers a new change. A marker is gated until [`TransferPlan::release_markers`] queues it.
     pub(super) fn order_change(&mut self, slot: usize, change: &mut Change) {
         let Some((key, object)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
-        let (order, item) = (&mut self.order, (change.position, slot));
+        let order = &mut self.order;
+        let item = (change.position, slot);
         change.is_tracked = match &change.kind {
             ChangeKind::Delete => {
                 order.deletes.insert(key.as_str(), item);
@@ -146,8 +147,8 @@ impl TransferPlan {
     /// Forgets a change that has ended.
     pub(super) fn unorder(&mut self, slot: usize, change: &Change) {
         let Some((key, _)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
-        let (Order { unindexed, index, deletes, unplaced, queued, held, changed, rewritten, .. }, item) =
-            (&mut self.order, (change.position, slot));
+        let Order { unindexed, index, deletes, unplaced, queued, held, changed, rewritten, .. } = &mut self.order;
+        let item = (change.position, slot);
         if change.is_gated {
             rewritten.remove(&slot);
             let table = folder_id(markers::table(key.as_str()));
@@ -170,7 +171,8 @@ impl TransferPlan {
         self.overdue.remove(&(change.since, slot));
         change.since = change.newer;
         self.overdue.extend((change.since != change.entry).then_some((change.since, slot)));
-        let (old, new) = ((change.position, slot), (position_of(change.since), slot));
+        let old = (change.position, slot);
+        let new = (position_of(change.since), slot);
         if change.is_delete() {
             return;
         }

@@ -70,7 +70,9 @@ impl TransferPlan {
         let wanted = ObjectVersion::new(put, &mut self.pool);
         let (slot, change) = self.replace_change(&put.key, index, ChangeKind::Put(wanted.clone()));
         let is_marker = self.order.markers.contains(put.key.as_str());
-        let (was_settled, replaying, epoch) = (self.was_settled(index), self.replaying, self.epoch);
+        let was_settled = self.was_settled(index);
+        let replaying = self.replaying;
+        let epoch = self.epoch;
         // An older epoch's checkpoint does not know what was found missing or evicted since.
         let was_pending = replaying && !was_settled && index < self.restored_end;
         let Some(object) = self.objects.get_mut(slot) else { return };
@@ -138,7 +140,8 @@ impl TransferPlan {
         }
         let (slot, change) =
             self.replace_change(&unread.key, index, ChangeKind::Unread(unread.size, unread.reason.as_str().into()));
-        let (was_settled, epoch) = (self.was_settled(index), self.epoch);
+        let was_settled = self.was_settled(index);
+        let epoch = self.epoch;
         let Some(object) = self.objects.get_mut(slot) else { return };
         object.epoch = epoch;
         if was_settled {

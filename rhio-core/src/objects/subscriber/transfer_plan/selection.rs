@@ -184,7 +184,8 @@ impl TransferPlan {
             }
             CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(unread.size), false),
             CatalogEntry::Delete(_) | CatalogEntry::Complete => {
-                let (slot, was_settled) = (self.selection.remote.slot(key), self.was_settled(index));
+                let slot = self.selection.remote.slot(key);
+                let was_settled = self.was_settled(index);
                 slot.into_iter().for_each(|slot| self.unlist(slot, was_settled));
                 // A copy may have moved to the plan, to be removed.
                 return false;
@@ -214,7 +215,9 @@ impl TransferPlan {
     }
 
     fn list_remote(&mut self, key: &ObjectKey, index: u64, listed: Result<ObjectVersion, u64>, was_stored: bool) {
-        let (is_new, epoch, selection) = (!self.was_settled(index), self.epoch, &mut self.selection);
+        let is_new = !self.was_settled(index);
+        let epoch = self.epoch;
+        let selection = &mut self.selection;
         let slot = selection.remote.slot(key);
         let before = slot.and_then(|slot| selection.take_copy(slot));
         slot.into_iter().for_each(|slot| selection.remove(slot));

@@ -340,8 +340,10 @@ impl TransferPlan {
     /// Creates the task for a key's change and marks it as in flight.
     pub(super) fn issue(&mut self, slot: usize) -> Option<Task> {
         let (key, object) = self.objects.get(slot)?;
-        let (key, change) = (key.clone(), object.change()?);
-        let (entry, due) = (change.entry, change.due);
+        let key = key.clone();
+        let change = object.change()?;
+        let entry = change.entry;
+        let due = change.due;
         let (task, version) = match &change.kind {
             ChangeKind::Put(known) => {
                 let put: Put = known.put(key.clone());

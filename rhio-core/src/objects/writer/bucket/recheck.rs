@@ -224,7 +224,8 @@ impl Rechecks {
         let mut due: Vec<_> = due.filter(|(_, watched)| watched.expected.as_ref().is_some_and(&is_idle)).collect();
         due.sort_by_key(|(_, watched)| watched.due);
         let check = |(id, watched): (&KeyId, &Watched)| {
-            let (expected, may_delete) = (watched.expected.clone()?, watched.suspect.may_delete);
+            let expected = watched.expected.clone()?;
+            let may_delete = watched.suspect.may_delete;
             Some(Recheck { id: *id, expected, may_delete, started: now_ms })
         };
         due.into_iter().take(max).filter_map(check).collect()

@@ -33,7 +33,8 @@ pub async fn get(
     parts: &Parts,
 ) -> Result<Response, S3Error> {
     let (mut object, mut attributes) = stat(router, source, &request.key).await?;
-    let (mut failing_since, mut delays) = (None, BACKOFF.start());
+    let mut failing_since = None;
+    let mut delays = BACKOFF.start();
     loop {
         let error = match get_version(router, &object, &attributes, request, parts).await {
             Err(error) if error.code.status().is_server_error() => error,
@@ -69,7 +70,8 @@ async fn get_version(
     parts: &Parts,
 ) -> Result<Response, S3Error> {
     let hash = object.hash.ok_or_else(|| unavailable("the author cannot read this object; run `rhio status` there"))?;
-    let (etag, size) = (gateway::etag(&hash), object.size);
+    let etag = gateway::etag(&hash);
+    let size = object.size;
     let selection = preconditions::select_s3(&parts.headers, &etag, object.modified, size);
     let (status, range) = match selection {
         Selection::Whole => (StatusCode::OK, 0..size),

@@ -7,7 +7,7 @@ use rhio_core::log::descriptor::Source;
 use super::REQUEST_TIMEOUT;
 use crate::client::Client;
 use crate::jetstream::JetStream;
-use crate::jetstream::wire::{GetRequest, Single};
+use crate::jetstream::wire::{GetRequest, StoredMessage};
 use crate::sink::destination::Destination;
 use crate::sink::error::{Overlap, OverlapKind};
 
@@ -28,7 +28,7 @@ impl SourceCheck {
         // A JetStream without a domain of its own is reachable only through its own servers.
         let jetstream = match suspect.other.domain.as_str() {
             domain if domain == destination.id.domain => None,
-            "" => client.is_far().then(|| client.jetstream.in_domain(None)),
+            "" => client.is_remote_domain().then(|| client.jetstream.in_domain(None)),
             domain => Some(client.jetstream.in_domain(Some(domain))),
         };
         Self { client, jetstream, source_created: source.created, suspect, last_seq }
@@ -51,7 +51,7 @@ impl SourceCheck {
         }
         // The leaf node connection may carry only some subjects, so report one that has crossed it.
         if let Some(seq) = copy_seq
-            && let Some(Some(Single { subject: Ok(subject), .. })) = self.message(seq).await
+            && let Some(Some(StoredMessage { subject: Ok(subject), .. })) = self.message(seq).await
         {
             self.suspect.subject = subject;
         }
@@ -61,15 +61,15 @@ impl SourceCheck {
     /// The suspect's `Created` time; `None` if the request fails.
     async fn created(&self) -> Option<u64> {
         let jetstream = self.jetstream.as_ref()?;
-        let mut pooled = self.client.pool.lend().await.ok()?;
+        let mut pooled = self.client.pool.checkout().await.ok()?;
         let mut requests = jetstream.over(pooled.exchange().ok()?, REQUEST_TIMEOUT);
         requests.stream_info(&self.suspect.other.name).await.ok()?.created()
     }
 
     /// `None` if the request fails, `Some(None)` if the suspect has no such message.
-    async fn message(&self, seq: u64) -> Option<Option<Single>> {
+    async fn message(&self, seq: u64) -> Option<Option<StoredMessage>> {
         let jetstream = self.jetstream.as_ref()?;
-        let mut pooled = self.client.pool.lend().await.ok()?;
+        let mut pooled = self.client.pool.checkout().await.ok()?;
         let mut requests = jetstream.over(pooled.exchange().ok()?, REQUEST_TIMEOUT);
         requests.get_message(&self.suspect.other.name, &GetRequest { seq, filter: None }).await.ok()
     }

@@ -26,17 +26,21 @@ impl Session {
         first: Option<Delivered>,
         follower: &mut Follower,
     ) -> Result<(), PublishError> {
-        let (signatures, limit, now) = (self.publication.signatures(), self.memory.limit(), self.now());
-        let (mut next, mut taken, mut last) = (first, 0, None);
+        let signatures = self.publication.signatures();
+        let limit = self.memory.limit();
+        let now = self.now();
+        let mut next = first;
+        let mut taken = 0;
+        let mut last = None;
         while let Some(delivered) = next.take() {
             last = Some(delivered.position.seq);
             self.take(delivered, signatures, now).await?;
             taken += 1;
-            if taken <= MAX_BURST && self.ingest.sealer.has_capacity_within(limit) {
+            if taken <= MAX_BURST && self.ingest.signer.has_capacity_within(limit) {
                 next = follower.next_update().now_or_never().transpose()?.flatten();
             }
         }
-        self.live.set_pending(follower.pending, !self.ingest.sealer.is_idle());
+        self.live.set_pending(follower.pending, !self.ingest.signer.is_idle());
         if let Some(last) = last.filter(|_| !self.skips_unsigned()) {
             self.live.set_read_through(last);
         }
@@ -45,7 +49,7 @@ impl Session {
 
     async fn take(&mut self, delivered: Delivered, signatures: Signatures, now: u64) -> Result<(), PublishError> {
         let Delivered { position, record, stamped, is_signed, gone, ack, .. } = delivered;
-        if self.skips_unsigned() && position.seq > self.ingest.sealer.durable().through.seq {
+        if self.skips_unsigned() && position.seq > self.ingest.signer.durable().through.seq {
             return Ok(());
         }
         let is_new = self.ingest.arrived(position)?;
@@ -84,7 +88,7 @@ impl Session {
     pub(super) fn report_gap(&mut self, next: Position, gone: u64) {
         if let Some(Gap { count, is_history }) = self.ingest.gap(next, gone) {
             let absence = if is_history { Absence::History } else { Absence::Loss };
-            self.publication.status.missing(Lost { unsealed: count, ..Lost::default() }, absence);
+            self.publication.status.count_absent(Lost { unsealed: count, ..Lost::default() }, absence);
         }
     }
 }

@@ -72,15 +72,18 @@ pub(super) struct Session {
 impl Session {
     /// Signs until something fails.
     pub async fn run(&mut self, mut follower: Follower) -> Result<Infallible, PublishError> {
-        let (mut poll, mut lookup, mut redeliver) = (None, None, false);
+        let mut poll = None;
+        let mut lookup = None;
+        let mut redeliver = false;
         let mut committed = self.live.committed();
-        let (mut tick, mut last_poll) = (PollTimer::new(&self.cx.client, POLL_INTERVAL), None);
+        let mut tick = PollTimer::new(&self.cx.client, POLL_INTERVAL);
+        let mut last_poll = None;
         loop {
-            let is_ahead = self.live.is_ahead(self.ingest.sealer.queued_memory());
+            let is_ahead = self.live.is_ahead(self.ingest.signer.queued_memory());
             if self.append.is_none() && !is_ahead {
                 self.sign();
             }
-            self.memory.hold(self.ingest.sealer.queued_memory());
+            self.memory.hold(self.ingest.signer.queued_memory());
             if lookup.is_none()
                 && let Some(wanted) = self.ingest.lookup()
             {
@@ -90,7 +93,7 @@ impl Session {
             if poll.is_none() && self.ingest.ledger.is_congested() {
                 tick.reset_immediately();
             }
-            let may_read = self.skips_unsigned() || self.ingest.sealer.has_capacity_within(self.memory.limit());
+            let may_read = self.skips_unsigned() || self.ingest.signer.has_capacity_within(self.memory.limit());
             tokio::select! {
                 biased;
                 Some(result) = OptionFuture::from(self.append.as_mut()) => {
@@ -114,14 +117,14 @@ impl Session {
                     stranded.apply(&mut self.ingest.ledger);
                     self.acknowledge().await?;
                     self.polled(&mut follower, &bounds);
-                    if may_read && self.ingest.sealer.is_idle() {
+                    if may_read && self.ingest.signer.is_idle() {
                         Box::pin(follower.check_progress(&self.live.source, bounds.last)).await?;
                     }
                     if self.blocked.is_some() && self.append.is_none() {
                         self.check_server()?;
                         self.start_append();
                     }
-                    redeliver = follower.poll_missed(counts.deliveries, self.ingest.sealer.is_idle());
+                    redeliver = follower.poll_missed(counts.deliveries, self.ingest.signer.is_idle());
                     redeliver |= self.ingest.ledger.poll_orphans(counts);
                     if last_poll.replace((bounds, counts)) != Some((bounds, counts)) || !self.may_back_off(&bounds, counts) {
                         tick.touch();
@@ -177,7 +180,7 @@ impl Session {
 
     /// Signs the next operation, if records wait, and starts its append.
     fn sign(&mut self) {
-        let Some(operation) = self.ingest.sealer.sign_batch(now_micros()) else { return };
+        let Some(operation) = self.ingest.signer.sign_batch(now_micros()) else { return };
         self.staged = Some(Commit::own(operation.raw().clone()));
         self.signed_at = Instant::now();
         self.start_append();
@@ -185,21 +188,23 @@ impl Session {
 
     fn start_append(&mut self) {
         let Some(commit) = self.staged.clone() else { return };
-        let (state, live, expected) = (Arc::clone(&self.cx.state), Arc::clone(&self.live), self.state_seq);
+        let state = Arc::clone(&self.cx.state);
+        let live = Arc::clone(&self.live);
+        let expected = self.state_seq;
         let is_retry = self.blocked.is_some();
         self.append = Some(Box::pin(async move {
             // As late as possible, because producers compete for the freed storage.
             if is_retry {
                 state.release_reserve().await;
             }
-            state.append_own(&live.descriptor, &state.own(live.log), &commit, expected).await
+            state.append_own(&live.descriptor, &state.own_subject(live.log), &commit, expected).await
         }));
     }
 
     /// Handles the result of an append, and releases the stored operation to subscribers.
     fn appended(&mut self, result: Result<u64, StateError>) -> Result<(), PublishError> {
         // A restarted server that has lost the end of the log refuses the append too.
-        if let Err(StateError::Refused { .. }) = result {
+        if let Err(StateError::Conflict { .. }) = result {
             self.check_server()?;
         }
         self.state_seq = match result {
@@ -214,11 +219,11 @@ impl Session {
         failpoint::hit("operation-stored");
         if let Some(batch) = self.ingest.stored() {
             let bytes = batch.operation.body().content.amount().bytes;
-            self.publication.status.progress(Count { messages: batch.records.len() as u64, bytes });
-            self.publication.status.sealed_operation();
-            self.cx.metrics.seal_seconds.observe(self.signed_at.elapsed().as_secs_f64());
-            self.cx.traces.sealed(&self.live.descriptor, &batch, self.signed_at);
-            self.live.release(batch, !self.ingest.sealer.is_idle());
+            self.publication.status.count_done(Count { messages: batch.records.len() as u64, bytes });
+            self.publication.status.count_operation();
+            self.cx.metrics.sign_seconds.observe(self.signed_at.elapsed().as_secs_f64());
+            self.cx.traces.signed(&self.live.descriptor, &batch, self.signed_at);
+            self.live.release(batch, !self.ingest.signer.is_idle());
             failpoint::hit("operation-released");
         }
         if has_skipped { Err(Recovery::Start.into()) } else { Ok(()) }
@@ -238,6 +243,6 @@ impl Session {
 
     /// Reports a message that is not replicated.
     fn reject(&self, seq: SourceSeq, rejection: &Rejection) {
-        self.publication.status.unreplicable(&format!("cannot replicate source message {seq}: {rejection}"));
+        self.publication.status.count_unreplicable(&format!("cannot replicate source message {seq}: {rejection}"));
     }
 }

@@ -36,7 +36,7 @@ impl Session {
         let server = cx.server_id();
         cx.state.ensure().await?;
         let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
-        if publication.status.lacks_room() {
+        if publication.status.is_state_full() {
             pruning::free_storage(cx, publication, &stream).await?;
         }
         Box::pin(sent::inherit_format1(cx, publication, &stream)).await?;
@@ -74,11 +74,11 @@ impl Session {
         }
         let checkpoint = match losses.checkpoint(descriptor.id()) {
             Some(checkpoint) => checkpoint,
-            None => cx.state.seen(descriptor.id()).await?.unwrap_or_default(),
+            None => cx.state.loss_checkpoint(descriptor.id()).await?.unwrap_or_default(),
         };
         let source = Source {
             created: stream.created(),
-            first_ever: stream.first_ever(),
+            first_ever: stream.configured_first_seq(),
             is_empty: stream.range().1 == SourceSeq(0),
             is_destination: cx.registry.subscriptions().iter().any(|other| other.stream == publication.stream),
             after: after.seq,
@@ -92,7 +92,7 @@ impl Session {
         if after.seq == SourceSeq(0) {
             // Subscribers treat discarded messages as history only if the first operation reports them.
             let unsealed = ingest.polled(&stream.bounds().await?, false, now_nanos());
-            publication.status.may_have_lost(Lost { unsealed, ..Lost::default() });
+            publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
         }
         let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
         live.set_pending(follower.pending, false);
@@ -106,7 +106,7 @@ impl Session {
             ingest,
             stamps: Stamps::default(),
             last_returned: SourceSeq(lineage.returned.iter().map(|returned| returned.last).max().unwrap_or_default()),
-            memory: cx.budgets.unsealed.join(),
+            memory: cx.budgets.unsigned.join(),
             state_seq,
             append: None,
             staged: None,
@@ -118,9 +118,9 @@ impl Session {
             release_after: is_releasing.then_some(signed),
         };
         publication.set_logs(Logs { closed, live: Some(live), lineage });
-        publication.status.active();
-        if let Some(diagnostic) = Diagnostic::foreseen(&session.live.source.info()) {
-            publication.status.diagnostic(&diagnostic);
+        publication.status.set_active();
+        if let Some(diagnostic) = Diagnostic::inactive_threshold(&session.live.source.info()) {
+            publication.status.report_error(&diagnostic);
         }
         Ok((session, follower))
     }

@@ -40,19 +40,22 @@ impl Session {
         redeliver: bool,
         timer: &PollTimer,
     ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts, StrandedCheck), PublishError>> {
-        let (live, state, now) = (Arc::clone(&self.live), Arc::clone(&self.cx.state), self.now());
+        let live = Arc::clone(&self.live);
+        let state = Arc::clone(&self.cx.state);
+        let now = self.now();
         live.evict_stale();
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
-        let refills = live.source.is_queue() && self.blocked.is_none() && self.ingest.sealer.is_idle();
+        let refills = live.source.is_queue() && self.blocked.is_none() && self.ingest.signer.is_idle();
         let prunes = self.blocked.is_some() || self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
         if prunes {
             self.pruned_at = Instant::now();
         }
         let checkpoint = if prunes || self.ingest.is_checkpoint_stale() { self.ingest.take_checkpoint() } else { None };
-        let drained = self.ingest.ledger.drained(self.ingest.sealer.durable().through.time);
+        let drained = self.ingest.ledger.drained(self.ingest.signer.durable().through.time);
         let stranded = self.ingest.ledger.stranded(&live.committed().borrow()).take(MAX_STRANDED_READS).collect();
-        let (cx, publication) = (Arc::clone(&self.cx), Arc::clone(&self.publication));
+        let cx = Arc::clone(&self.cx);
+        let publication = Arc::clone(&self.publication);
         let release_after = self.release_after;
         Box::pin(async move {
             if let Some(signed) = release_after
@@ -61,7 +64,7 @@ impl Session {
                 return Err(Recovery::Start.into());
             }
             if let Some((consumer, passed)) = consumer.as_ref().zip(passed) {
-                consumer.forget(passed).await?;
+                consumer.abandon(passed).await?;
             }
             if let Some(consumer) = consumer.as_ref().filter(|_| redeliver) {
                 consumer.redeliver().await?;
@@ -82,7 +85,7 @@ impl Session {
             }
             // Without it the next process only reports more possible losses, so a full state stream must not stop signing.
             if let Some(checkpoint) = checkpoint
-                && let Err(error) = state.put_seen(live.log, checkpoint).await
+                && let Err(error) = state.put_loss_checkpoint(live.log, checkpoint).await
             {
                 debug!(%error, "failed to store the scan position");
             }
@@ -94,7 +97,7 @@ impl Session {
     pub(super) fn may_back_off(&self, bounds: &Bounds, counts: ConsumerCounts) -> bool {
         // Where gaps prove nothing, a message that comes and goes between two polls counts as possibly lost.
         let is_estimating = bounds.may_lose && !self.ingest.counts_head_gap(bounds);
-        self.ingest.sealer.is_idle()
+        self.ingest.signer.is_idle()
             && counts.ack_pending == 0
             && !self.is_stalled
             && self.release_after.is_none()
@@ -104,12 +107,12 @@ impl Session {
     /// Reports the losses and the stall that a poll reveals.
     pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &Bounds) {
         // Pending messages that have left the stream will not be delivered.
-        if bounds.first > bounds.last && self.ingest.sealer.is_idle() {
+        if bounds.first > bounds.last && self.ingest.signer.is_idle() {
             self.live.set_pending(0, false);
         }
         let has_backlog = self.live.progress().borrow().pending != Some(0);
         let unsealed = self.ingest.polled(bounds, has_backlog, now_nanos());
-        self.publication.status.may_have_lost(Lost { unsealed, ..Lost::default() });
+        self.publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
         if self.ingest.counts_head_gap(bounds) {
             self.report_gap(Position { seq: bounds.first, time: 0 }, follower.gone_before(bounds.first));
         }
@@ -120,8 +123,8 @@ impl Session {
         let stall = full.or(self.ingest.ledger.stall(now).map(queue::diagnose)).or(stranded);
         let was_stalled = std::mem::replace(&mut self.is_stalled, stall.is_some());
         match stall {
-            Some(stall) => self.publication.status.waiting(stall),
-            None if was_stalled => self.publication.status.active(),
+            Some(stall) => self.publication.status.set_waiting(stall),
+            None if was_stalled => self.publication.status.set_active(),
             None => {}
         }
     }
@@ -135,7 +138,7 @@ async fn prune(
     tail: Tail,
     drained: &Drained,
 ) -> Result<(), PublishError> {
-    let (Some(head), subject) = (tail.head, state.own(live.log)) else { return Ok(()) };
+    let (Some(head), subject) = (tail.head, state.own_subject(live.log)) else { return Ok(()) };
     let mut first = bounds.first;
     if live.source.is_queue() {
         queue::store_drained(state, &live.descriptor, drained).await;

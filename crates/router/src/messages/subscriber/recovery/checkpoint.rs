@@ -12,17 +12,17 @@ use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
-use rhio_nats::sink::{Look, Presence, Sink, SinkError};
-use rhio_nats::state::{LogSubject, StateStore, Stored};
+use rhio_nats::sink::{PolledState, Presence, Sink, SinkError};
+use rhio_nats::state::{LogSubject, StateStore, StoredCommit};
 use tracing::{info, warn};
 
 use super::identity::DestinationIdentity;
 use super::retry::RetryState;
 use crate::messages::context::Context;
-use crate::messages::records::{self, Mark};
+use crate::messages::records::{self, StoredPosition};
 use crate::messages::subscriber::error::{ApplyError, SETTLE_DELAY};
 use crate::messages::subscription::Subscription;
-use crate::replication::format1;
+use crate::replication::logs::format1;
 use crate::runtime::clock::now_millis;
 
 /// How many of a subscription's latest previous filters are searched for checkpoints.
@@ -50,7 +50,7 @@ pub struct Recovery<'a> {
 
 impl Recovery<'_> {
     fn subject(&self, log: &LogDescriptor) -> LogSubject {
-        self.cx.state.applied(self.subscription.author, log.id(), self.id)
+        self.cx.state.copy_subject(self.subscription.author, log.id(), self.id)
     }
 }
 
@@ -85,7 +85,8 @@ impl Copies for Recovery<'_> {
     }
 
     async fn repeat(&self, log: &LogDescriptor, commit: u64, end: u64) -> Result<Option<u64>, ApplyError> {
-        let (state, subject) = (&self.cx.state, self.subject(log));
+        let state = &self.cx.state;
+        let subject = self.subject(log);
         let stored = state.first(&subject, commit).await?;
         let Some(stored) = stored.filter(|stored| stored.seq == commit) else { return Ok(None) };
         let seq = state.append(&subject, &stored.commit, end).await?;
@@ -100,7 +101,8 @@ impl Copies for Recovery<'_> {
     }
 
     async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
-        let (state, subject) = (&self.cx.state, self.subject(log));
+        let state = &self.cx.state;
+        let subject = self.subject(log);
         if state.last(&subject).await?.is_some_and(|last| is_durable(&last))
             && state.first(&subject, 1).await?.is_some_and(|first| first.seq <= end)
         {
@@ -128,7 +130,7 @@ impl LocalStream for Recovery<'_> {
         if self.retry.overwritten.is_some_and(|(of, overwritten)| of == log.id() && local > overwritten) {
             return Ok(false);
         }
-        Ok(self.sink.holds(local, &log.incarnation(), through, committed).await? == Presence::Held)
+        Ok(self.sink.check_presence(local, &log.incarnation(), through, committed).await? == Presence::Present)
     }
 
     async fn find(
@@ -142,13 +144,13 @@ impl LocalStream for Recovery<'_> {
         let Some(covered) = covered.filter(|_| !subscription.scope.is_covered()) else {
             return Ok((FoundRecords::default(), None));
         };
-        let floors = subscription.local_floors(floors);
-        Ok(self.sink.find((&subscription.local_filter, &covered), &log.incarnation(), after, &floors).await?)
+        let floors = subscription.local_watermarks(floors);
+        Ok(self.sink.find_records((&subscription.local_filter, &covered), &log.incarnation(), after, &floors).await?)
     }
 
     async fn rest(&self) -> Result<(), ApplyError> {
         tokio::time::sleep(SETTLE_DELAY).await;
-        Ok(self.sink.settle(&self.subscription.local_filter).await?)
+        Ok(self.sink.drain_ingest_queue(&self.subscription.local_filter).await?)
     }
 
     async fn drops_soon(&self, after: LocalSeq) -> Result<bool, ApplyError> {
@@ -165,7 +167,7 @@ impl LocalStream for Recovery<'_> {
         // A dropped or denied message was never stored.
         let is_lossless = !capabilities.may_drop && !self.retry.is_denied();
         let keeps_few = is_lossless && capabilities.is_short_lived;
-        Ok(capabilities.is_queue || keeps_few && self.sink.first().await? > after.next())
+        Ok(capabilities.is_queue || keeps_few && self.sink.first_seq().await? > after.next())
     }
 
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
@@ -173,14 +175,15 @@ impl LocalStream for Recovery<'_> {
     }
 
     async fn is_whole(&self) -> Result<bool, ApplyError> {
-        Ok(self.sink.is_whole().await?)
+        Ok(self.sink.has_all_messages().await?)
     }
 
     async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, ApplyError> {
-        let (first, last) = (after.next().max(self.sink.first_ever()), LocalSeq(before.0.saturating_sub(1)));
+        let first = after.next().max(self.sink.configured_first_seq());
+        let last = LocalSeq(before.0.saturating_sub(1));
         let is_short = last.0.saturating_sub(first.0) < MAX_CONTIGUITY_SCAN;
         let Some(all) = Filter::parse(">").ok().filter(|_| is_short) else { return Ok(false) };
-        let mut walk = self.sink.walk(&all, first, last);
+        let mut walk = self.sink.read_headers(&all, first, last);
         for seq in first.0..=last.0 {
             if Box::pin(walk.next()).await.map_err(SinkError::from)?.is_none_or(|message| message.seq != seq) {
                 return Ok(false);
@@ -210,7 +213,8 @@ impl<'a> Recovery<'a> {
             // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
             let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
             let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
-            let (filter, copies) = (filter.intersection(wanted)?, Recovery { id, ..*self });
+            let filter = filter.intersection(wanted)?;
+            let copies = Recovery { id, ..*self };
             Some(EarlierSubscription { filter, is_wider, is_narrower, copies })
         });
         earlier.collect()
@@ -228,21 +232,21 @@ pub async fn take_over(
     listed: &[LogState],
     sink: &mut Sink,
 ) -> Result<bool, ApplyError> {
-    let mut replicas = subscription.held.all();
+    let mut replicas = subscription.replicas.all();
     replicas
         .retain(|replica| replica.descriptor.about == descriptor.about && replica.descriptor.epoch < descriptor.epoch);
     replicas.sort_by_key(|replica| Reverse(replica.descriptor.epoch));
     let Some(latest) = replicas.first() else { return Ok(false) };
-    let has_waited = sink.outlive(latest.subject.as_str()).await?;
+    let has_waited = sink.wait_for_release(latest.subject.as_str()).await?;
     let mut durable: Option<Position> = None;
     for replica in replicas {
         let through = replica.end().borrow().through;
         let is_passed = |durable: Position| through.seq <= durable.seq && through.time <= durable.time;
         if durable.is_some_and(is_passed) {
             if !listed.iter().any(|log| log.descriptor == replica.descriptor) {
-                subscription.held.drop(replica.log);
-                let (peaks, _) = cx.state.record::<Vec<Mark>>(&records::peaks(replica.log, id)).await?;
-                cx.state.forget(&replica.descriptor, &replica.subject, Some(&peaks)).await?;
+                subscription.replicas.remove(replica.log);
+                let (peaks, _) = cx.state.record::<Vec<StoredPosition>>(&records::peaks(replica.log, id)).await?;
+                cx.state.delete_log(&replica.descriptor, &replica.subject, Some(&peaks)).await?;
             }
         } else if cx.state.last(&replica.subject).await?.is_some_and(|last| is_durable(&last)) {
             durable = Some(through);
@@ -263,7 +267,7 @@ pub async fn completed(recovery: &Recovery<'_>, state: &LogState) -> Result<Opti
 /// The checkpoint to resume from: see [`resume::load`].
 pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<ResumePoint, ApplyError> {
     // A growing stream may still be storing messages from an earlier connection.
-    let is_interrupted = is_interrupted || recovery.sink.last().await? > recovery.sink.end_when_opened();
+    let is_interrupted = is_interrupted || recovery.sink.last_seq().await? > recovery.sink.last_seq_at_open();
     let point =
         resume::load(recovery, &recovery.earlier_subscriptions(), recovery, recovery.descriptor, is_interrupted)
             .await?;
@@ -294,12 +298,12 @@ pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<Resum
             "destination stream lost messages that cannot be replicated again, because the author no longer has \
              their source stream; restore the destination from a backup if you need them"
         );
-        recovery.subscription.status.may_have_lost(Lost { unfetched: count, ..Lost::default() });
+        recovery.subscription.status.count_possibly_lost(Lost { unfetched: count, ..Lost::default() });
     }
     Ok(point)
 }
 
-fn read_commit(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyError> {
+fn read_commit(state: &StateStore, stored: &StoredCommit) -> Result<Committed, ApplyError> {
     let last = format1::last_operation(state, stored)?;
     let cursor = last.map(|operation: Operation| Cursor {
         head: Some(operation.head()),
@@ -312,7 +316,7 @@ fn read_commit(state: &StateStore, stored: &Stored) -> Result<Committed, ApplyEr
 }
 
 /// Whether a commit survives a power cut.
-fn is_durable(stored: &Stored) -> bool {
+fn is_durable(stored: &StoredCommit) -> bool {
     let min_age = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(DURABLE_AFTER, Duration::from_secs);
     Duration::from_millis(now_millis()).saturating_sub(Duration::from_nanos(stored.time)) >= min_age
 }
@@ -320,10 +324,10 @@ fn is_durable(stored: &Stored) -> bool {
 /// Prunes the log replica before the first write when the state stream is full. Otherwise no commit would succeed, and the
 /// regular pruning would never run.
 pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> Result<(), ApplyError> {
-    if !recovery.subscription.status.lacks_room() {
+    if !recovery.subscription.status.is_state_full() {
         return Ok(());
     }
-    match recovery.sink.look().await {
+    match recovery.sink.poll_state().await {
         Ok(stream) => prune(&recovery.cx.state, stream, &recovery.subject(recovery.descriptor), last, records).await,
         // The writer reports the failure.
         Err(_) => Ok(()),
@@ -335,22 +339,24 @@ pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> 
 /// checkpoint. `last` is the checkpoint's state sequence, and `records` its record total.
 pub async fn prune(
     state: &StateStore,
-    stream: Look,
+    stream: PolledState,
     subject: &LogSubject,
     last: u64,
     records: u64,
 ) -> Result<(), ApplyError> {
     let Some(oldest) = state.first(subject, 1).await? else { return Ok(()) };
-    let is_outgrown = match stream.newest {
+    let is_outgrown = match stream.compacted_messages {
         Some(messages) => state.is_outgrown(subject, records, messages).await?,
         None => false,
     };
-    let is_prunable = |stored: &Stored| stored.commit.local < stream.first || is_outgrown && is_durable(stored);
+    let is_prunable = |stored: &StoredCommit| stored.commit.local < stream.first || is_outgrown && is_durable(stored);
     if oldest.seq >= last || !is_prunable(&oldest) {
         return Ok(());
     }
     // Invariant: `keep` and all commits before it are prunable; those from `high` on are not.
-    let (mut low, mut high, mut keep) = (oldest.seq, last, oldest.seq);
+    let mut low = oldest.seq;
+    let mut high = last;
+    let mut keep = oldest.seq;
     while low + 1 < high {
         let middle = low + (high - low) / 2;
         match state.first(subject, middle).await? {

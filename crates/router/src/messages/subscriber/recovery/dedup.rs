@@ -71,7 +71,8 @@ pub async fn compare(
     logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
 ) -> Result<Option<Guard>, ApplyError> {
-    let (descriptor, wanted) = (recovery.descriptor, &recovery.subscription.filter);
+    let descriptor = recovery.descriptor;
+    let wanted = &recovery.subscription.filter;
     let is_whole =
         |floor: &&Floor| floor.filter.covers(wanted) || descriptor.filter().is_some_and(|all| floor.filter.covers(all));
     let covered: Vec<Position> =
@@ -79,7 +80,7 @@ pub async fn compare(
     let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
     let rivals = rivals(recovery.cx, recovery.subscription);
     // Copied messages predate the log or the destination that they were copied into.
-    let rival_logs = rivals.iter().flat_map(|rival| rival.held.all()).map(|held| began(&held.descriptor));
+    let rival_logs = rivals.iter().flat_map(|rival| rival.replicas.all()).map(|held| began(&held.descriptor));
     let last_copy = rival_logs.chain([began(descriptor), recovery.destination.since]).max().unwrap_or_default();
     let has_passed = cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none();
     if has_passed || recovery.subscription.scope.is_covered() {
@@ -96,7 +97,8 @@ pub async fn compare(
             .put_record(&records::original(&subscription.stream, destination.id, subscription.author), &true)
             .await?;
     }
-    let (horizon, scanned_from) = (twins.newest(), (after > LocalSeq(0)).then_some(reached));
+    let horizon = twins.newest();
+    let scanned_from = (after > LocalSeq(0)).then_some(reached);
     let mut guard = Guard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
         return Ok(Some(Guard { horizon: None, ..guard }));
@@ -177,12 +179,14 @@ impl Guard {
     /// The timestamp before which the log's records may be copies of a rival's. Two subscriptions that wrote those at the same
     /// time would not see each other's.
     fn copied_before(&self, cx: &Context, subscription: &Subscription) -> Option<u64> {
-        let (source, rivals) = (self.descriptor.source()?, rivals(cx, subscription));
+        let source = self.descriptor.source()?;
+        let rivals = rivals(cx, subscription);
         // Some NATS versions keep the Created time in a restore.
         let is_original = |log: &LogDescriptor| {
             log.epoch < self.descriptor.epoch && log.source().is_some_and(|other| other.created == source.created)
         };
-        let has_original = rivals.iter().flat_map(|rival| rival.held.all()).any(|held| is_original(&held.descriptor));
+        let has_original =
+            rivals.iter().flat_map(|rival| rival.replicas.all()).any(|held| is_original(&held.descriptor));
         (!rivals.is_empty()).then(|| if has_original { began(&self.descriptor) } else { source.created })
     }
 }

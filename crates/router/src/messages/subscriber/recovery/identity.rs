@@ -14,7 +14,7 @@ use crate::messages::context::Context;
 use crate::messages::records::{self, Alias};
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
-use crate::replication::format1;
+use crate::replication::logs::format1;
 use crate::runtime::clock::now_nanos;
 
 /// Subscriptions per stream id whose checkpoints are read.
@@ -37,7 +37,8 @@ pub async fn resolve(
     subscription: &Subscription,
     sink: &Sink,
 ) -> Result<DestinationIdentity, ApplyError> {
-    let (stream, created) = (&subscription.stream, sink.created());
+    let stream = &subscription.stream;
+    let created = sink.created();
     let known = cx.state.destinations(stream).await?;
     if known.iter().all(|(id, _)| *id == created) {
         return Ok(DestinationIdentity { created, id: created, since: 0 });
@@ -84,11 +85,14 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
         return Ok(None);
     };
     let Some(furthest) = checkpoints.iter().max_by_key(|found| found.stored.commit.local) else { return Ok(None) };
-    let (checkpoint, last) = (furthest.stored.commit.local, sink.end_when_opened());
+    let checkpoint = furthest.stored.commit.local;
+    let last = sink.last_seq_at_open();
     let message = if (1..=last.0).contains(&checkpoint.0) { sink.message(checkpoint).await? } else { None };
     let through = format1::last_operation(&cx.state, &furthest.stored)?.map(|last| last.through()).unwrap_or_default();
     let is_authors = message.map(|message| is_covered(&message.headers, furthest.author, through));
-    let (committed, oldest, first_ever) = (furthest.stored.time, sink.oldest(), sink.first_ever());
+    let committed = furthest.stored.time;
+    let oldest = sink.oldest();
+    let first_ever = sink.configured_first_seq();
     let evidence = DestinationEvidence { checkpoint, committed, is_authors, oldest, first_ever, last };
     Ok(evidence.is_same_stream().then_some(id))
 }

@@ -14,7 +14,7 @@ use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::original::{self, Counts, Horizon, Matcher, Record, Streams};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, Slot};
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
 use tracing::{info, warn};
@@ -82,7 +82,8 @@ pub struct Delivered {
 impl Delivered {
     /// Removes the records that the original has delivered. They have their local subjects.
     pub async fn remove_from(&mut self, write: &mut Write, target: &Target<'_>, sink: &Sink) -> Result<(), ApplyError> {
-        let (key, seq) = ((write.operation.log(), sink.created()), write.operation.seq());
+        let key = (write.operation.log(), sink.created());
+        let seq = write.operation.seq();
         if self.scanned.is_some_and(|(of, _)| of != key) {
             *self = Self::default();
         }
@@ -142,7 +143,7 @@ impl Delivered {
 
 impl Target<'_> {
     fn horizon(&self, newest: u64) -> Horizon {
-        let epochs = self.subscription.held.all().into_iter().map(|held| held.descriptor.epoch);
+        let epochs = self.subscription.replicas.all().into_iter().map(|held| held.descriptor.epoch);
         Horizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
     }
 
@@ -162,8 +163,9 @@ impl Target<'_> {
         if self.cx.state.inherited_record::<bool>(&marker).await?.is_none() {
             return Ok(None);
         }
-        let (is_copy, mut found) = (self.copy_test(), None);
-        let mut walk = sink.walk(&self.local_filter(), LocalSeq(1), sink.end_when_opened());
+        let is_copy = self.copy_test();
+        let mut found = None;
+        let mut walk = sink.read_headers(&self.local_filter(), LocalSeq(1), sink.last_seq_at_open());
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if is_copy(&message) {
                 let last = LocalSeq(message.seq);
@@ -189,7 +191,7 @@ impl Matching {
         let streams = Streams {
             horizon: extent.horizon,
             source_created: target.log.source().map_or(0, |source| source.created),
-            dropped: first.0.saturating_sub(sink.first_ever().0),
+            dropped: first.0.saturating_sub(sink.configured_first_seq().0),
             oldest,
             keeps_last: sink.info().max_messages_per_subject.is_some_and(|max| max <= MAX_KEY_HISTORY),
         };
@@ -232,7 +234,8 @@ impl Matching {
         extent: Extent,
     ) -> Result<Vec<usize>, SinkError> {
         while records.first().is_some_and(|first| self.matcher.slide(first.position.time)) {
-            let (is_copy, mut walk) = (target.copy_test(), sink.read(&target.local_filter(), self.unread, extent.last));
+            let is_copy = target.copy_test();
+            let mut walk = sink.read(&target.local_filter(), self.unread, extent.last);
             while self.matcher.has_room()
                 && let Some(message) = walk.next().await?
             {

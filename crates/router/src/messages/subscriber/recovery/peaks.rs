@@ -10,25 +10,25 @@ use rhio_core::wire::Floor;
 use rhio_nats::state::{StateError, StateStore};
 
 use super::checkpoint::Recovery;
-use crate::messages::records::{self, Mark};
+use crate::messages::records::{self, StoredPosition};
 use crate::messages::subscriber::error::ApplyError;
 
 /// Stores an operation's peaks. This must precede its commit.
 pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<Position>) -> Result<(), StateError> {
-    let (record, stored) = state.record::<Vec<Mark>>(&records::peaks(log, subscription)).await?;
+    let (record, stored) = state.record::<Vec<StoredPosition>>(&records::peaks(log, subscription)).await?;
     let mut stored: Vec<Position> = stored.into_iter().flatten().map(Position::from).collect();
     peaks::merge(&mut stored, new);
-    state.write_record(record, &stored.into_iter().map(Mark::from).collect::<Vec<_>>()).await
+    state.write_record(record, &stored.into_iter().map(StoredPosition::from).collect::<Vec<_>>()).await
 }
 
 /// The watermarks that the peaks of other logs about the same stream add.
 pub async fn floors(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
     let mut floors = Vec::new();
-    for other in recovery.subscription.held.all() {
+    for other in recovery.subscription.replicas.all() {
         let is_related = other.descriptor != *recovery.descriptor && other.descriptor.same_origin(recovery.descriptor);
         let Some(filter) = other.descriptor.filter().filter(|_| is_related) else { continue };
         if let (_, Some(stored)) =
-            recovery.cx.state.record::<Vec<Mark>>(&records::peaks(other.log, recovery.id)).await?
+            recovery.cx.state.record::<Vec<StoredPosition>>(&records::peaks(other.log, recovery.id)).await?
             && let Some(last) = recovery.last(&other.descriptor).await?
         {
             let stored: Vec<Position> = stored.into_iter().map(Position::from).collect();

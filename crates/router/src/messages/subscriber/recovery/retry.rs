@@ -9,7 +9,7 @@ use rhio_core::messages::subscriber::write_strategy::OversizePolicy;
 use rhio_core::messages::subscriber::writer::WriteHistory;
 use rhio_core::ranges::Ranges;
 use rhio_nats::fault::{Limit, ServerFault};
-use rhio_nats::sink::{Filling, Overlap, Sink, SinkError};
+use rhio_nats::sink::{Overlap, Sink, SinkError, StreamUsage};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -28,7 +28,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 enum Blocked {
     /// The stream was at a limit.
-    Full { filling: Box<Filling>, fault: ServerFault, reason: String },
+    Full { filling: Box<StreamUsage>, fault: ServerFault, reason: String },
     /// The account maps `subject` to `other`.
     Mapped { subject: String, other: String },
     /// A second stream captures the subjects.
@@ -102,7 +102,7 @@ impl Default for RetryState {
 }
 
 fn server_id(sink: &Sink) -> String {
-    format!("{} {}", sink.keeper(), sink.created())
+    format!("{} {}", sink.storage_id(), sink.created())
 }
 
 impl RetryState {
@@ -118,7 +118,7 @@ impl RetryState {
                 Err(SinkError::Mapped { stream: stream.to_owned(), subject: subject.clone(), other: other.clone() })
             }
             Some((Blocked::Full { filling, fault, reason }, at))
-                if at.elapsed() < FULL_BACKOFF && **filling == sink.filling() =>
+                if at.elapsed() < FULL_BACKOFF && **filling == sink.usage_at_open() =>
             {
                 Err(SinkError::Refused { stream: stream.to_owned(), fault: *fault, reason: reason.clone() })
             }
@@ -154,7 +154,7 @@ impl RetryState {
                 fault: fault @ ServerFault::Full(Limit::Messages | Limit::Bytes | Limit::PerSubject),
                 reason,
                 ..
-            }) => Blocked::Full { filling: Box::new(sink.filling()), fault: *fault, reason: reason.clone() },
+            }) => Blocked::Full { filling: Box::new(sink.usage_at_open()), fault: *fault, reason: reason.clone() },
             ApplyError::Sink(SinkError::Mapped { subject, other, .. }) => {
                 Blocked::Mapped { subject: subject.clone(), other: other.clone() }
             }
@@ -189,7 +189,7 @@ impl RetryState {
     /// The [kept](Self::keep_acknowledged) acks, if they are for this log and the stream cannot have lost them.
     pub fn acknowledged(&self, log: LogId, sink: &Sink) -> Option<&Acknowledged> {
         let kept = self.acknowledged.as_ref()?;
-        (kept.log == log && kept.server == server_id(sink) && kept.local <= sink.end_when_opened()).then_some(kept)
+        (kept.log == log && kept.server == server_id(sink) && kept.local <= sink.last_seq_at_open()).then_some(kept)
     }
 
     /// Records a skipped message. Returns `false` for one that an earlier session has reported.

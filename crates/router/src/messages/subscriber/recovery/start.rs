@@ -14,7 +14,7 @@ use rhio_nats::state::{StateError, StateStore};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
-use crate::replication::format1;
+use crate::replication::logs::format1;
 
 fn subject(subscription: &Subscription) -> StateSubject {
     StateSubject::Start(subscription.status.state_key())
@@ -46,7 +46,8 @@ pub async fn watermark(
     log: &LogDescriptor,
 ) -> Result<Option<Position>, StateError> {
     let stored = state.inherited_record::<StartPosition>(&subject(subscription)).await?;
-    let (descriptor, Tail { head, through, total }) = (log.clone(), Tail::default());
+    let descriptor = log.clone();
+    let Tail { head, through, total } = Tail::default();
     let log =
         LogState { descriptor, closed: false, head, through, total, pending: None, consumed: false, settled: None };
     Ok(stored.filter(|stored| stored.setting == subscription.start).and_then(|stored| stored.watermark(&log)))
@@ -80,7 +81,7 @@ async fn oldest_checkpoint(cx: &Context, subscription: &Subscription, id: &str) 
 /// The source timestamp of the author's first message in the destination. Recovery finds those after it.
 async fn first_replicated(subscription: &Subscription, sink: &Sink) -> Result<Option<u64>, SinkError> {
     let author = subscription.author.to_string();
-    let mut walk = sink.walk(&subscription.local_filter, LocalSeq(1), sink.end_when_opened());
+    let mut walk = sink.read_headers(&subscription.local_filter, LocalSeq(1), sink.last_seq_at_open());
     while let Some(message) = walk.next().await? {
         if headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes())
             && let Some((_, position)) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)

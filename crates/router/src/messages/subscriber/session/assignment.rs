@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::messages::context::Context;
 use crate::messages::subscriber::recovery::identity::DestinationIdentity;
 use crate::messages::subscription::Subscription;
-use crate::replication::source_selection::Provider;
+use crate::replication::client::source_selection::Provider;
 
 /// The provider's list of the author's logs.
 pub type LogList = watch::Receiver<Vec<LogState>>;

@@ -51,7 +51,7 @@ impl Session<'_> {
         let has_skipped = self.skips_missing && (lacks_records || write.operation.seq() > expected);
         let Filtered { stored, keys } = self.filter(&mut write, has_skipped).await?;
         self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;
-        self.subscription.status.verified(present);
+        self.subscription.status.count_verified(present);
         self.pending.push_back(PendingBatch {
             seq: write.operation.seq(),
             arrived,
@@ -79,7 +79,7 @@ impl Session<'_> {
     /// applier has passed over messages that the provider lacks.
     async fn filter(&mut self, write: &mut Write, has_skipped: bool) -> Result<Filtered, ApplyError> {
         // 1. Stored under another subject, by a subject transform.
-        let renamed = write.records.extract_if(.., |record| self.renamed.has(record.position));
+        let renamed = write.records.extract_if(.., |record| self.renamed.contains(record.position));
         let mut stored: Vec<_> = renamed.map(|record| record.position.seq).collect();
         self.subscription.map_records(&mut write.records);
         let keys = self.writer.key_policy(self.is_contested());

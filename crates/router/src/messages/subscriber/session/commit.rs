@@ -62,7 +62,9 @@ impl Session<'_> {
     }
 
     fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
-        let (state, subject, expected) = (Arc::clone(&self.cx.state), self.subject.clone(), self.state_seq);
+        let state = Arc::clone(&self.cx.state);
+        let subject = self.subject.clone();
+        let expected = self.state_seq;
         let replica = Arc::clone(&self.replica);
         let summary = self.writer.sink().capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
         Box::pin(
@@ -72,8 +74,9 @@ impl Session<'_> {
 
     /// Handles a stored commit. Returns the head to acknowledge to the provider.
     pub(super) fn committed(&mut self) -> Option<Head> {
-        let (before, lost, possible_losses) =
-            (self.applier.durable(), self.applier.lost(), self.applier.possible_losses());
+        let before = self.applier.durable();
+        let lost = self.applier.lost();
+        let possible_losses = self.applier.possible_losses();
         let head = self.applier.committed()?;
         let after = self.applier.durable();
         if let Some(delta) = self.tracker.committed(&after) {
@@ -91,18 +94,18 @@ impl Session<'_> {
             self.pause = self.pause.max(Some((paused, before.local)));
         }
         let bytes = after.total.bytes - before.total.bytes;
-        self.subscription.status.progress(Count { messages, bytes });
-        self.subscription.status.missing(self.applier.lost().since(lost), self.absence.of(before.next()));
-        self.subscription.status.may_have_lost(self.applier.possible_losses().since(possible_losses));
+        self.subscription.status.count_done(Count { messages, bytes });
+        self.subscription.status.count_absent(self.applier.lost().since(lost), self.absence.of(before.next()));
+        self.subscription.status.count_possibly_lost(self.applier.possible_losses().since(possible_losses));
         self.report_end();
-        self.subscription.status.active();
+        self.subscription.status.set_active();
         self.record_latency(head.seq);
         Some(head)
     }
 
     /// Reports how far the log is durably applied.
     pub(super) fn report_end(&self) {
-        self.subscription.show_end(self.log, end_of(&self.applier.durable()));
+        self.subscription.report_end(self.log, end_of(&self.applier.durable()));
     }
 
     /// Observes the latency of the batches up to this operation, which are committed.

@@ -57,7 +57,7 @@ pub async fn connect(
         );
     }
     let overlap = retry.check_blocked(&subscription.stream, &sink)?;
-    Box::pin(sink.guard(log.source(), overlap)).await?;
+    Box::pin(sink.guard_against_loops(log.source(), overlap)).await?;
     retry.unblock();
     if cx.lease.follows_failure() {
         let since_takeover = Duration::from_millis(now_millis().saturating_sub(cx.started));
@@ -98,10 +98,10 @@ async fn outlive_writers(
     sink: &mut Sink,
 ) -> Result<bool, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;
-    let subject = |id: &str| cx.state.applied(subscription.author, descriptor.id(), id);
+    let subject = |id: &str| cx.state.copy_subject(subscription.author, descriptor.id(), id);
     let mut has_waited = claim(cx, sink, &subject(id)).await?;
     for (id, _) in earlier {
-        has_waited |= sink.outlive(subject(id).as_str()).await?;
+        has_waited |= sink.wait_for_release(subject(id).as_str()).await?;
     }
     let listed = assignment.logs.borrow().clone();
     Ok(checkpoint::take_over(cx, subscription, descriptor, id, &listed, sink).await? || has_waited)

@@ -44,7 +44,7 @@ pub async fn run(
         return Err(ApplyError::NoInterest(subscription.stream.clone()));
     }
     // Nothing may be written while the author recovers its log from this node.
-    let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.enter(subscription.author)).await;
+    let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.read(subscription.author)).await;
     let (recalled, _permit) = entering.map_err(|_| PeerTimeout)?;
     let halt = &recalled.child_token();
     let _preemption = cancel_with(halt.clone(), preempted);

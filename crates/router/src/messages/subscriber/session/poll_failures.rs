@@ -37,11 +37,12 @@ impl PollFailures {
 
 /// Polls the destination of a session that has not started to pull, until it is gone or has changed.
 pub(super) async fn watch(client: &Client, sink: &Sink, journal: &Journal) -> Result<Infallible, ApplyError> {
-    let (mut timer, mut failures) = (PollTimer::new(client, STREAM_POLL_INTERVAL), PollFailures::default());
+    let mut timer = PollTimer::new(client, STREAM_POLL_INTERVAL);
+    let mut failures = PollFailures::default();
     loop {
         timer.tick().await;
-        match sink.look().await {
-            Ok(look) if look.alike => {
+        match sink.poll_state().await {
+            Ok(look) if look.is_unchanged => {
                 failures.clear();
                 journal.polled(&look);
             }

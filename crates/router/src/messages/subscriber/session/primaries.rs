@@ -52,12 +52,13 @@ impl<'a> Primaries<'a> {
     }
 
     fn checkpoint(&self, filter: &Filter) -> Option<watch::Receiver<Tail>> {
-        let (all, ours) = (self.cx.registry.subscriptions(), self.subscription);
+        let all = self.cx.registry.subscriptions();
+        let ours = self.subscription;
         let primary = all.iter().find(|other| {
             (other.author, &other.stream, &other.filter) == (ours.author, &ours.stream, filter)
                 && !other.stop.is_cancelled()
         });
-        Some(primary?.held.find(self.log)?.end())
+        Some(primary?.replicas.find(self.log)?.end())
     }
 
     /// Waits until all have committed the operation. Cancel-safe.

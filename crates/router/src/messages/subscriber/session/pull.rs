@@ -17,7 +17,7 @@ use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::messages::subscriber::skipped;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
-use crate::replication::replica::LogReplica;
+use crate::replication::logs::replica::LogReplica;
 
 /// An open pull.
 pub(super) struct Pulling {
@@ -42,8 +42,8 @@ pub(super) async fn pull(
     let Resumption { checkpoint, applier, loss_bounds, .. } = resumption;
     let connection = &assignment.provider.connection;
     let log = descriptor.id();
-    let subject = cx.state.applied(subscription.author, log, id);
-    let replica = subscription.held.hold(descriptor, &subject, end_of(checkpoint));
+    let subject = cx.state.copy_subject(subscription.author, log, id);
+    let replica = subscription.replicas.register(descriptor, &subject, end_of(checkpoint));
     let mut logs = assignment.logs.clone();
     if loss_bounds.is_some() {
         tokio::select! {
@@ -66,10 +66,10 @@ pub(super) async fn pull(
 /// Shows a subscription that has nothing to pull as active, whenever the author confirms that.
 async fn show_heartbeats(subscription: &Subscription) -> Infallible {
     loop {
-        if subscription.held.reaches_author() {
-            subscription.status.active();
+        if subscription.replicas.reaches_author() {
+            subscription.status.set_active();
         }
-        subscription.held.next_heartbeat().await;
+        subscription.replicas.next_heartbeat().await;
     }
 }
 

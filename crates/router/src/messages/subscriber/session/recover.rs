@@ -6,7 +6,7 @@ use rhio_core::messages::subscriber::resume::ResumePoint;
 use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
-use rhio_nats::sink::{Renamed, Sink};
+use rhio_nats::sink::{Sink, TransformedRecords};
 
 use super::assignment::{Assignment, Opening};
 use super::fence::Fenced;
@@ -37,7 +37,7 @@ pub(super) struct Resumption {
     /// Which absent messages are no loss.
     pub absence: AbsenceRule,
     /// Stored messages that a subject transform hides from the applier.
-    pub renamed: Renamed,
+    pub renamed: TransformedRecords,
     /// Checks batches while the destination may have their messages from another origin.
     pub guard: Option<Guard>,
     /// The watermarks of the messages that the subscription never wants.
@@ -49,7 +49,7 @@ pub(super) struct Resumption {
 /// What the destination already has of a log.
 struct Stored {
     point: ResumePoint,
-    renamed: Renamed,
+    renamed: TransformedRecords,
     guard: Option<Guard>,
 }
 
@@ -121,9 +121,9 @@ async fn find_stored(
     // Related logs and previous filters.
     let mut point = checkpoint::load(recovery, is_interrupted).await?;
     let renamed = match count_writers(cx, subscription) {
-        1 => Box::pin(sink.renamed(&descriptor.incarnation(), point.cursor.local, point.found.len())).await?,
+        1 => Box::pin(sink.find_transformed(&descriptor.incarnation(), point.cursor.local, point.found.len())).await?,
         // Each would read what all the others have written.
-        _ => Renamed::default(),
+        _ => TransformedRecords::default(),
     };
     checkpoint::prune_if_full(recovery, point.state_seq, point.cursor.total.items).await?;
     // The previous session's uncommitted writes.
@@ -160,7 +160,7 @@ fn is_shared(cx: &Context, descriptor: &LogDescriptor) -> bool {
 /// Which of a log's missing records count as lost, if the provider is a replica.
 fn loss_bounds(opening: Opening<'_>) -> Option<LossBounds> {
     let Opening { cx, subscription, assignment, descriptor, .. } = opening;
-    let mut bounds = assignment.provider.conceded(descriptor)?;
+    let mut bounds = assignment.provider.loss_bounds(descriptor)?;
     // A connected author may still have them.
     if subscription.skips_missing() && cx.replication.links.get(&subscription.author).is_none() {
         bounds.trimmed = RetainedRange::ALL;

@@ -54,7 +54,8 @@ impl Tracker {
         let mut stored = std::mem::take(&mut self.writing);
         stored.sort_unstable();
         superseded.sort_unstable();
-        let (operation, mut needs_audit) = (&write.operation, write.late > 0);
+        let operation = &write.operation;
+        let mut needs_audit = write.late > 0;
         let mut stored = stored.iter().filter(|seq| superseded.binary_search(seq).is_err()).peekable();
         let records = operation.records().iter().map(|record| {
             let is_stored =

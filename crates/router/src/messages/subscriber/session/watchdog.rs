@@ -13,7 +13,7 @@ use super::{ADVERTISEMENT_TTL, Session, replica_may_lag};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::messages::subscriber::recovery::dedup::Guard;
-use crate::replication::source_selection::Provider;
+use crate::replication::client::source_selection::Provider;
 use crate::runtime::poll_timer::PollTimer;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::Lag;
@@ -82,7 +82,7 @@ impl Watchdog {
     pub(super) fn touch(&mut self) {
         if self.timer.is_backed_off() {
             // Nothing was outstanding during the backoff.
-            self.stall.came(Instant::now());
+            self.stall.restart(Instant::now());
         }
         self.is_poll_deferred |= self.timer.backoff() > STREAM_POLL_INTERVAL;
         self.timer.touch();
@@ -169,7 +169,7 @@ impl Session<'_> {
             sent_records: self.writer.state().sent(),
         };
         if state.is_some() && !is_behind {
-            self.subscription.status.active();
+            self.subscription.status.set_active();
         }
         if is_behind || !self.applier.is_idle() {
             watchdog.timer.touch();
@@ -180,8 +180,8 @@ impl Session<'_> {
         self.check_replica(watchdog, is_behind)?;
         if progress != watchdog.progress || !is_behind {
             watchdog.progress = progress;
-            watchdog.stall.came(Instant::now());
-        } else if watchdog.stall.is_over(&self.provider.connection) {
+            watchdog.stall.restart(Instant::now());
+        } else if watchdog.stall.is_expired(&self.provider.connection) {
             return Err(ApplyError::Stalled);
         }
         let lag = state.map_or(0, |s| s.total.items.saturating_sub(durable.total.items));
@@ -206,7 +206,8 @@ impl Session<'_> {
     /// advertise more, and send bytes that never become an operation.
     fn check_replica(&mut self, watchdog: &mut Watchdog, is_behind: bool) -> Result<(), ApplyError> {
         let Some(idle_timeout) = self.provider.idle_timeout() else { return Ok(()) };
-        let (durable, peer) = (self.applier.durable(), self.provider.peer);
+        let durable = self.applier.durable();
+        let peer = self.provider.peer;
         let has_delivered = durable.next() > watchdog.awaited;
         if has_delivered {
             self.writer.retry.replica_delivered();

@@ -3,7 +3,7 @@
 use rhio_core::id::PublicKey;
 use rhio_core::messages::headers::is_max_age_marker;
 use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing};
-use rhio_nats::sink::can_be_asked_for;
+use rhio_nats::sink::is_queryable;
 
 use super::metadata::is_metadata;
 
@@ -23,7 +23,7 @@ impl KeyPolicy {
     pub fn is_conditional(self, record: &Outgoing) -> bool {
         let subject = &record.parts.subject;
         (self.is_expiry(record) || self.is_every_subject || self.is_contested && is_key(subject))
-            && can_be_asked_for(subject)
+            && is_queryable(subject)
     }
 
     /// Whether to write a record, given the last message of its subject. With a single writer, object metadata is written on a

@@ -89,7 +89,8 @@ pub fn obsolete(stored: &[Stored]) -> Obsolete<'_> {
     // A rename publishes the same nuid under another name.
     let owners: HashMap<&String, &Stored> =
         stored.iter().filter_map(|one| Some((one.metadata.chunks.as_ref()?, one))).collect();
-    let (mut obsolete, mut kept) = (Obsolete::default(), BTreeSet::new());
+    let mut obsolete = Obsolete::default();
+    let mut kept = BTreeSet::new();
     for one in stored {
         let supersedes = |later: &&Stored| later.is_authors && later.seq > one.seq;
         let owner = one.metadata.chunks.as_ref().and_then(|chunks| owners.get(chunks));

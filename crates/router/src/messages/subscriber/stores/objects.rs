@@ -13,7 +13,7 @@ use rhio_core::backoff::Backoff;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_nats::sink::SinkError;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep};
@@ -96,7 +96,8 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
             store.status.set_cleanup_failure(None);
             backoff.reset();
         }
-        let (due, prober) = (store.uploads.next_due(Instant::now()), Arc::clone(&store.prober));
+        let due = store.uploads.next_due(Instant::now());
+        let prober = Arc::clone(&store.prober);
         drop(store);
         match due {
             Some((subject, last)) if prober.is_gone(&subject, last, RESPONSE_TIMEOUT).await => {
@@ -131,7 +132,8 @@ impl Store {
     fn push(&self, all: &mut Vec<Stored>, message: &Scanned) -> ControlFlow<()> {
         if let Ok(subject) = std::str::from_utf8(&message.subject) {
             let metadata = Metadata::read(&message.subject, &message.payload);
-            let (subject, is_authors) = (subject.to_owned(), self.is_authors(message));
+            let subject = subject.to_owned();
+            let is_authors = self.is_authors(message);
             all.push(Stored { subject, seq: message.seq, is_authors, metadata });
         }
         if all.len() < MAX_METADATA { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -149,7 +151,7 @@ impl Store {
             let message = format!(
                 "the object store has over {MAX_METADATA} objects; orphaned chunks from earlier runs are not purged"
             );
-            self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamFailed, message));
+            self.status.report_error(&Diagnostic::new(ErrorCode::StreamFailed, message));
             return Ok(());
         }
         let obsolete = obsolete(&stored);
@@ -187,7 +189,8 @@ impl Store {
     /// Tracks the uploads of an operation that is about to be written; `gap` is the last source message that it lacks.
     /// Returns the indexes of metadata whose chunks were not just uploaded: it may rename or delete an object.
     pub fn track(&mut self, operation: OpSeq, records: &[Outgoing], gap: Option<SourceSeq>) -> BTreeSet<usize> {
-        let (mut reusing, now) = (BTreeSet::new(), Instant::now());
+        let mut reusing = BTreeSet::new();
+        let now = Instant::now();
         for record in records {
             let Ok(subject) = std::str::from_utf8(&record.parts.subject) else { continue };
             if is_chunk(subject.as_bytes()) && self.purger.covers(subject) {
@@ -249,7 +252,7 @@ impl Store {
                     let message = format!(
                         "object '{subject:.200}' has no chunks in the destination stream; put it again at the source"
                     );
-                    self.status.diagnostic(&Diagnostic::new(ErrorCode::MessagesLost, message));
+                    self.status.report_error(&Diagnostic::new(ErrorCode::MessagesLost, message));
                 }
                 None => {}
             }
@@ -277,7 +280,8 @@ impl Store {
 
     /// Metadata under another name for the same chunks. It is usually the first after them.
     async fn former_name(&self, subject: &str, chunks: &str, last_chunk: u64) -> Result<Option<Stored>, SinkError> {
-        let (mut stored, mut found) = (Vec::new(), None);
+        let mut stored = Vec::new();
+        let mut found = None;
         let visit = |message: Scanned| {
             let _ = self.push(&mut stored, &message);
             found = stored.pop().filter(|one| one.subject != subject && one.metadata.chunks.as_deref() == Some(chunks));

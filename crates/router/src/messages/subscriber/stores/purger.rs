@@ -6,8 +6,8 @@ use rhio_core::id::LocalSeq;
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
 use rhio_nats::read::Scanned;
-use rhio_nats::read::range::{BinarySubjects, Range, Walk};
-use rhio_nats::sink::{Remover, SinkError, can_be_asked_for};
+use rhio_nats::read::range::{BinarySubjects, Range, RangeReader};
+use rhio_nats::sink::{Remover, SinkError, is_queryable};
 
 /// Purges single subjects of one stream, within a scope.
 #[derive(Clone)]
@@ -20,7 +20,7 @@ pub struct Purger {
 
 /// The filter for one subject in scope. To a purge, a wildcard in the subject would stand for other subjects.
 fn literal(scope: &Filter, subject: &str) -> Option<Filter> {
-    Filter::parse(subject).ok().filter(|_| can_be_asked_for(subject.as_bytes()) && scope.matches(subject))
+    Filter::parse(subject).ok().filter(|_| is_queryable(subject.as_bytes()) && scope.matches(subject))
 }
 
 impl Purger {
@@ -64,13 +64,13 @@ impl Purger {
         visit: impl FnMut(Scanned) -> ControlFlow<()>,
     ) -> Result<(), SinkError> {
         let Some(range) = self.range(filter, from) else { return Ok(()) };
-        visit_all(Walk::singly(&self.client, &self.stream, range), visit).await
+        visit_all(RangeReader::singly(&self.client, &self.stream, range), visit).await
     }
 
     /// Visits all messages in scope and under `filter`, through a consumer if the stream allows one more.
     pub async fn scan(&self, filter: &str, visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
         let Some(range) = self.range(filter, 1) else { return Ok(()) };
-        visit_all(Walk::named(&self.client, &self.stream, range).await?, visit).await
+        visit_all(RangeReader::named(&self.client, &self.stream, range).await?, visit).await
     }
 
     fn range(&self, filter: &str, from: u64) -> Option<Range> {
@@ -78,7 +78,10 @@ impl Purger {
     }
 }
 
-async fn visit_all(mut reader: Walk, mut visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
+async fn visit_all(
+    mut reader: RangeReader,
+    mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
+) -> Result<(), SinkError> {
     while let Some(message) = reader.next().await?
         && visit(message).is_continue()
     {}

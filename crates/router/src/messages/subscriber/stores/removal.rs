@@ -12,7 +12,7 @@ use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::{Lost, Outgoing, Write};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
-use rhio_nats::sink::{Sink, SinkError, can_be_asked_for};
+use rhio_nats::sink::{Sink, SinkError, is_queryable};
 use tokio::time::Instant;
 
 use super::keys::KeyPolicy;
@@ -63,7 +63,8 @@ pub struct Gaps {
 
 impl Gaps {
     fn of(write: &Write, after: Option<SourceSeq>) -> Self {
-        let (signed, end) = (write.operation.records().len() as u64, write.operation.through().seq.0);
+        let signed = write.operation.records().len() as u64;
+        let end = write.operation.through().seq.0;
         let after = after.map_or(write.operation.first().seq.0.saturating_sub(1), |after| after.0);
         let tail = write.records.iter().rev().zip((0..=end).rev());
         let last = end.saturating_sub(tail.take_while(|(record, seq)| record.position.seq.0 == *seq).count() as u64);
@@ -88,9 +89,10 @@ impl Removal {
             let part = scope.intersection(&Filter::parse(subjects).ok()?)?;
             (sink.captures_any(&part) && !log.consumed && !sink.capabilities().is_queue).then_some(part)
         };
-        let (kv, has_objects) = (part("$KV.>"), part("$O.*.M.>").is_some());
+        let kv = part("$KV.>");
+        let has_objects = part("$O.*.M.>").is_some();
         let purger = Purger::new(cx.client.clone(), sink.remover(), subscription.stream.clone(), scope);
-        let replicas = subscription.held.all().into_iter();
+        let replicas = subscription.replicas.all().into_iter();
         let replicas = replicas.filter(|replica| {
             replica.descriptor.incarnation() == incarnation && replica.descriptor.filter() == Some(log_filter)
         });
@@ -123,7 +125,7 @@ impl Removal {
     pub fn begin(&mut self, subscription: &Subscription, write: &Write) {
         let operation = &write.operation;
         if self.through.is_none() {
-            let end = subscription.held.find(operation.log()).map(|replica| *replica.end().borrow());
+            let end = subscription.replicas.find(operation.log()).map(|replica| *replica.end().borrow());
             self.through = end.filter(|end| end.head.is_some()).map(|end| end.through.seq);
             self.offline_until = self.through.map(|_| now_nanos().max(operation.first().time));
         }
@@ -150,9 +152,8 @@ impl Removal {
     pub fn recover_markers(&mut self, subscription: &Subscription, write: &Write) {
         let Some((markers, _)) = &mut self.markers else { return };
         let keys = write.records.iter().map(|record| &record.parts.subject);
-        keys.filter(|subject| subject.starts_with(b"$KV.") && can_be_asked_for(subject))
-            .for_each(|key| markers.add(key));
-        let of_primaries = subscription.local_floors(&[]);
+        keys.filter(|subject| subject.starts_with(b"$KV.") && is_queryable(subject)).for_each(|key| markers.add(key));
+        let of_primaries = subscription.local_watermarks(&[]);
         let mut received = write.records.iter().map(|record| record.index).peekable();
         for (index, entry) in write.operation.records().iter().enumerate() {
             if received.next_if_eq(&index).is_none()
@@ -174,8 +175,8 @@ impl Removal {
         }
         // An author never signs the messages that it has replicated from other nodes.
         let unsigned = if keys.is_contested { 0 } else { self.gaps.unsigned };
-        status.may_have_lost(Lost { unsealed: unsigned, ..Lost::default() });
-        status.may_have_missed_deletes(unsigned.saturating_add(self.gaps.unsent));
+        status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
+        status.count_possibly_missed_deletes(unsigned.saturating_add(self.gaps.unsent));
     }
 
     /// The indexes of the operation's records whose `Nats-Rollup: sub` is forwarded, if they have one.
@@ -187,7 +188,7 @@ impl Removal {
     fn applies_rollup(&self, record: &Outgoing, keys: KeyPolicy) -> bool {
         let subject = &record.parts.subject;
         !record.parts.headers.is_empty()
-            && can_be_asked_for(subject)
+            && is_queryable(subject)
             // The old metadata names the chunks to purge.
             && !(self.objects.is_some() && is_metadata(subject))
             // It would remove newer messages of other writers, unless it is written only as the newest.

@@ -13,7 +13,7 @@ use rhio_core::messages::subscriber::burst::{MAX_BYTES, MAX_RECORDS};
 use rhio_core::messages::subscriber::writer::{
     ACK_TIMEOUT, Destination, DestinationError, ELECTION_TIMEOUT, untracked_turn,
 };
-use rhio_nats::reader::ReadError;
+use rhio_nats::read::ReadError;
 use rhio_nats::sink::SinkError;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -69,7 +69,7 @@ impl StreamWriter<'_> {
         let conditional = records.iter().filter(|record| keys.is_conditional(record));
         let subjects: HashSet<_> = conditional.map(|record| record.parts.subject.clone()).collect();
         let stored =
-            self.sink().last_under(subjects.iter().map(|subject| &**subject).collect::<Vec<_>>(), self.node).await?;
+            self.sink().last_values(subjects.iter().map(|subject| &**subject).collect::<Vec<_>>(), self.node).await?;
         records.retain(|record| {
             let last = stored.get(&*record.parts.subject);
             last.is_none_or(|(_, last)| {
@@ -122,7 +122,7 @@ impl StreamWriter<'_> {
             }
             let subjects = burst.iter().map(|record| &*record.parts.subject);
             let unread: Vec<&[u8]> = subjects.filter(|subject| !values.contains_key(subject)).collect();
-            match self.sink().last_under(unread, self.node).await {
+            match self.sink().last_values(unread, self.node).await {
                 Ok(read) => values.extend(read),
                 // A stream without a leader does not respond.
                 Err(SinkError::Read(ReadError::Ask(error))) if progress_at.elapsed() < ELECTION_TIMEOUT => {
@@ -201,7 +201,7 @@ impl StreamWriter<'_> {
         let reservation = self.state.reserve(records.len());
         let destination = &mut self.destination;
         for ((record, expected), mark) in records.iter().zip(reservation.first_mark..) {
-            let sending = destination.sink.publish_behind(&destination.stamp, record, Some(mark), Some(*expected));
+            let sending = destination.sink.publish_if_last(&destination.stamp, record, Some(mark), Some(*expected));
             timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??;
             failpoint::hit("record-published");
         }

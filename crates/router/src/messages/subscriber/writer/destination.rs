@@ -66,7 +66,7 @@ impl<'a> NatsDestination<'a> {
 
     /// The next reply to a record. Cancel-safe.
     pub async fn receive_ack(&mut self) -> Result<Ack<ApplyError>, ApplyError> {
-        let (mark, result) = self.sink.told().await?;
+        let (mark, result) = self.sink.next_ack().await?;
         Ok(Ack { mark, result: result.map_err(ApplyError::from) })
     }
 }
@@ -83,7 +83,7 @@ impl Destination for NatsDestination<'_> {
     }
 
     fn is_route_verified(&self) -> bool {
-        self.sink.is_proven()
+        self.sink.is_mapping_checked()
     }
 
     fn allows_batches(&self) -> bool {
@@ -95,12 +95,12 @@ impl Destination for NatsDestination<'_> {
     }
 
     fn sendable_prefix(&self, records: &[Outgoing]) -> usize {
-        let max_len = self.sink.largest();
+        let max_len = self.sink.max_message_size();
         records.iter().take_while(|record| self.sink.fits_burst(&self.stamp, record, max_len)).count()
     }
 
     async fn capacity(&mut self, limit: BurstLimit) -> Result<BurstLimit, ApplyError> {
-        Ok(self.sink.room(limit).await?)
+        Ok(self.sink.burst_capacity(limit).await?)
     }
 
     async fn check_capacity(&mut self, record: &Outgoing) -> Result<(), ApplyError> {
@@ -108,7 +108,7 @@ impl Destination for NatsDestination<'_> {
     }
 
     async fn check_subject(&mut self, subject: &[u8]) -> Result<(), ApplyError> {
-        Ok(self.sink.check(subject).await?)
+        Ok(self.sink.check_captures(subject).await?)
     }
 
     async fn await_leader(&mut self) -> Result<Leadership, ApplyError> {
@@ -181,21 +181,21 @@ impl Destination for NatsDestination<'_> {
     }
 
     async fn probe_end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, ApplyError> {
-        Ok(self.sink.end(subject, mark).await?)
+        Ok(self.sink.probe_end(subject, mark).await?)
     }
 
     async fn poll_end(&mut self, wanted: LocalSeq) -> Result<LocalSeq, ApplyError> {
-        Ok(self.sink.grown(wanted).await?)
+        Ok(self.sink.wait_for_seq(wanted).await?)
     }
 
     async fn has_changed(&mut self, limit: Duration) -> bool {
-        matches!(timeout(limit, Box::pin(self.sink.look())).await, Ok(Ok(stream)) if !stream.alike)
+        matches!(timeout(limit, Box::pin(self.sink.poll_state())).await, Ok(Ok(stream)) if !stream.is_unchanged)
     }
 
     async fn find(&mut self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
         let filters = (&self.subscription.local_filter, &self.local_filter);
         let (found, _) =
-            self.sink.find(filters, &self.incarnation, after, &self.subscription.local_floors(&[])).await?;
+            self.sink.find_records(filters, &self.incarnation, after, &self.subscription.local_watermarks(&[])).await?;
         Ok(found.among(records))
     }
 }

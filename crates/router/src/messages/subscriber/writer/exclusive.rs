@@ -53,7 +53,8 @@ impl Exclusive {
             intent_log.clear(&mut *lock(&intent_log).await?).await?;
             return Ok(None);
         }
-        let (filter, (source, local)) = (subscription.local_filter_of(log), subscription.subjects.prefixes());
+        let filter = subscription.local_filter_of(log);
+        let (source, local) = subscription.subjects.prefixes();
         let mapping = (source.to_owned(), local.to_owned());
         let mut this = Self {
             log: intent_log,
@@ -72,7 +73,7 @@ impl Exclusive {
     pub async fn turn(&self, sink: &mut Sink) -> Result<(OwnedMutexGuard<Turn>, LocalSeq), ApplyError> {
         let mut turn = lock(&self.log).await?;
         let end = match turn.end {
-            Some((end, seen)) if seen.elapsed() < MAX_END_AGE || sink.last().await? == end => end,
+            Some((end, seen)) if seen.elapsed() < MAX_END_AGE || sink.last_seq().await? == end => end,
             _ => Box::pin(self.recover(&mut turn, sink)).await?,
         };
         turn.end = None;
@@ -115,7 +116,7 @@ impl Exclusive {
         let has_grown = turn.end.replace((end, Instant::now())).is_some_and(|(known, _)| end > known);
         if has_grown || intents.clone().resolve(end, &evidence).has_foreign_writes {
             let message = "another client has written to the exclusive destination stream";
-            self.status.diagnostic(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
+            self.status.report_error(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
             turn.record_foreign_write();
         }
         if turn.is_shared() {
@@ -141,16 +142,16 @@ impl Exclusive {
     /// Resolves an interrupted write, and returns the stream's last sequence.
     async fn recover(&self, turn: &mut Turn, sink: &mut Sink) -> Result<LocalSeq, ApplyError> {
         self.log.load(turn).await?;
-        let mut end = sink.last().await?;
+        let mut end = sink.last_seq().await?;
         if let Some(intent) = self.open_intent().filter(|intent| end < intent.end()) {
             if intent.claim != self.claim {
-                sink.outlive(&intent.claim).await?;
+                sink.wait_for_release(&intent.claim).await?;
             }
             let mut previous = None;
             while previous != Some(end) && end < intent.end() {
                 sleep(SETTLE_DELAY).await;
-                sink.settle(&self.filter).await?;
-                previous = Some(std::mem::replace(&mut end, sink.last().await?));
+                sink.drain_ingest_queue(&self.filter).await?;
+                previous = Some(std::mem::replace(&mut end, sink.last_seq().await?));
             }
         }
         self.resolve(turn, sink, end, Vec::new()).await?;
@@ -168,7 +169,7 @@ async fn inspect(sink: &Sink, intent: &Intent, end: LocalSeq, evidence: &mut Vec
     let seqs: Vec<_> = intent.seqs().collect();
     let acked = evidence.iter().take_while(|evidence| **evidence == Evidence::Intended).count();
     let last = end.min(LocalSeq(intent.end().0 + MAX_SURPLUS));
-    let mut walk = sink.walk(&all, LocalSeq(intent.base.0 + acked as u64 + 1), last);
+    let mut walk = sink.read_headers(&all, LocalSeq(intent.base.0 + acked as u64 + 1), last);
     while let Some(message) = Box::pin(walk.next()).await? {
         let Ok(index) = usize::try_from(message.seq.saturating_sub(intent.base.0 + 1)) else { break };
         let source = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);

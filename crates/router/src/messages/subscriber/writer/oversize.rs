@@ -26,10 +26,11 @@ impl StreamWriter<'_> {
                 return true;
             };
             if self.retry.skip(record.position) {
-                let (seq, subject) = (record.position.seq.0, String::from_utf8_lossy(&record.parts.subject));
+                let seq = record.position.seq.0;
+                let subject = String::from_utf8_lossy(&record.parts.subject);
                 self.subscription
                     .status
-                    .unreplicable(&format!("skipped source message {seq} ('{subject:.200}'): it {reason}"));
+                    .count_unreplicable(&format!("skipped source message {seq} ('{subject:.200}'): it {reason}"));
             }
             false
         });
@@ -47,21 +48,21 @@ impl StreamWriter<'_> {
         let is_conditional = self.state.config().effective_options().is_idempotent()
             || keys.is_conditional(record)
             || is_metadata(&record.parts.subject);
-        if !self.sink().has_room_for_headers(stamp, record, is_conditional) {
+        if !self.sink().headers_fit(stamp, record, is_conditional) {
             let reason =
                 "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";
             // A queue would delete it.
             return (!self.is_from_queue).then(|| reason.to_owned());
         }
-        let (limit, reason) = if let Some(len) = self.sink().long_line(stamp, record) {
+        let (limit, reason) = if let Some(len) = self.sink().oversized_control_line(stamp, record) {
             let reason = format!(
                 "needs a control line of {len} bytes for its subject; raise max_control_line on the destination NATS \
                  servers, then republish it"
             );
             (None, reason)
         } else {
-            let limit = self.sink().largest();
-            let len = self.sink().excess(stamp, record, is_conditional, limit)?;
+            let limit = self.sink().max_message_size();
+            let len = self.sink().oversized_len(stamp, record, is_conditional, limit)?;
             let reason = format!(
                 "is {len} bytes including headers, over the limit of {limit}; raise max_payload on the destination NATS \
                  servers and max_msg_size on the stream, then republish it"

@@ -10,7 +10,7 @@ use rhio_core::id::LocalSeq;
 use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, Write};
 use rhio_core::messages::subscriber::writer::Destination;
 use rhio_nats::fault::{Limit, ServerFault};
-use rhio_nats::sink::{SinkError, can_be_asked_for};
+use rhio_nats::sink::{SinkError, is_queryable};
 
 use super::StreamWriter;
 use crate::messages::subscriber::error::ApplyError;
@@ -65,7 +65,7 @@ impl StreamWriter<'_> {
 
         let mut records = [write.records.as_slice(), &recovered].concat();
         records.sort_by_key(|record| record.index);
-        let is_single = |record: &Outgoing| single.contains(&record.index) && can_be_asked_for(&record.parts.subject);
+        let is_single = |record: &Outgoing| single.contains(&record.index) && is_queryable(&record.parts.subject);
         let mut last = None;
         let mut done = 0;
         for part in records.chunk_by(|one, next| !is_single(one) && !is_single(next)) {
@@ -100,7 +100,7 @@ impl StreamWriter<'_> {
     async fn superseding(&self, store: &mut Store, records: &[Outgoing]) -> Vec<usize> {
         let metadata: Vec<&Outgoing> = records.iter().filter(|record| is_metadata(&record.parts.subject)).collect();
         let subjects: Vec<&[u8]> = metadata.iter().map(|record| &*record.parts.subject).collect();
-        let stored = store.check(self.sink().last_under(subjects, self.node).await).unwrap_or_default();
+        let stored = store.check(self.sink().last_values(subjects, self.node).await).unwrap_or_default();
         let mut used: HashSet<&[u8]> =
             stored.into_iter().filter(|(_, (seq, _))| seq.0 > 0).map(|(subject, _)| subject).collect();
         metadata.iter().filter(|record| !used.insert(&record.parts.subject)).map(|record| record.index).collect()
@@ -144,7 +144,7 @@ impl StreamWriter<'_> {
     }
 
     async fn last_of(&self, record: &Outgoing) -> Result<(LocalSeq, LastValue), SinkError> {
-        let found = self.sink().last_under([&*record.parts.subject], self.node).await?;
+        let found = self.sink().last_values([&*record.parts.subject], self.node).await?;
         Ok(found.into_values().next().unwrap_or((LocalSeq(0), LastValue::Nothing)))
     }
 
@@ -153,7 +153,7 @@ impl StreamWriter<'_> {
         let subject = String::from_utf8_lossy(&record.parts.subject);
         let Err(error) = purger.purge(&subject, Some(through)).await else { return true };
         let message = format!("failed to purge earlier messages on subject '{subject:.200}': {error}");
-        self.subscription.status.diagnostic(&Diagnostic::new((&error).into(), message));
+        self.subscription.status.report_error(&Diagnostic::new((&error).into(), message));
         false
     }
 }

@@ -126,18 +126,18 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
     }
 
     async fn is_certain(&self, log: LogId) -> Result<bool, StateError> {
-        Ok(self.cx.state.noted_server(log).await?.is_some_and(|(noted, _)| noted == self.server))
+        Ok(self.cx.state.log_storage(log).await?.is_some_and(|(noted, _)| noted == self.server))
     }
 
     async fn read(&self, log: &LogDescriptor) -> Result<Self::Commits, StateError> {
         let state = &self.cx.state;
-        let reader = CommitReader::begin(state, log.id(), &state.own(log.id())).await?;
+        let reader = CommitReader::begin(state, log.id(), &state.own_subject(log.id())).await?;
         Ok(OwnCommits { reader, epoch: log.epoch, history: self.history })
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), StateError> {
         self.cx.state.put_descriptor(log).await?;
         failpoint::hit("catalog-described");
-        self.cx.state.note_server(log.id(), self.server, Position::default()).await
+        self.cx.state.put_log_storage(log.id(), self.server, Position::default()).await
     }
 }

@@ -31,7 +31,9 @@ impl TableListing {
             return pending().await;
         }
         let request = self.request.get_or_insert_with(|| {
-            let (bucket, token, backoff) = (Arc::clone(&self.bucket), self.token.take(), self.backoff);
+            let bucket = Arc::clone(&self.bucket);
+            let token = self.token.take();
+            let backoff = self.backoff;
             Box::pin(async move {
                 if token.is_none() {
                     tokio::time::sleep(backoff).await;

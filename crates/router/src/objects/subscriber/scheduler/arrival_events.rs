@@ -7,7 +7,7 @@ use rhio_core::sources::balancer::WantedContent;
 use serde::Serialize;
 
 use crate::objects::events;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 
 pub const SUBJECT: &str = "rhio.events.object";
@@ -32,9 +32,10 @@ struct Arrival<'a> {
 
 /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that was found
 /// missing and is restored gets a new id, although its catalog entry is the same. `put` has the local key.
-pub(crate) async fn publish(destination: &Destination, put: &Put, wanted: WantedContent) -> Result<(), WriteError> {
+pub(crate) async fn publish(destination: &Destination, put: &Put, wanted: WantedContent) -> Result<(), TransferError> {
     let subscription = &destination.subscription;
-    let (key, local_prefix) = (put.key.as_str(), &subscription.keys.local_prefix);
+    let key = put.key.as_str();
+    let local_prefix = &subscription.keys.local_prefix;
     let arrival = Arrival {
         bucket: subscription.bucket.name(),
         key,

@@ -20,7 +20,7 @@ use super::transfer::Transfer;
 use crate::objects::subscriber::checkpoint::FollowedBucket;
 use crate::objects::subscriber::error::SubscribeError;
 use crate::objects::subscriber::missing;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::inspect::Inspection;
 use crate::runtime::clock::now_millis;
@@ -28,7 +28,7 @@ use crate::runtime::clock::now_millis;
 const MAX_CONCURRENT: usize = 8;
 
 /// The result of a check: what it has repaired, if anything.
-pub struct Checked(Recheck, Result<Option<Damage>, WriteError>);
+pub struct Checked(Recheck, Result<Option<Damage>, TransferError>);
 
 struct Running {
     stop: CancellationToken,
@@ -61,7 +61,8 @@ impl<'a> Repairs<'a> {
         };
         let due = fence.rechecks().due(now_millis(), MAX_CONCURRENT - self.running.len(), is_idle);
         for check in due {
-            let (stop, ended) = (CancellationToken::new(), CancellationToken::new());
+            let stop = CancellationToken::new();
+            let ended = CancellationToken::new();
             self.running.insert(check.expected.key.clone(), Running { stop: stop.clone(), ended: ended.clone() });
             let destination = Arc::clone(self.destination);
             self.tasks.spawn(async move {
@@ -90,7 +91,8 @@ impl<'a> Repairs<'a> {
     /// Records a result.
     pub fn complete(&mut self, checked: Checked) -> Result<(), SubscribeError> {
         let Checked(check, outcome) = checked;
-        let (Destination { cx, subscription, fence, .. }, key) = (&**self.destination, &check.expected.key);
+        let Destination { cx, subscription, fence, .. } = &**self.destination;
+        let key = &check.expected.key;
         let is_superseded = self.running.remove(key).is_some_and(|running| running.stop.is_cancelled());
         let Some(fence) = fence else { return Ok(()) };
         match outcome {
@@ -110,7 +112,7 @@ impl<'a> Repairs<'a> {
                     );
                 }
             }
-            Err(WriteError::State(error)) => return Err(error.into()),
+            Err(TransferError::State(error)) => return Err(error.into()),
             Err(error) if error.is_connection() => return Err(SubscribeError::Write(error)),
             Err(_) if is_superseded => {}
             Err(error) => {
@@ -130,7 +132,8 @@ impl<'a> Repairs<'a> {
 
 /// The task that applies an entry again.
 fn task(expected: &Expected) -> Task {
-    let (key, entry) = (expected.key.clone(), expected.entry);
+    let key = expected.key.clone();
+    let entry = expected.entry;
     match expected.put.clone() {
         Some(put) => Task::Land { key, entry, put, before: PriorState::Other },
         // A delete checks the object's author, not its hash.
@@ -142,14 +145,14 @@ async fn run(
     destination: Arc<Destination>,
     check: &Recheck,
     stop: CancellationToken,
-) -> Result<Option<Damage>, WriteError> {
+) -> Result<Option<Damage>, TransferError> {
     let Expected { key, log, entry, put } = &check.expected;
     if !destination.subscription.selects(key.as_str()) {
         return Ok(None);
     }
     let key = destination.subscription.keys.local(key)?;
     let put = put.clone().map(|put| Put { key: key.clone(), ..put });
-    let found = stop.run_until_cancelled(destination.bucket().head(&key)).await.ok_or(WriteError::Superseded)??;
+    let found = stop.run_until_cancelled(destination.bucket().head(&key)).await.ok_or(TransferError::Superseded)??;
     let damage = match found {
         None => check.on_absent(),
         Some(object) => {

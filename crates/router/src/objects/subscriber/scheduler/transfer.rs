@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::arrival_events;
 use crate::objects::store::transfers::Direction;
 use crate::objects::transfer::checkpoint;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::fetcher::Fetcher;
 use crate::objects::writer::put::{ObjectWriter, Stored};
@@ -55,7 +55,7 @@ pub struct Transfer {
 /// The result of a [`Transfer`].
 pub struct Completed {
     pub task: Task,
-    pub outcome: Result<Outcome, WriteError>,
+    pub outcome: Result<Outcome, TransferError>,
     /// It requested content from a peer.
     pub has_fetched: bool,
 }
@@ -63,7 +63,8 @@ pub struct Completed {
 impl Transfer {
     pub async fn run(mut self) -> Completed {
         let release = self.release.take();
-        let (destination, is_requested) = (&*self.destination, AtomicBool::new(false));
+        let destination = &*self.destination;
+        let is_requested = AtomicBool::new(false);
         if let Some(repair) = &self.after {
             repair.cancelled().await;
         }
@@ -76,9 +77,9 @@ impl Transfer {
             Err(_) if self.superseded.is_cancelled() => match destination.subscription.keys.local(self.task.key()) {
                 Ok(key) => {
                     let aborted = checkpoint::abort(&destination.cx, destination.bucket(), &key);
-                    aborted.await.and(Err(WriteError::Superseded))
+                    aborted.await.and(Err(TransferError::Superseded))
                 }
-                Err(_) => Err(WriteError::Superseded),
+                Err(_) => Err(TransferError::Superseded),
             },
             outcome => outcome,
         };
@@ -89,8 +90,10 @@ impl Transfer {
         &self,
         is_requested: &AtomicBool,
         release: Option<oneshot::Receiver<()>>,
-    ) -> Result<Outcome, WriteError> {
-        let (destination, bucket, stop) = (&*self.destination, self.destination.bucket(), &self.stop);
+    ) -> Result<Outcome, TransferError> {
+        let destination = &*self.destination;
+        let bucket = self.destination.bucket();
+        let stop = &self.stop;
         let keys = &destination.subscription.keys;
         let Task::Land { put, before, .. } = &self.task else {
             // Nothing can be stored under a key that is too long or reserved for backups.
@@ -98,7 +101,7 @@ impl Transfer {
             if let Some(epoch) = self.omitted_since {
                 let confirming =
                     Box::pin(omitted::confirm(&destination.cx, &destination.subscription, self.task.key(), epoch));
-                stop.run_until_cancelled(confirming).await.ok_or(WriteError::Superseded)??;
+                stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
             }
             return delete::delete(destination, &key, delete::Cause::Author, stop).await.map(|()| Outcome::Done);
         };
@@ -107,7 +110,8 @@ impl Transfer {
         if self.is_nested {
             bucket.check_nested(&put.key).await?;
         }
-        let (wanted, is_volatile) = (self.wanted, self.is_volatile);
+        let wanted = self.wanted;
+        let is_volatile = self.is_volatile;
         let mut content = Fetcher {
             destination,
             put,
@@ -126,7 +130,7 @@ impl Transfer {
                 destination.cx.store.transfers.begin(Direction::Receive, bucket.name(), &put.key, put.size, provider);
             content.prefetched = Some(content.pipe(0..put.size, &meter, Content::collect).await?);
             drop(meter);
-            stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(WriteError::Superseded)?;
+            stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(TransferError::Superseded)?;
         }
         let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
         let stored = writer.store(*before).await;

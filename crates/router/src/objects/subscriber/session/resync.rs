@@ -63,7 +63,7 @@ impl<'a> Comparison<'a> {
             }
             Event::Page(Err(error)) => {
                 let message = format!("failed to list the destination bucket for resync: {error}; retrying");
-                subscription.status.diagnostic(&Diagnostic::from(&error).with_message(message));
+                subscription.status.report_error(&Diagnostic::from(&error).with_message(message));
                 catalog.plan.begin_check();
                 self.list(None, RETRY_DELAY)
             }
@@ -87,7 +87,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn finish(&self, catalog: &mut FollowedBucket) -> State {
-        let (subscription, missing) = (&self.destination.subscription, catalog.plan.end_check().objects);
+        let subscription = &self.destination.subscription;
+        let missing = catalog.plan.end_check().objects;
         info!(
             parent: subscription.status.span(),
             code = "resync_compared",

@@ -8,11 +8,11 @@ use tracing::debug;
 
 use crate::objects::bucket::capabilities;
 use crate::objects::transfer::checkpoint::CheckpointedUpload;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::transfer::multipart::{PartUploads, layout};
 use crate::objects::writer::destination::Destination;
 use crate::objects::writer::verify;
-use crate::runtime::quotas::Taken;
+use crate::runtime::quotas::PoolPermit;
 
 pub struct Copier<'a> {
     pub destination: &'a Destination,
@@ -25,11 +25,11 @@ pub struct Copier<'a> {
 
 impl Copier<'_> {
     /// The result is `checked` if the server has confirmed that both objects are equal.
-    pub async fn run(&self, condition: &Condition) -> Result<Written<Etag>, WriteError> {
+    pub async fn run(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
         verify::precondition(self.bucket, self.to, condition).await?;
         match self.attempt(condition).await {
             // Some versioned buckets take a deleted object for an existing one.
-            Err(WriteError::Bucket(BucketError::Conflict)) if *condition == Condition::Absent => {
+            Err(TransferError::Bucket(BucketError::Conflict)) if *condition == Condition::Absent => {
                 verify::precondition(self.bucket, self.to, condition).await?;
                 self.attempt(&Condition::None).await
             }
@@ -37,8 +37,9 @@ impl Copier<'_> {
         }
     }
 
-    async fn attempt(&self, condition: &Condition) -> Result<Written<Etag>, WriteError> {
-        let (bucket, size) = (self.bucket, self.object.size);
+    async fn attempt(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
+        let bucket = self.bucket;
+        let size = self.object.size;
         let capabilities = capabilities::of(bucket);
         if size <= capabilities.max_copy {
             match bucket.copy((self.from, &self.object.etag), self.to, &self.labels, condition).await {
@@ -60,15 +61,21 @@ impl Copier<'_> {
     }
 
     /// Like an import's, an interrupted upload is aborted by the retry or at the next start.
-    async fn multipart(&self, condition: &Condition) -> Result<Etag, WriteError> {
-        let (cx, bucket) = (&self.destination.cx, self.bucket);
+    async fn multipart(&self, condition: &Condition) -> Result<Etag, TransferError> {
+        let cx = &self.destination.cx;
+        let bucket = self.bucket;
         let mut upload = CheckpointedUpload::import(cx, bucket, self.to, self.object.size, &self.labels).await?;
         let result = self.upload_parts(upload.id(), upload.record().part, condition).await;
         let ended = upload.end(cx, bucket, result.is_ok()).await;
         result.and_then(|etag| ended.map(|()| etag))
     }
 
-    async fn upload_parts(&self, upload: &Upload, part_size: u64, condition: &Condition) -> Result<Etag, WriteError> {
+    async fn upload_parts(
+        &self,
+        upload: &Upload,
+        part_size: u64,
+        condition: &Condition,
+    ) -> Result<Etag, TransferError> {
         let mut uploads = PartUploads::new(1, Vec::new());
         for (number, range) in layout(self.object.size, part_size) {
             uploads.ready().await?;
@@ -79,17 +86,22 @@ impl Copier<'_> {
         Ok(self.bucket.complete(upload, &parts, condition).await?.what)
     }
 
-    async fn upload_part(&self, upload: &Upload, number: u32, range: Range<u64>) -> Result<Written<Part>, WriteError> {
+    async fn upload_part(
+        &self,
+        upload: &Upload,
+        number: u32,
+        range: Range<u64>,
+    ) -> Result<Written<Part>, TransferError> {
         let offset = range.start;
         let (content, _memory) = self.read(range).await?;
         Ok(self.bucket.put_part(upload, number, offset, content).await?)
     }
 
     /// Opens a range, with the memory that writing it takes.
-    async fn read(&self, range: Range<u64>) -> Result<(Content, Taken), WriteError> {
+    async fn read(&self, range: Range<u64>) -> Result<(Content, PoolPermit), TransferError> {
         let Destination { cx, reserved, .. } = self.destination;
         let cost = (range.end - range.start).min(self.bucket.limits().held);
-        let memory = cx.store.reserve_memory(reserved, cost).await.ok_or(WriteError::Stopped)?;
+        let memory = cx.store.reserve_memory(reserved, cost).await.ok_or(TransferError::Stopped)?;
         Ok((self.bucket.read(self.from, &self.object.etag, range).await?, memory))
     }
 }

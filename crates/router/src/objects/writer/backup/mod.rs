@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 use super::destination::Destination;
 use super::inspect::has_content;
 use crate::objects::bucket::origin::marked_hash;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::runtime::clock::now_millis;
 use copier::Copier;
 use names::Names;
@@ -33,7 +33,7 @@ pub async fn keep(
     key: &ObjectKey,
     object: &Object,
     successor: Option<BlobHash>,
-) -> Result<(), WriteError> {
+) -> Result<(), TransferError> {
     let Destination { subscription, hashes, .. } = destination;
     let Some(prefix) = subscription.keys.backup_prefix.as_deref() else { return Ok(()) };
     if is_folder_marker(key, object.size) {
@@ -41,7 +41,7 @@ pub async fn keep(
     }
     // A replica of the original rhio has no mark, so the inspection has hashed it.
     let hash = marked_hash(object).or_else(|| hashes.content(key, &object.etag));
-    let hash = hash.ok_or(WriteError::Retry("the replica has to be hashed again for its backup"))?;
+    let hash = hash.ok_or(TransferError::Retry("the replica has to be hashed again for its backup"))?;
     if successor == Some(hash) {
         return Ok(());
     }
@@ -58,21 +58,21 @@ pub async fn keep(
             );
             Ok(())
         }
-        Err(WriteError::Bucket(BucketError::Conflict | BucketError::Changed)) => Err(WriteError::CONCURRENT),
-        Err(WriteError::Bucket(error)) => Err(WriteError::Backup(error)),
+        Err(TransferError::Bucket(BucketError::Conflict | BucketError::Changed)) => Err(TransferError::CONCURRENT),
+        Err(TransferError::Bucket(error)) => Err(TransferError::Backup(error)),
         Err(error) => Err(error),
     }
 }
 
 /// Whether another name may work. A lifecycle rule may have archived or locked an earlier backup.
-fn is_name_unusable(error: &WriteError) -> bool {
+fn is_name_unusable(error: &TransferError) -> bool {
     matches!(
         error,
-        WriteError::Bucket(BucketError::Unsuitable(_) | BucketError::Archived(_) | BucketError::Retained(_))
+        TransferError::Bucket(BucketError::Unsuitable(_) | BucketError::Archived(_) | BucketError::Retained(_))
     )
 }
 
-fn taken(name: &ObjectKey) -> WriteError {
+fn taken(name: &ObjectKey) -> TransferError {
     BucketError::Unsuitable(format!("'{name}' has other content")).into()
 }
 
@@ -100,7 +100,7 @@ struct Backups<'a> {
 }
 
 impl Backups<'_> {
-    async fn store(&self, version: Version<'_>) -> Result<Outcome, WriteError> {
+    async fn store(&self, version: Version<'_>) -> Result<Outcome, TransferError> {
         if let Some(name) = self.names.latest() {
             match self.store_latest(version, &name).await {
                 Err(error) if is_name_unusable(&error) => {}
@@ -120,7 +120,7 @@ impl Backups<'_> {
     }
 
     /// Moves the previous backup aside first.
-    async fn store_latest(&self, version: Version<'_>, name: &ObjectKey) -> Result<Outcome, WriteError> {
+    async fn store_latest(&self, version: Version<'_>, name: &ObjectKey) -> Result<Outcome, TransferError> {
         let found = self.bucket.head(name).await?;
         if let Some(object) = &found
             && let Some(hash) = marked_hash(object)
@@ -135,8 +135,8 @@ impl Backups<'_> {
         self.store_at(version, name).await
     }
 
-    async fn store_versioned(&self, version: Version<'_>) -> Result<Outcome, WriteError> {
-        let mut failure = WriteError::Bucket(BucketError::Unsuitable("'backup_prefix' is too long".to_owned()));
+    async fn store_versioned(&self, version: Version<'_>) -> Result<Outcome, TransferError> {
+        let mut failure = TransferError::Bucket(BucketError::Unsuitable("'backup_prefix' is too long".to_owned()));
         for name in self.names.versioned(&version.hash) {
             match self.store_at(version, &name).await {
                 Err(error) if is_name_unusable(&error) => failure = error,
@@ -147,7 +147,7 @@ impl Backups<'_> {
     }
 
     /// Overwrites nothing but a corrupt or earlier backup of the same version.
-    async fn store_at(&self, version: Version<'_>, name: &ObjectKey) -> Result<Outcome, WriteError> {
+    async fn store_at(&self, version: Version<'_>, name: &ObjectKey) -> Result<Outcome, TransferError> {
         let Some(found) = self.bucket.head(name).await? else {
             self.bucket.check_nested(name).await?;
             return self.write(version, name, Condition::Absent).await;
@@ -167,8 +167,14 @@ impl Backups<'_> {
     }
 
     /// Copies a version, and verifies the copy.
-    async fn write(&self, version: Version<'_>, to: &ObjectKey, condition: Condition) -> Result<Outcome, WriteError> {
-        let (destination, bucket) = (self.destination, self.bucket);
+    async fn write(
+        &self,
+        version: Version<'_>,
+        to: &ObjectKey,
+        condition: Condition,
+    ) -> Result<Outcome, TransferError> {
+        let destination = self.destination;
+        let bucket = self.bucket;
         let Version { key: from, object, hash, .. } = version;
         let copier = Copier { destination, bucket, from, object, to, labels: self.labels(version).await? };
         let written = Box::pin(copier.run(&condition)).await?;
@@ -211,8 +217,9 @@ impl Backups<'_> {
     }
 
     /// Whether the object under `name` has this version's content. A match is cached, because the replacement may be retried.
-    async fn is_copy(&self, version: Version<'_>, name: &ObjectKey, found: &Object) -> Result<bool, WriteError> {
-        let (Version { object, hash, .. }, hashes) = (version, &self.destination.hashes);
+    async fn is_copy(&self, version: Version<'_>, name: &ObjectKey, found: &Object) -> Result<bool, TransferError> {
+        let Version { object, hash, .. } = version;
+        let hashes = &self.destination.hashes;
         let has_same_etag = marked_hash(found) == Some(hash) && found.size == object.size && found.etag == object.etag;
         if has_same_etag || hashes.content(name, &found.etag) == Some(hash) {
             return Ok(true);

@@ -64,7 +64,8 @@ impl Basis {
         let mut read = Vec::new();
         let result = tokio::time::timeout(READ_TIMEOUT, self.read_into(window, blocks, &mut read)).await;
         if let Ok(Err(error)) = &result {
-            let (span, key) = (self.remote.subscription.status.span(), &self.remote.put.key);
+            let span = self.remote.subscription.status.span();
+            let key = &self.remote.put.key;
             debug!(parent: span, %key, %error, "failed to read the local copy for a delta transfer");
         }
         self.planner().read(!read.is_empty() && !matches!(result, Ok(Err(_))));

@@ -12,8 +12,8 @@ use rhio_net::savings::Savings;
 use tracing::debug;
 
 use crate::objects::transfer::content_stream::idle_timeout;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::download::{Remote, reject_content};
-use crate::objects::writer::error::WriteError;
 
 const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
@@ -29,19 +29,20 @@ pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window>
     let Remote { subscription, wanted, put, priority } = remote;
     let mut tried = BTreeSet::new();
     loop {
-        let mut source = subscription.sources.ask(&tried, *wanted, (blocks.end - blocks.start) * 32)?;
+        let mut source = subscription.sources.select(&tried, *wanted, (blocks.end - blocks.start) * 32)?;
         tried.insert(source.peer);
         if !source.connection.supports(delta::CAPABILITY).await {
             continue;
         }
-        source.place = source.connection.place(*priority).await;
+        source.place = source.connection.content_permit(*priority).await;
         match request(remote, &source.connection, blocks.clone()).await {
             Ok(hashes) => return Some(Window { hashes, savings: source.connection.savings().clone() }),
             Err(error) if error.is_violation() => reject_content(subscription, source.peer, &put.key, &error),
             Err(error) => {
-                let (span, peer) = (subscription.status.span(), source.peer);
+                let span = subscription.status.span();
+                let peer = source.peer;
                 debug!(parent: span, peer = %peer, key = %put.key, %error, "failed to fetch block hashes from a peer");
-                if matches!(error, WriteError::Stalled) {
+                if matches!(error, TransferError::Stalled) {
                     subscription.sources.failed(peer);
                 }
             }
@@ -49,10 +50,10 @@ pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window>
     }
 }
 
-async fn request(remote: &Remote, connection: &Connection, blocks: Range<u64>) -> Result<BlockHashes, WriteError> {
+async fn request(remote: &Remote, connection: &Connection, blocks: Range<u64>) -> Result<BlockHashes, TransferError> {
     let request = HashRequest { hash: remote.put.hash, blocks, priority: remote.priority };
     let Proof(proof) =
-        idle_timeout().run(connection, rpc::call(connection, &request)).await.ok_or(WriteError::Stalled)??;
+        idle_timeout().run(connection, rpc::call(connection, &request)).await.ok_or(TransferError::Stalled)??;
     let violation = FetchError::Violation { offset: request.blocks.start * BLOCK };
     BlockHashes::verify(request.hash, remote.put.size, request.blocks, &proof).ok_or(violation.into())
 }

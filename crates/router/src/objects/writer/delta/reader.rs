@@ -17,7 +17,7 @@ use super::basis::Basis;
 use super::hashes::Window;
 use crate::objects::store::transfers::Counter;
 use crate::objects::transfer::download::Download;
-use crate::objects::transfer::error::WriteError;
+use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::download::{BalancedSources, Remote};
 
 /// Where the next bytes come from.
@@ -25,7 +25,7 @@ enum Piece {
     /// A verified block of the copy.
     Local(Bytes, Arc<Window>),
     /// A range within a segment. Those of one segment download concurrently, into memory.
-    Buffered { chunks: mpsc::Receiver<Result<Bytes, WriteError>>, _task: AbortOnDropHandle<()> },
+    Buffered { chunks: mpsc::Receiver<Result<Bytes, TransferError>>, _task: AbortOnDropHandle<()> },
     /// A range of any length.
     Streamed(Box<Download<BalancedSources>>),
 }
@@ -52,7 +52,7 @@ impl DeltaReader {
     }
 
     /// The next verified bytes; `None` at the end. Not cancel-safe.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, WriteError> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, TransferError> {
         loop {
             let downloaded = match self.pieces.front_mut() {
                 None if self.left.is_empty() => return Ok(None),
@@ -79,7 +79,7 @@ impl DeltaReader {
     }
 
     /// Takes one step of the plan.
-    async fn plan(&mut self) -> Result<(), WriteError> {
+    async fn plan(&mut self) -> Result<(), TransferError> {
         let basis = Arc::clone(&self.basis);
         let step = basis.planner().step(self.left.clone());
         let (span, samples) = match step {
@@ -98,7 +98,9 @@ impl DeltaReader {
         let segment = first_segment(span);
         // In a task, so that the parts of one object are hashed in parallel.
         let reading = tokio::spawn({
-            let (basis, window, segment) = (Arc::clone(&basis), Arc::clone(&window), segment.clone());
+            let basis = Arc::clone(&basis);
+            let window = Arc::clone(&window);
+            let segment = segment.clone();
             async move { basis.read(&window, segment).await }
         });
         let read = AbortOnDropHandle::new(reading).await.unwrap_or_default();
@@ -110,7 +112,7 @@ impl DeltaReader {
         Ok(())
     }
 
-    async fn stream(&mut self, blocks: Range<u64>) -> Result<(), WriteError> {
+    async fn stream(&mut self, blocks: Range<u64>) -> Result<(), TransferError> {
         let download = self.basis.remote.download(self.basis.bytes(&blocks)).await?;
         self.pieces.push_back(Piece::Streamed(Box::new(download)));
         self.left.start = blocks.end;
@@ -141,7 +143,7 @@ fn buffer(remote: Remote, range: Range<u64>) -> Piece {
             while let Some(bytes) = download.next().await? {
                 let _ = sender.send(Ok(bytes)).await;
             }
-            Ok::<(), WriteError>(())
+            Ok::<(), TransferError>(())
         };
         if let Err(error) = downloading.await {
             let _ = sender.send(Err(error)).await;

@@ -184,7 +184,8 @@ async fn resync(layers: &Layers, subscription: &Subscription) -> Result<ResyncRe
     };
     require_author()?;
     let id = request_resync(layers, subscription).await?;
-    let (started, mut unblocked) = (Instant::now(), Instant::now());
+    let started = Instant::now();
+    let mut unblocked = Instant::now();
     while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {
         if let Some(result) = resync_result(subscription, id).await {
             return result.map_err(|failure| refuse(&format!("the resync failed: {failure}")));

@@ -8,7 +8,7 @@ use rhio_core::objects::hidden::HiddenFolders;
 use rhio_core::objects::listing::{Filter, Page};
 use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_core::objects::subscriber::slots::overlap;
-use rhio_nats::state::Note;
+use rhio_nats::state::RecordHandle;
 
 use super::{CatalogInfo, CatalogObject, INCOMPLETE, MAX_LIMIT, Router, Source, own_entry};
 use crate::objects::subscription::BucketSubscription;
@@ -54,7 +54,7 @@ fn require(condition: bool, otherwise: &'static str) -> Result<(), &'static str>
 /// Reads a subscription's catalog. A stored refusal is known only once that has loaded.
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
-    query: impl FnOnce(&CatalogReplica<Note>) -> T + Send + 'static,
+    query: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,
 ) -> Result<T, &'static str> {
     let response = super::read(subscription, query).await?;
     require(!subscription.status.is_denied(), "is not published to this node").map(|()| response)
@@ -71,7 +71,7 @@ impl Source {
     async fn check_complete(&self) -> Result<(), &'static str> {
         let is_complete = match self {
             Self::Own(publication) => publication.inventory().is_complete(),
-            Self::Subscribed(subscription) => read(subscription, CatalogReplica::<Note>::is_complete).await?,
+            Self::Subscribed(subscription) => read(subscription, CatalogReplica::<RecordHandle>::is_complete).await?,
         };
         require(is_complete, INCOMPLETE)
     }
@@ -87,7 +87,7 @@ impl Source {
                 Ok(page)
             }
             Self::Subscribed(subscription) => {
-                let list = move |replica: &CatalogReplica<Note>| -> Result<Page<Entry>, &'static str> {
+                let list = move |replica: &CatalogReplica<RecordHandle>| -> Result<Page<Entry>, &'static str> {
                     require(replica.is_complete(), INCOMPLETE)?;
                     require(page.fill_hidden(replica.hidden()), HIDDEN)?;
                     replica.plan.list(&mut page, |object| object.into());
@@ -109,7 +109,7 @@ impl Source {
                 }
             }
             Self::Subscribed(subscription) => {
-                let get = move |replica: &CatalogReplica<Note>| match replica.plan.live_object(&key) {
+                let get = move |replica: &CatalogReplica<RecordHandle>| match replica.plan.live_object(&key) {
                     Some(object) => Ok(Some(Entry::from(object))),
                     None => confirm_absent(&key, replica.is_complete(), replica.hidden()).map(|()| None),
                 };
@@ -144,7 +144,8 @@ impl Router {
     pub async fn list_bucket(&self, query: BucketQuery) -> Result<BucketPage, CommandError> {
         let BucketQuery { node, bucket, prefix, delimiter, after, limit } = query;
         let (info, sources) = self.bucket_sources(&node, &bucket, |covered| overlap(covered, &prefix))?;
-        let (limit, delimiter) = (limit.min(MAX_LIMIT), delimiter.filter(|delimiter| !delimiter.is_empty()));
+        let limit = limit.min(MAX_LIMIT);
+        let delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
         // An extra item shows whether another page follows.
         let mut page = Page::new(Filter { prefix, glob: None, delimiter, after }, limit + 1);
         for source in &sources {
@@ -154,7 +155,8 @@ impl Router {
                 page = source.list_complete(page).await.map_err(|reason| info.unavailable(source, reason))?;
             }
         }
-        let (mut items, mut result) = (page.into_items(), BucketPage::default());
+        let mut items = page.into_items();
+        let mut result = BucketPage::default();
         if items.len() > limit {
             items.pop_last();
             result.next = items.keys().next_back().cloned();

@@ -9,9 +9,9 @@ use rhio_api::times::rfc3339;
 use rhio_core::log::fork::Fork;
 
 use crate::objects::failures::{ObjectFailure, ObjectFailures};
-use crate::objects::transfers::{Direction, Transfer};
+use crate::objects::store::transfers::{Direction, Transfer};
 use crate::replication::duplicate_keys;
-use crate::replication::readership::Readership;
+use crate::replication::server::readership::Readership;
 use crate::router::layers::Layers;
 use crate::router::notices::{Finding, Findings};
 use crate::router::reconcile::View;

@@ -7,8 +7,8 @@ use rhio_api::model;
 use rhio_api::times::rfc3339;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::advertisement::Advertisement;
-use rhio_net::discovered::Origin;
-use rhio_net::records::PeerReport;
+use rhio_net::links::discovered::Origin;
+use rhio_net::links::report::PeerReport;
 
 use crate::replication::context::Context;
 use crate::status::diagnostic::ErrorCode;

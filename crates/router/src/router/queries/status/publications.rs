@@ -32,7 +32,7 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
         position: end.map(api::position),
         lag: Lag { messages: pending, ..size_and_age(pending) },
         readers: builder.readers(readership),
-        forwardable_until: publication.charter().and_then(|grant| expiry(grant.statement().until)),
+        forwardable_until: publication.grant().and_then(|grant| expiry(grant.statement().until)),
         notices,
         ..api::publication(status, Kind::Subject, publication.filter.to_string())
     };

@@ -34,7 +34,7 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
     }
     let mut described = model::Subscription {
         stream: Some(subscription.stream.clone()),
-        via_replica: subscription.held.reaches_author(),
+        via_replica: subscription.replicas.reaches_author(),
         consumers: if builder.detail == Detail::Full { consumers.status(status.id()) } else { Vec::new() },
         standby_ready: consumers.is_ready(status.id()),
         readers: builder.readers(&subscription.readership),
@@ -80,7 +80,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
     set_peers(builder, &mut described, subscription.author, subscription.provider());
     add_failures(&mut described.errors, failures);
     let Report { announced, writes, failed_writes, .. } = report;
-    let stats = BucketStats { objects: subscription.here(), announced, writes, failed_writes };
+    let stats = BucketStats { objects: subscription.stored(), announced, writes, failed_writes };
     builder.status.buckets.insert(described.id.clone(), stats);
     builder.status.subscriptions.push(described);
 }

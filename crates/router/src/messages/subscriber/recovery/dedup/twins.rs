@@ -14,13 +14,13 @@ use rhio_core::messages::identity::prefix::{Prefix, Writer};
 use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
-use rhio_nats::reader::Scanned;
+use rhio_nats::read::Scanned;
 use rhio_nats::sink::{Presence, SinkError};
 
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint::Recovery;
 use crate::messages::subscription::Subscription;
-use crate::replication::format1;
+use crate::replication::logs::format1;
 
 /// The last records of each checkpoint that are compared.
 const ANCHORS: usize = 64;
@@ -77,7 +77,7 @@ impl<'a> Twins<'a> {
             index: Index::default(),
             has_original: false,
         };
-        let last = recovery.sink.last().await?;
+        let last = recovery.sink.last_seq().await?;
         if last == LocalSeq(0) {
             return Ok(twins);
         }
@@ -86,7 +86,7 @@ impl<'a> Twins<'a> {
             twins.read_checkpoints(id, &scope.filter).await?;
         }
         let author = recovery.subscription.author.to_string();
-        let mut walk = recovery.sink.walk(&recovery.subscription.local_filter, after.next(), last);
+        let mut walk = recovery.sink.read_headers(&recovery.subscription.local_filter, after.next(), last);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if let Some(position) = twins.position(&message) {
                 twins.index.survey(LocalSeq(message.seq), position);
@@ -110,7 +110,8 @@ impl<'a> Twins<'a> {
             for record in last.records().iter().rev().take(ANCHORS) {
                 self.anchors.insert(record.position, (self.logs.len(), record.digest));
             }
-            let (local, committed) = (checkpoint.stored.commit.local, checkpoint.stored.time);
+            let local = checkpoint.stored.commit.local;
+            let committed = checkpoint.stored.time;
             self.logs.push(OtherLog { author: log.author, incarnation, filter, local, committed });
         }
         Ok(())
@@ -163,7 +164,8 @@ impl<'a> Twins<'a> {
         if let Some(&(index, digest)) = self.anchors.get(&position)
             && let Some(log) = self.logs.get(index)
         {
-            let (author, filter) = (log.author.to_string(), log.filter.clone());
+            let author = log.author.to_string();
+            let filter = log.filter.clone();
             return Ok(Some((self.origin(Some(author.as_bytes()), &filter), Twin::Checkpoint(index, digest))));
         }
         loop {
@@ -172,7 +174,7 @@ impl<'a> Twins<'a> {
                 Lookup::Absent => return Ok(None),
                 Lookup::Load(first, last) => (first, last),
             };
-            let mut walk = self.recovery.sink.walk(&self.recovery.subscription.local_filter, first, last);
+            let mut walk = self.recovery.sink.read_headers(&self.recovery.subscription.local_filter, first, last);
             while let Some(message) = walk.next().await.map_err(SinkError::from)? {
                 if let Some(position) = self.position(&message) {
                     let origin = self.origin_of(&message);
@@ -213,7 +215,8 @@ impl<'a> Twins<'a> {
         let Twin::Checkpoint(index, _) = twin else { return Ok(true) };
         let Some(log) = self.logs.get(index) else { return Ok(false) };
         let any = Position { seq: rhio_core::id::SourceSeq(u64::MAX), time: u64::MAX };
-        Ok(self.recovery.sink.holds(log.local, &log.incarnation, any, log.committed).await? == Presence::Held)
+        Ok(self.recovery.sink.check_presence(log.local, &log.incarnation, any, log.committed).await?
+            == Presence::Present)
     }
 
     /// The watermark of each origin.

@@ -1,1 +1,0 @@
-pub use crate::state::stream_replicas::*; // alias
