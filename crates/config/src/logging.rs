@@ -4,11 +4,15 @@ use std::fmt;
 
 use thiserror::Error;
 
+use self::renamed::current_path;
+
+mod renamed;
+
 /// Default log levels of other crates: warnings, or off where rhio logs on their behalf.
 ///
 /// The NATS client and the network stack know neither which node or server a line is about nor whether it matters. Both
 /// log an error when timers expire late after a freeze or a suspend, and recover by themselves a moment later. rhio
-/// logs connection events once, with the peer or the server's address, in `peer` and `nats::connect`. The same holds
+/// logs connection events once, with the peer or the server's address, in `rhio_net` and `rhio_nats`. The same holds
 /// for their dependencies: the sockets that report the machine's addresses, and TLS, whose failures close the affected
 /// connection.
 const OTHERS: &[(&str, &str)] = &[
@@ -22,21 +26,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("n0", "off"),
     ("rustls", "off"),
     ("reqsign", "off"),
-];
-
-/// Modules that a filter written for 0.3 may name, and their paths today. The first match counts.
-const RENAMED: &[(&str, &str)] = &[
-    ("rhio::control::collections::nats", "rhio::server::nats::collections"),
-    ("rhio::control::collections", "rhio::server::nats::collections"),
-    ("rhio::control::forward", "rhio::server::http::tunnelled"),
-    ("rhio::control::service", "rhio::server::nats"),
-    ("rhio::control", "rhio::server"),
-    ("rhio::logging::sparing", "rhio::telemetry::logging::rate_limit"),
-    ("rhio::logging", "rhio::telemetry::logging"),
-    ("rhio::otlp", "rhio::telemetry::otlp"),
-    ("rhio::relaying::door", "rhio::relay::acceptor"),
-    ("rhio::relaying", "rhio::relay"),
-    ("rhio_net::nearby", "rhio_net::discovery::mdns"),
 ];
 
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
@@ -128,11 +117,6 @@ fn part_of_filter(part: &str) -> Result<(String, String), LogFilterError> {
     let target = target.trim();
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':' | '-' | '.');
     if target.chars().all(good) { Ok((current_path(target), level.into())) } else { Err(LogFilterError::Part) }
-}
-
-fn current_path(target: &str) -> String {
-    let renamed = RENAMED.iter().find_map(|(old, new)| Some(format!("{new}{}", target.strip_prefix(old)?)));
-    renamed.unwrap_or_else(|| target.to_owned())
 }
 
 impl fmt::Display for LogFilter {
