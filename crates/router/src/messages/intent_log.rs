@@ -88,17 +88,16 @@ impl Turn {
 }
 
 impl IntentLog {
-    /// Reads the stored record, and adopts it if another process wrote it.
-    pub async fn load(&self, turn: &mut Turn) -> Result<(), StateError> {
+    /// Reads the stored record, and adopts it if another process wrote it. Returns whether it did.
+    pub async fn load(&self, turn: &mut Turn) -> Result<bool, StateError> {
         let (revision, stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
         (turn.revision, turn.is_cleared) = (Some(revision), false);
         turn.is_stored_open = stored.as_ref().is_some_and(|stored| stored.intents.open().is_some());
-        if let Some(stored) = stored.filter(|stored| stored.process != self.process) {
-            *self.intents.lock() = stored.intents;
-            turn.end = None;
-            turn.shared_at = stored.is_shared.then(Instant::now);
-        }
-        Ok(())
+        let Some(stored) = stored.filter(|stored| stored.process != self.process) else { return Ok(false) };
+        *self.intents.lock() = stored.intents;
+        turn.end = None;
+        turn.shared_at = stored.is_shared.then(Instant::now);
+        Ok(true)
     }
 
     /// Replaces the stored record by compare-and-set. After a failure it must be [loaded](Self::load) again.

@@ -62,11 +62,12 @@ impl Sink<'_> {
     async fn recover(&self) -> Result<LocalSeq, SessionError> {
         let message = self.session.nats.state(Some(self.intents_subject())).await?.pop();
         let record = message.as_ref().map(|message| serde_json::from_slice::<Record>(&message.payload).expect("JSON"));
+        let is_adopted = record.as_ref().is_some_and(|(writer, ..)| *writer != self.session.cx.proc);
         {
             let mut log = self.intent_log();
             log.state_seq = Some(message.map_or(0, |message| message.seq));
             log.is_stored_open = record.as_ref().is_some_and(|(.., intents)| intents.open().is_some());
-            if let Some((_, is_shared, intents)) = record.filter(|(writer, ..)| *writer != self.session.cx.proc) {
+            if let Some((_, is_shared, intents)) = record.filter(|_| is_adopted) {
                 log.intents = intents;
                 log.is_shared = is_shared;
                 log.end = None;
@@ -74,6 +75,9 @@ impl Sink<'_> {
         }
         let end = self.last().await?;
         self.resolve(end, Vec::new()).await?;
+        if is_adopted && self.intent_log().is_stored_open {
+            self.store().await?;
+        }
         Ok(end)
     }
 
