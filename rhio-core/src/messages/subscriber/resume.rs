@@ -425,8 +425,22 @@ where
     let mut found = RelatedLogs { watermarks: Vec::new(), through, local: LocalSeq(0), is_empty: true };
     let related =
         |other: &&LogDescriptor| *other != descriptor && other.same_origin(descriptor) && other.overlaps(descriptor);
-    for other in all.iter().filter(related) {
-        let Reconciled { cursor, .. } = reconcile(copies, local, other, found.through).await?;
+    let others: Vec<_> = all.iter().filter(related).collect();
+    for (index, other) in others.iter().copied().enumerate() {
+        let Some(last) = copies.last(other).await? else { continue };
+        let mut cursor = last.cursor;
+        if !holds(local, other, &last, found.through).await? {
+            // The checkpoint may name a later message, of a log that has not been reconciled yet.
+            let mut limit = found.through;
+            for later in others.iter().copied().skip(index + 1).chain([descriptor]) {
+                if let Some(last) = copies.last(later).await?
+                    && holds(local, later, &last, limit).await?
+                {
+                    limit = furthest(limit, last.cursor.through);
+                }
+            }
+            cursor = reconcile(copies, local, other, limit).await?.cursor;
+        }
         if cursor.head.is_some() {
             found.is_empty = false;
             found.through = furthest(found.through, cursor.through);
