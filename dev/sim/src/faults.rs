@@ -344,6 +344,9 @@ impl World {
         for seq in seqs {
             if let Some(message) = self.sites[site].data.delete(seq) {
                 self.note(|| format!("data {seq} is removed at {}", name(site)));
+                if !is_replica(&message) {
+                    self.history.writes[site].record(self.now, Incident::ForeignConsumed);
+                }
                 self.history.data_gone(site, &message, false, &self.sites);
             }
         }

@@ -29,7 +29,7 @@ pub enum Incident {
     StateLost,
     /// An application published to the destination stream.
     ForeignStored,
-    /// A worker consumed an application's message.
+    /// An application's message was consumed or deleted.
     ForeignConsumed,
 }
 
@@ -128,8 +128,10 @@ impl WriteLog {
     /// Whether a message may be missing without being counted: see "Losses".
     pub fn may_lose(&self, id: usize) -> bool {
         let Destination { options, capabilities, is_known_shared, .. } = self.destination;
+        let is_unanswered = self.dropped.contains(&id) || options.exclusive && self.had(Incident::Interrupted, ..);
+        let is_hidden = is_unanswered && self.had(Incident::ForeignConsumed, ..);
         if !capabilities.is_queue {
-            return false;
+            return options.exclusive && is_hidden;
         }
         if self.truncated.contains_key(&id) && self.processed.contains(&id) {
             // It is not lost: a worker had it before the queue forgot it.
@@ -138,8 +140,7 @@ impl WriteLog {
         let is_unrecorded = |at: &u64| self.had(Incident::AckLost, at..) || self.had(Incident::Interrupted, at..);
         let is_overtaken = !self.destination.enforces_order() && self.overtaken.get(&id).is_some_and(is_unrecorded);
         let counts_sequences = options.exclusive || !options.deduplicate && !is_known_shared;
-        let is_unanswered = self.dropped.contains(&id) || options.exclusive && self.had(Incident::Interrupted, ..);
         let is_overwritten = self.truncated.get(&id).is_some_and(|at| self.had(Incident::ForeignConsumed, at..));
-        is_overtaken || is_overwritten || counts_sequences && is_unanswered && self.had(Incident::ForeignConsumed, ..)
+        is_overtaken || is_overwritten || counts_sequences && is_hidden
     }
 }
