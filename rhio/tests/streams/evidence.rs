@@ -24,17 +24,19 @@ async fn assert_safe(author: &Cluster, target: &str, node: &Cluster) {
     author.rhio.cli_ok(&["wait", target, "--node", &node.rhio.public_key(), "--strict", "--timeout", "30s"]).await;
 }
 
-/// Polls one wait until the node has audited its copy, and returns the sequences that it has not signed for.
-async fn uncovered(author: &Cluster, target: &str, node: &Cluster) -> Value {
+/// Polls one wait until the node has audited its copy, and has signed for all but these sequences.
+async fn assert_uncovered(author: &Cluster, target: &str, node: &Cluster, sequences: &str) {
     let path = format!("/api/v1/receipts/wait?target={target}&nodes={}&wait=0.5", node.rhio.public_key());
     let mut token = String::new();
-    eventually!(SOON, "an audit", {
+    eventually!(SOON, format!("an audit that leaves {sequences} uncovered"), {
         let wait = author.rhio.get(&format!("{path}{token}")).await.json();
         token = format!("&token={}", wait["token"].as_str().unwrap());
         assert_ne!(wait["state"], "done", "{wait}");
-        let examples = wait["missing"][0]["examples"].clone();
-        if wait["audits"][0]["state"] == "audited" { Ok(examples) } else { Err(wait.to_string()) }
-    })
+        // The audit's receipts travel on another stream. Until they arrive, nothing is covered.
+        let is_expected =
+            wait["audits"][0]["state"] == "audited" && wait["missing"][0]["examples"] == json!([sequences]);
+        if is_expected { Ok(()) } else { Err(wait.to_string()) }
+    });
 }
 
 #[tokio::test]
@@ -47,7 +49,7 @@ async fn a_mistyped_subject_is_not_equal() {
     start(&mut a, &mut b).await;
     common::admin::caught_up(&b).await;
     assert_unknown(&b, "S", "no published message on 's.typo'").await;
-    assert_eq!(uncovered(&a, "S", &b).await, json!(["1-3"]));
+    assert_uncovered(&a, "S", &b, "1-3").await;
     finish(a, b).await;
 }
 
@@ -74,7 +76,7 @@ async fn a_destination_that_holds_none_of_the_messages_is_not_equal() {
     wait_for_commits(&b, 3).await;
     eventually!(SOON, "the copies to expire", b.stream_len("S").await == 0);
     assert_unknown(&b, "S", "holds none of the source's messages").await;
-    assert_eq!(uncovered(&a, "S", &b).await, json!(["1-3"]));
+    assert_uncovered(&a, "S", &b, "1-3").await;
     finish(a, b).await;
 }
 
@@ -160,7 +162,7 @@ async fn a_receipt_does_not_cover_jobs_that_a_queue_has_evicted() {
     fill(&a, "s.x", 0..30).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 30).await;
-    assert_eq!(uncovered(&a, "S", &b).await, json!(["1-20"]));
+    assert_uncovered(&a, "S", &b, "1-20").await;
     finish(a, b).await;
 }
 
@@ -173,7 +175,7 @@ async fn a_receipt_does_not_cover_jobs_that_were_purged_from_a_queue_without_con
     start(&mut a, &mut b).await;
     assert_safe(&a, "S", &b).await;
     stream(&b, "S").await.purge().await.unwrap();
-    assert_eq!(uncovered(&a, "S", &b).await, json!(["1-3"]));
+    assert_uncovered(&a, "S", &b, "1-3").await;
     finish(a, b).await;
 }
 
@@ -197,7 +199,7 @@ async fn a_receipt_covers_consumed_jobs_but_not_those_that_were_purged_beside_a_
     eventually!(SOON, "two jobs to be consumed", b.stream_len("S").await == 3);
     assert_safe(&a, "S", &b).await;
     stream(&b, "S").await.purge().await.unwrap();
-    assert_eq!(uncovered(&a, "S", &b).await, json!(["1-5"]));
+    assert_uncovered(&a, "S", &b, "1-5").await;
     finish(a, b).await;
 }
 
@@ -214,7 +216,7 @@ async fn a_receipt_does_not_cover_a_key_that_was_purged_while_the_bucket_grew() 
     api(&b.client().await, "STREAM.PURGE.KV_K", json!({"filter": "$KV.K.lost"})).await;
     copy.put("local", "value".into()).await.unwrap();
     b.rhio.resume();
-    assert_eq!(uncovered(&a, "KV_K", &b).await, json!(["2"]));
+    assert_uncovered(&a, "KV_K", &b, "2").await;
     finish(a, b).await;
 }
 
@@ -229,6 +231,6 @@ async fn a_receipt_does_not_cover_a_chunk_that_was_deleted_while_the_store_grew(
     stream(&b, "OBJ_O").await.delete_message(2).await.unwrap();
     put(&copy, "local", 2, 10).await;
     b.rhio.resume();
-    assert_eq!(uncovered(&a, "OBJ_O", &b).await, json!(["2"]));
+    assert_uncovered(&a, "OBJ_O", &b, "2").await;
     finish(a, b).await;
 }
