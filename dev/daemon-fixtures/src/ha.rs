@@ -116,7 +116,7 @@ impl Site {
     /// Copies a configured cluster's rhio. Warnings are allowed; errors and panics fail the test.
     pub async fn new(mut cluster: Cluster, count: usize) -> Self {
         cluster.rhio.allow_event(LogEvent::containing("").field("level", "WARN"));
-        crate::expect_outages(&mut cluster);
+        crate::expect_elections(&mut cluster);
         let mut replicas = Vec::new();
         for index in 0..count {
             let mut gates = Vec::new();

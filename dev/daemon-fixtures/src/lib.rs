@@ -6,6 +6,7 @@ pub mod blob_peer;
 pub mod buckets;
 pub mod collector;
 pub mod dice;
+mod expected;
 pub mod failover;
 pub mod formats;
 pub mod ha;
@@ -14,11 +15,13 @@ pub mod peer;
 pub mod queues;
 pub mod s3_proxy;
 
+pub use expected::{expect_departures, expect_elections, expect_nats_outage, expect_restarts};
+
 use std::time::Duration;
 
 use async_nats::jetstream;
 use testkit::checker::Record;
-use testkit::{Cluster, LogEvent, Node, eventually};
+use testkit::{Cluster, Node, eventually};
 
 /// The default timeout for waits.
 pub const SOON: Duration = Duration::from_secs(30);
@@ -54,37 +57,6 @@ pub async fn start(a: &mut Cluster, b: &mut Cluster) {
 /// Stops both gracefully, and fails the test on unexpected log lines.
 pub async fn finish(a: Cluster, b: Cluster) {
     tokio::join!(a.rhio.finish(), b.rhio.finish());
-}
-
-/// Allows the events that a subscriber logs when its author stops first.
-pub fn expect_departures(cluster: &mut Cluster) {
-    cluster.rhio.allow_events([
-        LogEvent::code("peer_connect_failed").or_released("can't reach node"),
-        LogEvent::code("peer-not-connected").or_released("not connected to"),
-        LogEvent::code("peer-no-address"),
-        LogEvent::subscription().text("has no newer").or_released("has no more of them than there are here"),
-        LogEvent::subscription().text("is falling behind the author").or_released("does not keep up with the author"),
-    ]);
-}
-
-/// Allows the events that a rhio logs during a NATS outage, when any request may time out.
-pub fn expect_outages(cluster: &mut Cluster) {
-    expect_departures(cluster);
-    cluster.rhio.allow_events([
-        LogEvent::code("nats_disconnected").or_released("lost the connection to NATS"),
-        LogEvent::code("nats_connect_failed").or_released("no connection to NATS"),
-        LogEvent::code("nats-unreachable").or_released("cannot be reached"),
-        LogEvent::containing("cannot connect to NATS at"),
-        LogEvent::containing("lost the connection to the destination NATS server"),
-        LogEvent::containing("did not acknowledge a message"),
-        LogEvent::subscription().has("subject").or_released("subscription to '"),
-        LogEvent::publication().has("subject").or_released("publication of '"),
-        LogEvent::code("nats_server_error").or_released("NATS says"),
-        // While servers elect a leader, all of these are tried again until they succeed.
-        LogEvent::containing("state stream RHIO: "),
-        LogEvent::code("nats_service_failed"),
-        LogEvent::code("nats_service_connection_limit"),
-    ]);
 }
 
 /// Publishes one message and waits for JetStream's acknowledgement.

@@ -64,7 +64,8 @@ pub async fn skip_at_a_replica([a, b, c]: &mut [Cluster; 3], was_sent: bool) {
     c.rhio.set_env("RHIO_SUBSCRIBE__NATS_SUBJECTS", &entry.to_string());
     [&mut *a, &mut *b, &mut *c].into_iter().for_each(expect_departures);
     a.rhio.allow_event("queue-stranded");
-    crate::expect_outages(c);
+    crate::expect_restarts(c);
+    c.rhio.allow_event("messages-lost");
     tokio::join!(a.start(), b.start(), c.start());
     publish(a, "s.b", &[], "first").await;
     eventually!(SOON, "the first job to be released", a.stream_len("S").await == 0);

@@ -161,7 +161,7 @@ async fn files_moved_behind_a_symlink_are_not_deleted() {
 async fn an_author_without_state_deletes_nothing_it_cannot_see() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
-        common::expect_outages(cluster);
+        common::expect_nats_outage(cluster);
         cluster.rhio.allow_text("is a symbolic link");
     }
     for key in ["dir/x", "current", "deleted", "stays"] {

@@ -10,7 +10,7 @@ use common::buckets::{
     Heard, Kind, content, delete, get, keys, lines_with, pair_of, put, sync, wait_for_keys, wait_for_object,
 };
 use common::s3_proxy::{Fate, S3Proxy};
-use common::{SOON, counted, expect_outages, finish, start};
+use common::{SOON, counted, expect_nats_outage, finish, start};
 use rhio_core::log::catalog::CatalogEntry;
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
@@ -114,7 +114,7 @@ async fn markers_follow_their_data_in_live_changes() {
 async fn markers_wait_visibly_for_stuck_data_across_a_restart_and_a_new_epoch() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     let is_stuck = |path: &str| path.ends_with("/part-0");
     proxy.set(
         move |asked| {
@@ -287,7 +287,7 @@ async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
 async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize; 3]) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some(deletes)).await;
     let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     start(&mut a, &mut b).await;
     sync(&a, &b, "live").await;
     let writes = Arc::new(AtomicUsize::new(0));

@@ -49,7 +49,7 @@ async fn the_stored_bytes_arrive_from_a_provider_that_transcodes_gzip() {
 #[tokio::test]
 async fn an_unlisted_object_is_not_deleted_after_the_author_has_lost_its_state() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
-    common::expect_outages(&mut b);
+    common::expect_nats_outage(&mut b);
     b.rhio.allow_text("but its bucket still has it");
     for key in ["deleted", "listed", "unlisted"] {
         put(&a, "out", key, key).await;
@@ -89,7 +89,7 @@ async fn an_unlisted_object_is_not_deleted_after_the_author_has_lost_its_state()
 #[tokio::test]
 async fn an_empty_bucket_deletes_nothing_after_the_author_has_lost_its_state() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
-    common::expect_outages(&mut b);
+    common::expect_nats_outage(&mut b);
     b.rhio.allow_text("has not confirmed the delete");
     put(&a, "out", "only", "copy").await;
     start(&mut a, &mut b).await;

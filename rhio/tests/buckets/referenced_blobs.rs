@@ -253,7 +253,7 @@ async fn a_named_blob_is_not_published(kind: Kind) {
     b.rhio.terminate().await;
     common::delete_stream(&b, "RHIO").await;
     b.rhio.rewrite_config(|config| config.import_bucket = None);
-    common::expect_outages(&mut c);
+    common::expect_nats_outage(&mut c);
     b.start().await;
     expect_published(&b, &c, "2", &["1", "2"]).await;
     assert_eq!(keys(&c, "named").await, [""; 0]);
@@ -316,7 +316,7 @@ async fn replicas_are_not_published_after_their_subscription_is_removed() {
         wait_for_object(&b, "landing", "secret", b"for b").await;
         b.rhio.terminate().await;
         b.rhio.rewrite_config(|config| config.subscribe_buckets.clear());
-        common::expect_outages(&mut c);
+        common::expect_restarts(&mut c);
         b.start().await;
         expect_published(&b, &c, "1", &["1"]).await;
         tokio::join!(finish(a, b), c.rhio.finish());

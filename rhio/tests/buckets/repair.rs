@@ -8,7 +8,7 @@ use common::buckets::{
     put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
 use common::s3_proxy::{Asked, Fate, S3Proxy};
-use common::{SOON, expect_outages, finish, start};
+use common::{SOON, expect_nats_outage, finish, start};
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
 
@@ -238,7 +238,7 @@ async fn identical_objects_stay_in_two_way_replication() {
 async fn an_unreadable_object_is_reported_and_blocks_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
         cluster.rhio.allow_events([
             LogEvent::containing("failed to read"),
             LogEvent::containing("the author cannot read '"),

@@ -8,7 +8,7 @@ use std::process::Command;
 use common::buckets::{
     Kind, ask, bucket_pair, content, keys, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
-use common::{SOON, expect_departures, expect_outages, finish, start, waits_with};
+use common::{SOON, expect_departures, expect_nats_outage, finish, start, waits_with};
 use tempfile::TempDir;
 use testkit::{Cluster, eventually};
 
@@ -153,7 +153,7 @@ async fn assert_nothing_deleted(a: &Cluster, b: &Cluster, round: &str) {
 #[tokio::test]
 async fn a_replaced_source_folder_holds_its_deletes_until_they_are_confirmed() {
     let (mut a, mut b) = replicated_drive().await;
-    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
     unmount(&a);
     put(&a, "out", "d/job", "job").await;
     assert_nothing_deleted(&a, &b, "unmounted").await;
@@ -260,7 +260,7 @@ async fn a_source_without_creation_times_is_recognised_after_a_remount_but_not_w
 #[tokio::test]
 async fn a_replaced_source_folder_holds_its_deletes_after_a_loss_of_the_state_stream() {
     let (mut a, mut b) = replicated_drive().await;
-    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
     sync(&a, &b, "before").await;
     a.rhio.terminate().await;
     common::delete_stream(&a, "RHIO").await;
@@ -286,7 +286,7 @@ async fn a_replaced_source_folder_holds_its_deletes_after_a_loss_of_the_state_st
 /// A pair whose author has lost its drive, its state stream and `blobs_dir`, and holds the deletes.
 async fn unmounted_without_state() -> (Cluster, Cluster) {
     let (mut a, mut b) = replicated_drive().await;
-    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
     b.rhio.allow_text("has not confirmed the delete");
     sync(&a, &b, "before").await;
     a.rhio.terminate().await;

@@ -7,7 +7,7 @@ use common::buckets::{
     Heard, Kind, arrivals, ask, bucket_pair, content, delete, get, keep_arrivals, keys, lines_with, linked, pair_of,
     put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
-use common::{SOON, expect_outages, finish, start};
+use common::{SOON, expect_nats_outage, finish, start};
 use serde_json::json;
 use testkit::{Cluster, ObjectServer, eventually};
 
@@ -336,7 +336,7 @@ async fn restarts_rehash_and_fetch_nothing_in_folders() {
 async fn a_nats_restart_rehashes_and_fetches_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
     }
     for key in ["one", "two", "gone"] {
         put(&a, "out", key, content(1, 100_000)).await;

@@ -47,7 +47,7 @@ async fn a_non_member_gets_nothing_and_sees_that_it_is_refused() {
     let listing = |name: &str, member: &str| json!({"name": name, "members": [member]});
     both[0].configure(json!({"collections": [listing("c", "owner")]}));
     both[1].configure(json!({"collections": [listing("c", "owner"), listing("unknown", "owner")]}));
-    both.iter_mut().for_each(|site| common::expect_outages(site));
+    both.iter_mut().for_each(|site| common::expect_restarts(site));
     start(&mut both).await;
     let [mut owner, outsider] = both;
     owner.ok("PUT", "/collections/c/entities/secret", json!({"properties": {"x": 1}})).await;

@@ -235,8 +235,8 @@ async fn an_empty_site_imports_an_export_with_concurrent_values() {
     let collection = json!({"name": "users", "resolve": {"owner": "all"}});
     let ([mut a, mut b], [empty]) =
         tokio::join!(sharing(["a", "b"], collection.clone()), sharing(["empty"], collection));
-    common::expect_outages(&mut a);
-    common::expect_outages(&mut b);
+    common::expect_restarts(&mut a);
+    common::expect_restarts(&mut b);
     b.isolate().await;
     for (site, owner) in [(&a, "Ada"), (&b, "Bob")] {
         site.ok("PUT", "/collections/users/entities/e", json!({"properties": {"owner": owner}})).await;
@@ -259,8 +259,8 @@ async fn an_export_names_the_entities_that_an_import_refuses() {
     let collection = json!({"name": "users", "schema": schema, "resolve": {"owner": "all"}});
     let ([mut a, mut b], [empty]) =
         tokio::join!(sharing(["a", "b"], collection.clone()), sharing(["empty"], collection));
-    common::expect_outages(&mut a);
-    common::expect_outages(&mut b);
+    common::expect_restarts(&mut a);
+    common::expect_restarts(&mut b);
     b.isolate().await;
     for (site, name) in [(&a, "card"), (&b, "iban")] {
         let long = name.repeat(10_000);

@@ -110,7 +110,7 @@ mod release {
             config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c, resolve: {{ n: sum }} }}]\n");
         };
         let mut site = Cluster::of_three_with_frontend("a", |rhio| rhio.configure(configure)).await;
-        common::expect_outages(&mut site);
+        common::expect_elections(&mut site);
         site.rhio.allow_event("collection_interrupted");
         site.start().await;
         let client = site.client().await;
@@ -149,7 +149,7 @@ async fn a_kv_get_returns_the_acknowledged_write_unless_health_reports_direct_ge
         config.extra = format!("api: {{ token: {TOKEN} }}\ncollections: [{{ name: c }}]\n");
     };
     let mut site = Cluster::of_three("a", NatsOptions::new(), |rhio| rhio.configure(configure)).await;
-    common::expect_outages(&mut site);
+    common::expect_elections(&mut site);
     site.start().await;
     let api = Api { urls: vec![site.rhio.http_url()], current: 0.into() };
     let context = async_nats::jetstream::new(site.client().await);

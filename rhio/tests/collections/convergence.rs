@@ -170,7 +170,7 @@ async fn a_site_that_lost_its_stream_or_all_of_jetstream_recovers_its_own_deltas
     let names = ["a", "b", "c"];
     let [mut a, mut b, mut c] = sharing(names, collection(&names)).await;
     for site in [&mut a, &mut b, &mut c] {
-        common::expect_outages(site);
+        common::expect_nats_outage(site);
         site.rhio.allow_events(["collection_interrupted", "collection_deltas_lost"]);
     }
     for site in [&a, &b] {

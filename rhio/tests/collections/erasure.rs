@@ -101,7 +101,7 @@ async fn a_site_that_lost_an_erasure_with_its_streams_keeps_its_later_writes() {
     wait_for_confirmations(&a).await;
     a.ok("PUT", ADA, json!({"properties": {"name": "old", "city": "London"}})).await;
     for site in [&mut a, &mut b] {
-        common::expect_outages(site);
+        common::expect_nats_outage(site);
         site.rhio.allow_events(["collection_interrupted", "collection_deltas_lost"]);
     }
     b.rhio.terminate().await;
@@ -140,7 +140,7 @@ async fn late_writes_of_two_sites_keep_their_order() {
         wait_until_synced(site).await;
     }
     for site in &mut all {
-        common::expect_outages(site);
+        common::expect_restarts(site);
     }
     let [mut a, b, mut c] = all;
     a.isolate().await;
@@ -177,8 +177,8 @@ async fn a_new_write_does_not_overtake_a_late_one() {
     }
     b.wait_for_entity("c", "ada", json!({})).await;
     wait_until_synced(&a).await;
-    common::expect_outages(&mut a);
-    common::expect_outages(&mut b);
+    common::expect_restarts(&mut a);
+    common::expect_restarts(&mut b);
     // The purge of the first entity never ends, so it never reaches the second.
     b.rhio.allow_event("collection_purge_failed");
     update_stream(&b, "RHIO_DELTAS_c", json!({"deny_delete": true})).await;
@@ -264,7 +264,7 @@ async fn removal_and_erasure_wait_for_a_member_that_was_never_seen() {
     let [mut a, mut b] = crate::sites::sites(["a", "b"]).await;
     let collections = json!([{"name": "c", "members": ["a", "b"], "resolve": {"tags": "union"}}]);
     for site in [&mut a, &mut b] {
-        common::expect_outages(site);
+        common::expect_restarts(site);
         site.configure(json!({"collections": collections}));
     }
     a.start().await;
@@ -285,7 +285,7 @@ async fn the_version_of_a_member_outlasts_a_crash_right_after_its_first_connecti
     for writer in 0..2 {
         let mut both = crate::sites::sites(["a", "b"]).await;
         for site in &mut both {
-            common::expect_outages(site);
+            common::expect_restarts(site);
             site.configure(
                 json!({"collections": [{"name": "c", "members": ["a", "b"], "resolve": {"tags": "union"}}]}),
             );

@@ -38,7 +38,7 @@ async fn an_empty_match_and_an_unreachable_member_are_named() {
         assert!(status == Some(0) && errors.contains(warning), "{line}: {errors}");
     }
 
-    common::expect_outages(&mut a);
+    common::expect_restarts(&mut a);
     b.rhio.terminate().await;
     wait_for_member(&a, "unreachable").await;
     let (status, errors) = outcome(&a, "collection export c").await;
@@ -54,7 +54,7 @@ async fn an_empty_match_and_an_unreachable_member_are_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_of_a_site_that_lost_deltas_fails() {
     let [mut a, mut b] = sharing(["a", "b"], json!({"name": "c"})).await;
-    common::expect_outages(&mut a);
+    common::expect_nats_outage(&mut a);
     a.rhio.allow_events(["collection_interrupted", "collection_deltas_lost", "collection_incomplete"]);
     a.ok("PUT", ADA, json!({"properties": {}})).await;
     b.wait_for_entity("c", "ada", json!({})).await;
@@ -85,7 +85,7 @@ async fn an_erasure_that_this_site_cannot_purge_fails() {
 async fn an_erasure_warns_of_a_member_that_lists_further_members() {
     let [mut a, mut b] = sharing(["a", "b"], json!({"name": "c"})).await;
     for site in [&mut a, &mut b] {
-        common::expect_outages(site);
+        common::expect_restarts(site);
         site.rhio.allow_event("collection_member_problem");
     }
     a.ok("PUT", ADA, json!({"properties": {"name": "Ada"}})).await;

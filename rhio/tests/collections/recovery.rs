@@ -27,7 +27,7 @@ fn text(value: &Value) -> &str {
 async fn filled<const N: usize>(names: [&str; N]) -> [Site; N] {
     let mut all = sharing(names, json!({"name": "c", "schema": {"required": ["name"]}})).await;
     for site in &mut all {
-        common::expect_outages(site);
+        common::expect_nats_outage(site);
         site.rhio.allow_events(["collection_interrupted", LOST]);
         site.ok("PUT", &path(site.rhio.name()), json!({"properties": {"name": "x"}})).await;
     }
@@ -122,7 +122,7 @@ async fn unresolved_names_and_refused_subscriptions_get_remedies_for_a_collectio
     both[0].nodes.extend([json!({"name": "c", "public_key": c}), json!({"name": "old", "public_key": old})]);
     let collection = |members: Value, former: Value| json!({"collections": [{"name": "c", "members": members, "former_members": former}]});
     for site in &mut both {
-        common::expect_outages(site);
+        common::expect_nats_outage(site);
         site.rhio.allow_events(["peer-not-joined", "subject_subscription_denied", "collection_member_problem"]);
         site.configure(collection(json!(["a", "b", "c"]), json!(["old"])));
     }

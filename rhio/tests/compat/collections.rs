@@ -105,8 +105,8 @@ async fn either_member_erases_at_both(old: Version) {
 
 async fn reissued_writes_converge(old: Version) {
     let (mut a, mut b) = mixed_members(old).await;
-    common::expect_outages(&mut a);
-    common::expect_outages(&mut b);
+    common::expect_restarts(&mut a);
+    common::expect_restarts(&mut b);
     let erasure = format!("{ENTITY}?erase=true");
     count_visit(&a).await;
     wait_for_visits(&b, 1).await;

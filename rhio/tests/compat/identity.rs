@@ -2,7 +2,7 @@
 
 use common::admin::{backup, edit_between_restarts, holds, restore, restore_in_place, send};
 use common::buckets::Kind;
-use common::{delete_stream, expect_outages, finish, start, wait_for_commits};
+use common::{delete_stream, expect_nats_outage, finish, start, wait_for_commits};
 use testkit::{Cluster, link};
 
 use crate::versions::{Version, cluster, with_each_release};
@@ -12,7 +12,7 @@ async fn subscriber(old: Version, name: &str, author: &mut Cluster) -> Cluster {
     subscriber.create_stream("S", &["s.>"]).await;
     link(author, &mut subscriber);
     subscriber.subscribe("s.>", "S", author);
-    expect_outages(&mut subscriber);
+    expect_nats_outage(&mut subscriber);
     subscriber
 }
 
@@ -21,7 +21,8 @@ async fn replicated(old: Version) -> (Cluster, Cluster) {
     let mut a = cluster("a", Kind::Folder, Version::Current).await;
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
+    a.rhio.allow_event("source_lost_messages");
     let mut b = subscriber(old, "b", &mut a).await;
     start(&mut a, &mut b).await;
     send(&a, 0..100).await;

@@ -2,7 +2,7 @@
 
 use common::buckets::Kind;
 use common::queues::{assert_stranded, skip_at_a_replica};
-use common::{SOON, expect_outages};
+use common::{SOON, expect_restarts};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
@@ -47,7 +47,7 @@ async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgeme
         subscriber.create_stream("S", &["s.>"]).await;
         link(&mut a, subscriber);
         subscriber.subscribe(subject, "S", &a);
-        expect_outages(subscriber);
+        expect_restarts(subscriber);
     }
     a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:2");
     tokio::join!(a.start(), b.start(), c.start());
@@ -66,7 +66,7 @@ async fn a_job_that_was_consumed_before_an_upgrade_from_format_1_is_released() {
         tokio::join!(cluster("a", Kind::Folder, Version::V0_1), cluster("b", Kind::Folder, Version::V0_1));
     for cluster in [&mut a, &mut b] {
         cluster.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
-        expect_outages(cluster);
+        expect_restarts(cluster);
     }
     link(&mut a, &mut b);
     a.publish("s.>", "S");

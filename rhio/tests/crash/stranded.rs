@@ -39,7 +39,7 @@ async fn assert_recovers(a: &Cluster) {
 #[tokio::test]
 async fn a_job_that_was_skipped_at_a_replica_stays_until_another_subscriber_stores_it() {
     let [a, mut b, _c] = with_skipped_job(false).await;
-    common::expect_outages(&mut b);
+    common::expect_restarts(&mut b);
     b.subscribe("s.b", "S", &a);
     b.rhio.restart().await;
     assert_recovers(&a).await;
@@ -57,7 +57,9 @@ async fn a_job_that_was_sent_and_then_skipped_stays_until_it_is_deleted() {
 async fn a_job_that_only_a_new_log_lists_stays_although_the_subscriber_is_past_it() {
     let (mut a, mut b) = queue().await;
     a.rhio.set_env("RHIO_PUBLISH__NATS_SUBJECTS", r#"[{"subject": "s.>", "stream": "S", "signatures": "require"}]"#);
-    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
+    a.rhio.allow_events(["message-not-replicable", "messages-lost"]);
+    b.rhio.allow_event("messages-lost");
     publish(&a, "s.x", &[], "unsigned").await;
     let key = rhio_client::key(a.rhio.folder().join("app.txt")).unwrap();
     let app =
@@ -80,7 +82,7 @@ async fn a_job_that_only_a_new_log_lists_stays_although_the_subscriber_is_past_i
 #[tokio::test]
 async fn a_receipt_releases_stored_jobs_after_the_author_lost_its_state() {
     let (mut a, mut b) = queue().await;
-    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
     a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
     start(&mut a, &mut b).await;
     send(&a, 0..5).await;
@@ -97,7 +99,7 @@ async fn a_receipt_releases_stored_jobs_after_the_author_lost_its_state() {
 #[tokio::test]
 async fn a_purged_job_that_a_restore_brings_back_is_not_acknowledged() {
     let (mut a, mut b) = queue().await;
-    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
     a.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "1");
     a.start().await;
     publish(&a, "s.x", &[], "purged").await;

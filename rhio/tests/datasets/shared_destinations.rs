@@ -2,7 +2,7 @@
 
 use common::admin::{backup, restore, send};
 use common::buckets::{Kind, cluster, keys, put, wait_for_object};
-use common::{SOON, expect_departures, expect_outages, wait_for_commits};
+use common::{SOON, expect_departures, expect_nats_outage, wait_for_commits};
 use testkit::{Cluster, eventually, link};
 
 /// The author `a`, linked to `b` and `c`, which have this kind of storage.
@@ -101,7 +101,7 @@ async fn one_stream_is_one_copy() {
     b.create_stream("S", &["s.>"]).await;
     c.rhio.config.nats(&b.nats);
     // The second node's connection may fence the first's.
-    [b, c].into_iter().for_each(expect_outages);
+    [b, c].into_iter().for_each(expect_nats_outage);
     replicate_messages(&mut sites).await;
     assert_one_copy(&sites, "S").await;
 }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use common::login::{creds, operator_mode_with};
-use common::{SOON, expect_outages, finish, publish, start, wait_for_records, waits_with};
+use common::{SOON, expect_elections, expect_nats_outage, finish, publish, start, wait_for_records, waits_with};
 use nkeys::KeyPair;
 use serde_json::{Value, json};
 use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
@@ -21,7 +21,7 @@ async fn cluster(name: &str, server: NatsOptions) -> Cluster {
         rhio.configure(|config| config.nats_lines.push_str("  credentials: { username: rhio, password: rhio }\n"))
     });
     let mut cluster = cluster.await;
-    expect_outages(&mut cluster);
+    expect_elections(&mut cluster);
     cluster
 }
 
@@ -213,7 +213,7 @@ async fn an_account_with_only_an_r3_tier_works() {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    expect_outages(&mut a);
+    expect_elections(&mut a);
     let default = a.rhio.config.nats_lines.clone();
     a.rhio.rewrite_config(|config| config.nats_lines.push_str("  state: { replicas: 1 }\n"));
     let found = finding(&a, "state_stream").await;
@@ -243,7 +243,7 @@ async fn a_subject_mapping_is_reported_after_one_message() {
         link(&mut a, &mut b);
         a.publish("s.>", "S");
         b.subscribe("s.>", "S", &a);
-        expect_outages(&mut a);
+        expect_nats_outage(&mut a);
         b.rhio.allow_event("stream-changes-subjects");
         for number in 0..100 {
             publish(&a, "s.x", &[], number.to_string()).await;

@@ -121,7 +121,7 @@ async fn replicates_over(
             config.nats_endpoint = endpoint.unwrap_or_else(|| config.nats_endpoint.clone());
             config.nats_lines.push_str(lines);
         });
-        common::expect_outages(&mut cluster);
+        common::expect_nats_outage(&mut cluster);
         let client = cluster.nats.client_with(app()).await;
         create_stream(&client, "S", &["s.>"], serde_json::json!({})).await.expect("the stream is created");
         (cluster, client)

@@ -1,6 +1,6 @@
 //! Streams in the JetStream domain of a hub, while rhio and its connections are at a leaf node.
 
-use common::{SOON, expect_outages, finish, start, wait_for_records};
+use common::{SOON, expect_nats_outage, finish, start, wait_for_records};
 use testkit::{Cluster, NatsOptions, NatsServer, eventually, link};
 
 /// Messages in each part of the test.
@@ -15,7 +15,7 @@ async fn hub_and_leaf(name: &str) -> (Cluster, NatsServer) {
         config.nats_endpoint = leaf.address();
         config.nats_lines.push_str("  domain: hub\n");
     });
-    expect_outages(&mut hub);
+    expect_nats_outage(&mut hub);
     (hub, leaf)
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::{SOON, expect_outages, finish, publish, start, stream, texts, wait_for_records, waits_with};
+use common::{SOON, expect_nats_outage, finish, publish, start, stream, texts, wait_for_records, waits_with};
 use testkit::{Cluster, NatsOptions, eventually, link};
 
 /// A server with these restrictions for rhio, and none for applications.
@@ -19,7 +19,8 @@ async fn cluster(name: &str, server: NatsOptions) -> Cluster {
     });
     let mut cluster = cluster.await;
     cluster.create_stream("S", &["s.>"]).await;
-    expect_outages(&mut cluster);
+    expect_nats_outage(&mut cluster);
+    cluster.rhio.allow_events(["nats-permission", "out_of_order_permission"]);
     cluster
 }
 

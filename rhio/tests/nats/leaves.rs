@@ -1,6 +1,6 @@
 //! The destination's server is a leaf node, and streams behind the link capture the same subjects.
 
-use common::{SOON, expect_outages, finish, publish, start, texts, wait_for_commits, wait_for_records, waits_with};
+use common::{SOON, expect_nats_outage, finish, publish, start, texts, wait_for_commits, wait_for_records, waits_with};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, NatsServer, eventually, link};
@@ -99,8 +99,9 @@ async fn looping(hub: Option<&str>, leaf: Option<&str>, destination: &str, named
     let mut a = Cluster::with("a", domain(hub).leaf_listener(), |rhio| rhio).await;
     let mut b = Cluster::with("b", leaf_of(&a.nats, leaf, ""), |rhio| rhio).await;
     connect(&mut a, &mut b, destination).await;
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut a);
+    expect_nats_outage(&mut b);
+    b.rhio.allow_event("replication-loop");
     until_linked(&a.nats, &b.nats).await;
     start(&mut a, &mut b).await;
     let entry = waits_with(&b, "replication-loop", "deny_exports").await;
@@ -140,6 +141,7 @@ async fn a_loop_is_found_with_one_copy_in_an_account_with_mqtt_clients() {
     let (mut b, port) = with_mqtt("b", leaf_of(&a.nats, Some("leaf"), "")).await;
     Mqtt::connect(&port).await;
     connect(&mut a, &mut b, "S").await;
+    b.rhio.allow_event("replication-loop");
     until_linked(&a.nats, &b.nats).await;
     start(&mut a, &mut b).await;
     retries(&b, 2).await;
@@ -153,7 +155,8 @@ async fn a_loop_that_appears_later_for_one_subject_stops_replication() {
     let partly = r#"deny_exports: ["s.a", "s.b"]"#;
     let mut b = Cluster::with("b", leaf_of(&a.nats, Some("leaf"), partly), |rhio| rhio).await;
     connect(&mut a, &mut b, "S").await;
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
+    b.rhio.allow_event("replication-loop");
     until_linked(&a.nats, &b.nats).await;
     start(&mut a, &mut b).await;
     all_arrives(&a, &b, "S", HISTORY).await;
@@ -193,7 +196,7 @@ async fn kv_values_are_written_through_a_leaf_node_into_the_hubs_domain() {
     b.publish("$KV.K.>", "KV_K");
     a.subscribe("$KV.K.>", "KV_K", &b);
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
         cluster.rhio.restart().await;
     }
     publish(&a, "$KV.K.key", &[], "second").await;

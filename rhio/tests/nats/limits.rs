@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use async_nats::jetstream;
-use common::{SOON, expect_outages, finish, publish, start, texts, wait_for_records};
+use common::{SOON, expect_nats_outage, finish, publish, start, texts, wait_for_records};
 use serde_json::{Value, json};
 use testkit::checker::Witness;
 use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
@@ -119,7 +119,8 @@ async fn wait_for_reserve(cluster: &Cluster) {
 /// Fills the source's storage with jobs of this size while its rhio is stopped. Returns the jobs.
 async fn full_queue(server: NatsOptions, size: usize) -> (Cluster, Cluster, Vec<String>) {
     let (mut a, mut b) = pair(server, json!({"retention": "workqueue"})).await;
-    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
+    a.rhio.allow_events(["nats-storage-full", "state-full"]);
     a.start().await;
     wait_for_reserve(&a).await;
     a.rhio.terminate().await;
@@ -184,7 +185,7 @@ async fn a_message_above_the_source_limit_arrives_if_the_destination_accepts_it(
     for number in 0..3 {
         publish(&a, "s.x", &[], format!("behind {number}")).await;
     }
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     a.rhio.start().await;
     eventually!(SOON, "all of it to be sealed", common::counted(&a, "rhio_sealed_messages_total").await >= 7.0);
     a.rhio.terminate().await;
@@ -289,7 +290,8 @@ async fn interrupt_while_it_stores(is_killed: bool) {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
+    b.rhio.allow_event("nats-overrun");
     let count = stored_within(&b, Duration::from_secs(5)).await.clamp(500, 20_000);
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(count).await;
@@ -327,8 +329,8 @@ async fn a_last_message_near_max_pending_blocks_nothing() {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut a);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "before").await;
     publish(&a, "s.x", &[], vec![b'x'; 90_000]).await;
@@ -344,7 +346,7 @@ async fn a_last_message_near_max_pending_blocks_nothing() {
 async fn reads_respect_a_small_max_pending() {
     let server = NatsOptions::new().config("max_payload: 64KB\nmax_pending: 100KB");
     let (mut a, mut b) = pair(server, json!({})).await;
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     let expected: Vec<_> = (0..5000).map(|number| format!("{number:01000}")).collect();
     let context = jetstream::new(a.client().await);
     for text in &expected {

@@ -1,7 +1,7 @@
 //! MQTT 3.1.1 clients on the MQTT port of nats-server.
 
 use common::{
-    SOON, by_key, die_before_the_commit, expect_outages, finish, records, start, texts, wait_for_commits,
+    SOON, by_key, die_before_the_commit, expect_nats_outage, finish, records, start, texts, wait_for_commits,
     wait_for_records,
 };
 use rhio_core::subject::Filter;
@@ -73,7 +73,7 @@ pub(crate) async fn with_mqtt(name: &str, options: NatsOptions) -> (Cluster, Por
     let port = PortLease::take();
     let options = options.name(name).config(&format!("mqtt {{ listen: \"127.0.0.1:{}\" }}", port.port()));
     let mut cluster = Cluster::with(name, options, |rhio| rhio).await;
-    expect_outages(&mut cluster);
+    expect_nats_outage(&mut cluster);
     (cluster, port)
 }
 

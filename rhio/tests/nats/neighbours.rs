@@ -4,7 +4,9 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use async_nats::{Client, Message, Subscriber};
-use common::{SOON, expect_outages, finish, publish, replicating_pair, start, wait_for_records, waits_with};
+use common::{
+    SOON, expect_elections, expect_nats_outage, finish, publish, replicating_pair, start, wait_for_records, waits_with,
+};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::checker::Witness;
@@ -143,8 +145,8 @@ async fn reply_to_everything(server: &str, block: &[u8]) -> std::io::Result<()> 
 #[tokio::test]
 async fn replies_with_malformed_headers_do_not_end_the_process() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut a);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     let servers = [a.nats.address(), b.nats.address()];
     for block in [&b"NATS/1.0\r\nA: x\ry\r\n\r\n"[..], b"NATS/1.0 9\r\n\xff\r\n\r\n"] {
@@ -161,7 +163,7 @@ async fn replies_with_malformed_headers_do_not_end_the_process() {
 #[tokio::test]
 async fn a_core_subscriber_receives_no_probe_after_a_crash() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     let listener = Listener::at(&b).await;
     a.publisher(&["s.a", "s.b"]).await.publish(2000).await;
     a.start().await;
@@ -190,8 +192,8 @@ async fn replicated(settings: Value) {
     connect(&mut a, &mut b, settings).await;
     let address = b.nats.address();
     b.rhio.rewrite_config(|config| config.nats_endpoint = address);
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_elections(&mut a);
+    expect_elections(&mut b);
     let client = b.client().await;
     eventually!(2 * SOON, "rhio's server to lead", {
         let is_leader = b.leader(&client, "S").await == Some(0);
@@ -253,8 +255,8 @@ async fn a_delivery_that_cannot_be_parsed_is_reported_and_not_skipped() {
     let (mut a, mut b) = replicating_pair().await;
     let (direct, proxy) = (a.nats.address(), garbling_proxy(a.nats.address()).await);
     a.rhio.rewrite_config(|config| config.nats_endpoint = proxy);
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut a);
+    expect_nats_outage(&mut b);
     let client = a.client().await;
     client.request("s.a", "first".into()).await.expect("it is stored");
     start(&mut a, &mut b).await;

@@ -53,7 +53,7 @@ async fn a_stream_that_allows_one_consumer_is_read_with_one() {
 #[tokio::test]
 async fn the_consumer_of_a_killed_process_is_replaced() {
     let (mut a, mut b) = pair(json!({"max_consumers": 1}), NatsOptions::new(), json!({})).await;
-    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
     start(&mut a, &mut b).await;
     for round in 0..3 {
         if round > 0 {
@@ -209,7 +209,7 @@ async fn a_subject_too_long_for_the_destination_is_reported() {
     publish(&a, "s.2", &[], "2").await;
     start(&mut a, &mut b).await;
     waits_with(&b, "subject-too-long", "max_control_line").await;
-    common::expect_outages(&mut b);
+    common::expect_nats_outage(&mut b);
     b.nats.configure(|_| server(4096));
     b.nats.restart().await;
     assert_eq!(texts(&wait_for_records(&b, "S", 3).await), numbers(3));

@@ -1,6 +1,6 @@
 //! Unresponsive servers in `endpoint`, server versions, and malformed requests.
 
-use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
+use common::{SOON, expect_nats_outage, finish, publish, replicating_pair, start, texts, wait_for_records};
 use serde_json::Value;
 use testkit::{Cluster, Gate, LogEvent, PortLease, eventually};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -20,7 +20,7 @@ async fn listed_servers_that_are_down_block_no_subscription() {
     b.rhio.rewrite_config(|config| {
         config.nats_endpoint = format!("127.0.0.1:{first},127.0.0.1:{second},{real}");
     });
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     for count in 1..=STARTS {
         publish(&a, "s.x", &[], "there").await;
@@ -38,7 +38,7 @@ async fn a_silent_listed_server_blocks_no_subscription() {
     let silent_port = silent.local_addr().expect("an address").port();
     let real = b.rhio.config.nats_endpoint.clone();
     b.rhio.rewrite_config(|config| config.nats_endpoint = format!("127.0.0.1:{silent_port},{real}"));
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     for count in 1..=2 {
         publish(&a, "s.x", &[], "there").await;
@@ -54,7 +54,9 @@ async fn silent_connections_are_replaced_promptly() {
     let (mut a, mut b) = replicating_pair().await;
     let gate = Gate::to(b.nats.port()).await;
     b.rhio.rewrite_config(|config| config.nats_endpoint = format!("127.0.0.1:{}", gate.port()));
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
+    // Until NATS closes the silent connection, its claim looks like another process's.
+    b.rhio.allow_event("same-key-twice");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "first").await;
     wait_for_records(&b, "S", 1).await;

@@ -57,7 +57,7 @@ async fn a_destination_with_a_transform_is_refused_before_any_write() {
 #[tokio::test]
 async fn messages_transformed_before_detection_are_not_repeated() {
     let (mut a, mut b) = pair((&["s.>"], json!({})), (&["s.>"], json!({})), "s.>").await;
-    common::expect_outages(&mut b);
+    common::expect_nats_outage(&mut b);
     b.rhio.allow_event("stream-changes-subjects");
     start(&mut a, &mut b).await;
     publish(&a, "s.x", &[], "0").await;
@@ -172,7 +172,7 @@ async fn a_queue_is_read_completely_after_its_consumer_is_edited() {
     let queue = json!({"retention": "workqueue"});
     let (mut a, mut b) = pair((&["s.>"], queue), (&["s.>"], json!({})), "s.>").await;
     for cluster in [&mut a, &mut b] {
-        common::expect_outages(cluster);
+        common::expect_nats_outage(cluster);
     }
     a.rhio.allow_text("was modified or paused");
     b.rhio.allow_text("was modified or paused");

@@ -1,7 +1,7 @@
 //! The fixture of the `order` and `once` tests.
 
 use async_nats::jetstream::consumer::{PullConsumer, pull};
-use common::{SOON, expect_outages, stream, update_stream, wait_for_commits};
+use common::{SOON, expect_nats_outage, stream, update_stream, wait_for_commits};
 use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 use testkit::checker::{Publisher, Record, compare_allowing, expected_of};
@@ -75,7 +75,7 @@ impl Pair {
         b.rhio.config.subscribe.push((mode.options)(Subscribe::new("s.>", "S", a.rhio.public_key())));
         a.publish("s.>", "S");
         link(&mut a, &mut b);
-        [&mut a, &mut b].into_iter().for_each(expect_outages);
+        [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
         let publisher = a.publisher(&["s.a", "s.b"]).await;
         Self { a, b, proxy, publisher, consumed: Vec::new(), foreign_writes: 0 }
     }

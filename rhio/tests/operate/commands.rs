@@ -125,7 +125,7 @@ async fn http_commands_need_the_token_and_survive_a_kill() {
 async fn a_command_completes_after_its_client_has_disconnected() {
     let (mut a, mut b) = replicating_pair().await;
     with_token(&mut b);
-    common::expect_outages(&mut b);
+    common::expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     wait_for_state(&b, "active").await;
     // The frozen server keeps the command from storing the pause before the client is gone.

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use common::buckets::{Kind, content, pair_of, put, wait_for_object};
-use common::{SOON, counted, expect_outages, finish, publish, start, wait_for_records};
+use common::{SOON, counted, expect_nats_outage, finish, publish, start, wait_for_records};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
@@ -75,7 +75,7 @@ async fn with_password(name: &str) -> (Cluster, Mounted) {
 }
 
 fn expect_refusals(cluster: &mut Cluster) {
-    expect_outages(cluster);
+    expect_nats_outage(cluster);
     cluster.rhio.allow_events([PENDING, "nats_login_failed", "nats-credentials"]);
     cluster.rhio.allow_text("failed to authenticate to NATS");
 }

@@ -3,14 +3,14 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use common::{SOON, expect_outages, finish, publish, replicating_pair, start, texts, wait_for_records};
+use common::{SOON, expect_nats_outage, finish, publish, replicating_pair, start, texts, wait_for_records};
 use testkit::{Cluster, LogEvent, NatsOptions, PortLease, Rhio, eventually};
 
 /// Replicates while `disturb` happens, and asserts that everything arrived once and in order.
 async fn survives(disturb: impl AsyncFnOnce(&mut Cluster, &mut Cluster)) {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
     }
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x", "s.y"]).await.run(300);
@@ -76,7 +76,7 @@ async fn a_port_that_is_taken_is_an_error_with_status_1() {
 async fn a_nats_that_is_down_at_the_start_is_waited_for() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
     }
     publish(&a, "s.x", &[], "one").await;
     a.nats.stop().await;
@@ -96,7 +96,7 @@ async fn a_nats_that_is_down_at_the_start_is_waited_for() {
 async fn a_reload_while_nats_is_down_applies_at_startup() {
     let (mut a, mut b) = replicating_pair().await;
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
         cluster.create_stream("T", &["t.>"]).await;
     }
     b.subscribe("t.>", "T", &a);
@@ -116,7 +116,7 @@ async fn a_reload_while_nats_is_down_applies_at_startup() {
 #[tokio::test]
 async fn a_rhio_that_waits_for_nats_takes_corrected_settings() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     publish(&a, "s.x", &[], "one").await;
     a.start().await;
     let nobody = PortLease::take();
@@ -134,7 +134,7 @@ async fn a_rhio_that_waits_for_nats_takes_corrected_settings() {
 #[tokio::test]
 async fn a_rhio_that_waits_for_nats_can_be_stopped() {
     let mut b = Cluster::new("b").await;
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     b.rhio.allow_event("config_empty");
     b.nats.stop().await;
     b.rhio.spawn().expect("it can be started");

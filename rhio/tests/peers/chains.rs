@@ -114,7 +114,7 @@ async fn a_subscriber_behind_a_hub_deletes_omitted_objects_only_once_the_author_
     // The author's new grant no longer lists the lost catalog.
     c.rhio.allow_event("not-published-for-us");
     for cluster in [&mut a, &mut b, &mut c] {
-        common::expect_outages(cluster);
+        common::expect_nats_outage(cluster);
         cluster.rhio.allow_text("has not confirmed the delete");
     }
     put(&a, "out", "key", "content").await;

@@ -29,7 +29,7 @@ const FROZEN: &[&str] = &["nats-silent", "nats-lost"];
 /// meanwhile; none means that it stays active.
 async fn idle_bucket_waits_for_nats(is_author: bool, codes: [&[&str]; 2]) {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    [&mut a, &mut b].into_iter().for_each(common::expect_outages);
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
     put(&a, "out", "first", "first").await;
     common::start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "first", b"first").await;

@@ -199,7 +199,7 @@ async fn subscribers_of_a_stalled_replica_do_not_deadlock() {
     d.create_stream("S", &["s.>"]).await;
     [&mut a, &mut b, &mut c].into_iter().for_each(|other| testkit::link(other, &mut d));
     d.subscribe("s.>", "S", &a);
-    [&mut b, &mut c, &mut d].into_iter().for_each(common::expect_outages);
+    [&mut b, &mut c, &mut d].into_iter().for_each(common::expect_nats_outage);
     a.publisher(&["s.x"]).await.publish(500).await;
     common::start(&mut a, &mut b).await;
     wait_for_commits(&b, 500).await;

@@ -327,7 +327,7 @@ async fn a_revoked_replica_stops_serving_other_revoked_nodes() {
 #[tokio::test]
 async fn revocation_reaches_replicas_while_the_authors_nats_is_down() {
     let [mut a, mut b, mut c] = chain().await;
-    [&mut a, &mut b, &mut c].into_iter().for_each(common::expect_outages);
+    [&mut a, &mut b, &mut c].into_iter().for_each(common::expect_nats_outage);
     c.rhio.allow_text("access denied");
     publish(&a, "s.x", &[], "before").await;
     tokio::join!(a.start(), b.start(), c.start());

@@ -5,7 +5,8 @@ use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer, pull};
 use common::admin::send;
 use common::failover::runbook;
 use common::{
-    SOON, delete_stream, expect_outages, finish, pair, publish, start, stream, update_stream, wait_for_records,
+    SOON, delete_stream, expect_nats_outage, expect_restarts, finish, pair, publish, start, stream, update_stream,
+    wait_for_records,
 };
 use futures_util::TryStreamExt;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use testkit::{Cluster, eventually, link};
 fn share(cluster: &mut Cluster) {
     let yaml = "publish:\n  nats_subjects:\n    - { subject: 's.>', stream: S, consumers: ['*'] }\n";
     cluster.rhio.rewrite_config(|config| config.extra = yaml.to_owned());
-    expect_outages(cluster);
+    expect_nats_outage(cluster);
 }
 
 /// Follows the consumers of each `(author, local_subject)`.
@@ -27,7 +28,7 @@ fn follow(cluster: &mut Cluster, authors: &[(&Cluster, &str)]) {
         );
     }
     cluster.rhio.rewrite_config(|config| config.extra = yaml);
-    expect_outages(cluster);
+    expect_nats_outage(cluster);
 }
 
 async fn following_pair() -> (Cluster, Cluster) {
@@ -184,8 +185,8 @@ async fn a_consumer_that_is_ahead_of_its_source_goes_back() {
 async fn a_rewind_while_the_standby_is_down_survives_the_move_back() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     runbook::set_up(&mut a, &mut b).await;
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_restarts(&mut a);
+    expect_restarts(&mut b);
     send(&a, 0..5).await;
     let original = declare(&a, "billing", "").await;
     consume(&original, 4).await;

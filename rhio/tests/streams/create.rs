@@ -4,7 +4,7 @@ use async_nats::jetstream::{self, kv, object_store};
 use common::admin::{holds, info, send};
 use common::queues::{fill, work};
 use common::{
-    SOON, delete_stream, expect_departures, expect_outages, finish, pair, update_stream, wait_for_commits, waits_with,
+    SOON, delete_stream, expect_departures, expect_restarts, finish, pair, update_stream, wait_for_commits, waits_with,
 };
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually};
@@ -208,7 +208,7 @@ async fn nothing_is_created_without_the_setting_or_without_access() {
 #[tokio::test]
 async fn a_node_is_ready_before_it_can_create_its_stream() {
     let (_author, mut b) = sites(&["subject: 's.>', stream: S, create: true"]).await;
-    expect_outages(&mut b);
+    expect_restarts(&mut b);
     b.start().await;
     eventually!(SOON, "a ready, degraded node", {
         let health = b.rhio.get("/health").await.json();

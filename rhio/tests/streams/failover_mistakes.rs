@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, pull, push};
 use common::admin::{api, holds, send};
 use common::failover::runbook::{self, job};
-use common::{SOON, expect_outages, finish, start, stream, update_stream};
+use common::{SOON, expect_restarts, finish, start, stream, update_stream};
 use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
@@ -16,8 +16,8 @@ use crate::consumers::{consume, declare, durable, receive, shows};
 async fn sites(messages: u32) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     runbook::set_up(&mut a, &mut b).await;
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_restarts(&mut a);
+    expect_restarts(&mut b);
     send(&a, 0..messages).await;
     (a, b)
 }

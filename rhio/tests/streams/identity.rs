@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_nats::jetstream::kv;
 use common::admin::{backup, caught_up, edit_between_restarts, holds, info, restore, restore_in_place, send, work_off};
 use common::{
-    SOON, counted, delete_stream, expect_departures, expect_outages, finish, publish, records, replicating_pair, start,
-    texts, wait_for_commits, wait_for_records,
+    SOON, counted, delete_stream, expect_departures, expect_nats_outage, finish, publish, records, replicating_pair,
+    start, texts, wait_for_commits, wait_for_records,
 };
 use highway::{HighwayHash, HighwayHasher};
 use serde_json::json;
@@ -34,7 +34,8 @@ fn replicate(a: &mut Cluster, b: &mut Cluster, filter: &str, stream: &str) {
     link(a, b);
     a.publish(filter, stream);
     b.subscribe(filter, stream, a);
-    [a, b].into_iter().for_each(expect_outages);
+    a.rhio.allow_event("source_lost_messages");
+    [a, b].into_iter().for_each(expect_nats_outage);
 }
 
 /// Starts both and replicates messages 0 to 99.

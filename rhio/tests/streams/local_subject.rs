@@ -3,8 +3,8 @@
 use async_nats::jetstream::{self, kv};
 use common::admin::{holds, send};
 use common::{
-    SOON, by_key, delete_stream, die_before_the_commit, expect_outages, finish, publish, records, start, stream,
-    subjects, texts, wait_for_commits, wait_for_records,
+    SOON, by_key, delete_stream, die_before_the_commit, expect_nats_outage, expect_restarts, finish, publish, records,
+    start, stream, subjects, texts, wait_for_commits, wait_for_records,
 };
 use testkit::{Cluster, eventually, link};
 
@@ -18,7 +18,7 @@ fn subscribe(b: &mut Cluster, stream: &str, entries: &[(&Cluster, &str, &str)]) 
     };
     let entries: String = entries.iter().map(entry).collect();
     b.rhio.rewrite_config(|config| config.extra = format!("subscribe:\n  nats_subjects:\n{entries}"));
-    expect_outages(b);
+    expect_nats_outage(b);
 }
 
 async fn edge(name: &str, hub: &mut Cluster) -> Cluster {
@@ -99,7 +99,7 @@ async fn a_replica_forwards_the_original_subjects() {
     a.rhio.rewrite_config(|config| config.nodes.push(by_key(&c)));
     c.rhio.rewrite_config(|config| config.nodes.push(by_key(&a)));
     c.subscribe("s.>", "S", &a);
-    expect_outages(&mut c);
+    expect_restarts(&mut c);
     start(&mut a, &mut b).await;
     send(&a, 0..50).await;
     wait_for_commits(&b, 50).await;

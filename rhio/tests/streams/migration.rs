@@ -3,7 +3,8 @@
 use async_nats::{HeaderMap, jetstream};
 use common::admin::caught_up;
 use common::{
-    SOON, counted, expect_outages, finish, publish, records, replicating_pair, start, stream, texts, wait_for_commits,
+    SOON, counted, expect_nats_outage, expect_restarts, finish, publish, records, replicating_pair, start, stream,
+    texts, wait_for_commits,
 };
 use testkit::{Cluster, eventually};
 
@@ -48,8 +49,8 @@ async fn only_undelivered_messages_arrive_in_both_directions() {
     let (mut a, mut b) = replicating_pair().await;
     b.publish("s.>", "S");
     a.subscribe("s.>", "S", &b);
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut a);
+    expect_nats_outage(&mut b);
     let (key_a, key_b, signature) = (a.rhio.public_key(), b.rhio.public_key(), "5".repeat(128));
     store_all(&a, None, ["expired", "1", "same", "gap", "same", "2", "same"]).await;
     publish(&a, "s.x", &[("A", "1"), ("Nats-Msg-Id", "m")], "headers").await;
@@ -95,7 +96,7 @@ async fn expired_messages_do_not_come_back() {
 #[tokio::test]
 async fn a_history_longer_than_the_window_is_matched_across_kills() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut b);
+    expect_restarts(&mut b);
     // Every third message is equal, and the destination lacks the last 100 of those.
     let payload = |number: u32| if number.is_multiple_of(3) { "same".to_owned() } else { number.to_string() };
     let is_missing = |number: &u32| number % 900 == 1 || *number >= 8_700 && number.is_multiple_of(3);

@@ -1,6 +1,6 @@
 //! Overlapping subscriptions of one author into one stream.
 
-use common::{SOON, expect_outages, finish, pair, publish, records, start, texts};
+use common::{SOON, expect_restarts, finish, pair, publish, records, start, texts};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
@@ -12,7 +12,8 @@ fn subscribe(b: &mut Cluster, author: &Cluster, entries: &[&str]) {
     let entries = entries.iter().map(|entry| format!("    - {{ stream: S, public_key: '{key}', subject: {entry} }}\n"));
     let entries: String = entries.collect();
     b.rhio.rewrite_config(|config| config.extra = format!("subscribe:\n  nats_subjects:\n{entries}"));
-    expect_outages(b);
+    expect_restarts(b);
+    b.rhio.allow_event("overlap-behind");
 }
 
 /// Publishes one message on each subject.

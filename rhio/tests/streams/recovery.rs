@@ -2,7 +2,7 @@
 
 use async_nats::jetstream::kv;
 use common::admin::{api, backup, caught_up, holds, info, restore, send, work_off};
-use common::{SOON, delete_stream, expect_outages, finish, records, start, wait_for_commits};
+use common::{SOON, delete_stream, expect_nats_outage, finish, records, start, wait_for_commits};
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, Rhio, eventually, link};
 
@@ -11,7 +11,7 @@ use crate::stores::{bucket, objects_survive};
 async fn site(name: &str, retention: &str) -> Cluster {
     let mut cluster = Cluster::new(name).await;
     cluster.create_stream_with("S", &["s.>"], json!({"retention": retention})).await;
-    expect_outages(&mut cluster);
+    expect_nats_outage(&mut cluster);
     cluster
 }
 
@@ -132,7 +132,7 @@ async fn failback_by_a_mirror() {
     let mut a = Cluster::with("a", NatsOptions::new().domain("a"), |rhio| rhio).await;
     for cluster in [&mut a, &mut b] {
         cluster.create_stream("S", &["s.>"]).await;
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
     }
     link(&mut a, &mut b);
     replicate(&mut a, &mut b, "s.>", "S");
@@ -200,7 +200,7 @@ async fn rotate(rotated: &mut Cluster, peer: &mut Cluster) {
     let (old, config) = (rotated.rhio.public_key(), rotated.rhio.config.clone());
     rotated.rhio = Rhio::builder(rotated.rhio.name()).nats(&rotated.nats).build();
     rotated.rhio.rewrite_config(|new| (new.publish, new.subscribe) = (config.publish, config.subscribe));
-    expect_outages(rotated);
+    expect_nats_outage(rotated);
     let new = rotated.rhio.public_key();
     peer.rhio.rewrite_config(|config| {
         config.nodes.retain(|node| node.public_key != old);

@@ -1,7 +1,7 @@
 //! Many publications of one stream share a consumer.
 
 use common::admin::{backup, info, restore};
-use common::{SOON, expect_outages, finish, start};
+use common::{SOON, expect_nats_outage, finish, start};
 use p2panda_core::SigningKey;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::settings::nats::{Endpoint, Nats};
@@ -26,7 +26,7 @@ async fn sites(retention: &str) -> (Cluster, Cluster) {
     link(&mut a, &mut b);
     (0..SUBJECTS.len()).for_each(|number| a.publish(&filter(number), "S"));
     b.subscribe("s.>", "S", &a);
-    [&mut a, &mut b].into_iter().for_each(expect_outages);
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
     (a, b)
 }
 

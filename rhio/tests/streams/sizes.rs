@@ -69,7 +69,8 @@ async fn an_oversized_message_waits_until_the_limit_is_raised() {
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "600");
-    common::expect_outages(&mut b);
+    common::expect_nats_outage(&mut b);
+    b.rhio.allow_event("message-too-large");
     publish(&a, "w.small", &[], "before").await;
     publish(&a, "w.large", &[], body(2 * MIB)).await;
     publish(&a, "w.small", &[], "after").await;

@@ -1,7 +1,7 @@
 //! A subscription's `start`.
 
 use common::admin::{caught_up, holds, send};
-use common::{SOON, delete_stream, expect_outages, finish, pair, start, stream, wait_for_commits};
+use common::{SOON, delete_stream, expect_nats_outage, finish, pair, start, stream, wait_for_commits};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
@@ -18,7 +18,7 @@ fn start_at(b: &mut Cluster, author: &Cluster, start: &str) {
 async fn with_history() -> (Cluster, Cluster) {
     let (mut a, mut b) = pair().await;
     a.publish("s.>", "S");
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     send(&a, 0..20).await;
     (a, b)
 }

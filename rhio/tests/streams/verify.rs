@@ -2,7 +2,7 @@
 
 use common::admin::{api, send};
 use common::{
-    SOON, delete_stream, expect_outages, finish, publish, replicating_pair, start, stream, update_stream,
+    SOON, delete_stream, expect_nats_outage, finish, publish, replicating_pair, start, stream, update_stream,
     wait_for_commits,
 };
 use serde_json::{Value, json};
@@ -171,7 +171,7 @@ async fn a_resync_reports_what_it_leaves_out_but_not_what_retention_removed() {
 async fn only_the_authors_compacted_keys_are_pruned() {
     let (mut a, mut b, source, copy) = buckets().await;
     for cluster in [&mut a, &mut b] {
-        expect_outages(cluster);
+        expect_nats_outage(cluster);
     }
     copy.put("shared", "local".into()).await.unwrap();
     start(&mut a, &mut b).await;

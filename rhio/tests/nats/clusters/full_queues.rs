@@ -2,7 +2,7 @@
 //! `scripts/nats-matrix` runs these there.
 
 use common::queues::{fill, work};
-use common::{SOON, expect_outages, finish, publish, start, update_stream, wait_for_commits, waits_with};
+use common::{SOON, expect_elections, finish, publish, start, update_stream, wait_for_commits, waits_with};
 use serde_json::json;
 use testkit::{Cluster, NatsProxy, PublishFault, Subscribe, eventually, link};
 
@@ -11,7 +11,13 @@ use super::support::three;
 async fn sites() -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     link(&mut a, &mut b);
-    expect_outages(&mut a);
+    expect_elections(&mut a);
+    b.rhio.allow_events([
+        "stream-full-bytes",
+        "stream-full-messages",
+        "stream-full-per-subject",
+        "stream-remembers-id",
+    ]);
     (a, b)
 }
 

@@ -11,6 +11,7 @@ use super::support::three;
 #[ignore = "needs NATS clusters: make test-all"]
 async fn replicated_streams_that_are_restored_and_edited_deliver_each_message_once() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
+    a.rhio.allow_event("source_lost_messages");
     a.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
     b.create_stream_with("S", &["s.>"], json!({"num_replicas": 3, "retention": "workqueue"})).await;
     link(&mut a, &mut b);

@@ -4,7 +4,7 @@ mod release {
     use async_nats::jetstream::consumer::pull;
     use common::admin::api;
     use common::failover::runbook;
-    use common::{expect_outages, start, stream};
+    use common::{expect_elections, start, stream};
     use serde_json::Value;
     use testkit::{Cluster, eventually};
 
@@ -25,7 +25,7 @@ mod release {
     async fn sites() -> (Cluster, Cluster) {
         let (mut a, mut b) = tokio::join!(three("a"), Cluster::new("b"));
         runbook::set_up(&mut a, &mut b).await;
-        expect_outages(&mut b);
+        expect_elections(&mut b);
         common::admin::send(&a, 0..1).await;
         let config = pull::Config {
             durable_name: Some("billing".into()),

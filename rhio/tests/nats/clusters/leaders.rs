@@ -29,7 +29,7 @@ async fn step_down(listened: Option<&'static str>) {
         None => None,
     };
     let witness = Witness::of(&client, "S");
-    common::expect_outages(&mut a);
+    common::expect_elections(&mut a);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(PER_SECOND);
     let mut steps = 0;

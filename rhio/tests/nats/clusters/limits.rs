@@ -1,7 +1,7 @@
 //! Clusters whose servers have different limits, and limits on consumer replicas.
 
 use async_nats::jetstream::consumer::{AckPolicy, pull};
-use common::{SOON, expect_outages, finish, publish, start, stream, texts, wait_for_records};
+use common::{SOON, expect_elections, finish, publish, start, stream, texts, wait_for_records};
 use futures_util::StreamExt;
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
@@ -14,7 +14,8 @@ async fn a_message_within_only_one_servers_max_payload_arrives() {
     const LARGE: usize = 512 * 1024;
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
-    expect_outages(&mut a);
+    expect_elections(&mut a);
+    b.rhio.allow_event("message-too-large");
     for server in 0..2 {
         b.server(server).configure(|options| options.max_payload(64 * 1024));
         b.server(server).restart().await;
@@ -48,7 +49,7 @@ async fn a_replicated_interest_stream_accepts_more_after_it_is_consumed() {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    expect_outages(&mut a);
+    expect_elections(&mut a);
     let ack_policy = AckPolicy::Explicit;
     let config = pull::Config { durable_name: Some("app".into()), ack_policy, ..Default::default() };
     let app = eventually!(SOON, "a consumer", stream(&b, "S").await.create_consumer(config.clone()).await);

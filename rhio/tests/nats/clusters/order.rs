@@ -1,6 +1,6 @@
 //! Order that the server enforces holds through leader changes.
 
-use common::{expect_outages, finish, start};
+use common::{expect_elections, finish, start};
 use serde_json::json;
 use testkit::{Cluster, Subscribe, eventually, link};
 
@@ -30,7 +30,7 @@ async fn batched_and_exclusive_streams_survive_step_downs_and_a_leader_kill() {
         b.rhio.config.subscribe.push(if is_batched { entry } else { entry.exclusive() });
     }
     link(&mut a, &mut b);
-    expect_outages(&mut a);
+    expect_elections(&mut a);
     start(&mut a, &mut b).await;
     let (client, names) = (b.client().await, STREAMS.map(|(stream, _)| stream));
     let running = a.publisher(&STREAMS.map(|(_, subject)| subject)).await.run(600);

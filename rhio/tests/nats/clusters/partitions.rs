@@ -1,6 +1,6 @@
 //! Partial partitions: a server is cut off from the other two, and rhio reaches all three, the isolated one first.
 
-use common::{expect_outages, finish, start};
+use common::{expect_elections, finish, start};
 use serde_json::{Value, json};
 use testkit::checker::Running;
 use testkit::{Cluster, Subscribe, eventually, link};
@@ -14,8 +14,8 @@ async fn sites(state_replicas: u8) -> (Cluster, Cluster) {
         tokio::join!(Cluster::new("single"), Cluster::of_three_with_frontend("clustered", |rhio| rhio));
     let state = format!("  state: {{ replicas: {state_replicas} }}\n");
     clustered.rhio.rewrite_config(|config| config.nats_lines.push_str(&state));
-    expect_outages(&mut single);
-    expect_outages(&mut clustered);
+    expect_elections(&mut single);
+    expect_elections(&mut clustered);
     (single, clustered)
 }
 

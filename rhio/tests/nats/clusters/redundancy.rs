@@ -1,7 +1,7 @@
 //! The replicas of rhio's own streams.
 
 use common::admin::{holds, info, send};
-use common::{SOON, expect_outages, finish, start, update_stream};
+use common::{SOON, expect_elections, finish, start, update_stream};
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, eventually};
 
@@ -14,7 +14,7 @@ const OWN: [&str; 4] = ["RHIO", "KV_rhio_c", "RHIO_DELTAS_c", "RHIO_INDEX_c"];
 async fn with_collection(options: NatsOptions) -> Cluster {
     let mut cluster = Cluster::of_three("a", options, |rhio| rhio).await;
     cluster.rhio.rewrite_config(|config| config.extra = "collections: [{ name: c }]\n".into());
-    expect_outages(&mut cluster);
+    expect_elections(&mut cluster);
     cluster
 }
 
@@ -41,7 +41,7 @@ async fn assert_reported(cluster: &Cluster, streams: &[&str]) {
 #[ignore = "needs NATS clusters: make test-all"]
 async fn default_settings_survive_the_loss_of_the_state_streams_server() {
     let (mut a, mut b) = tokio::join!(with_collection(NatsOptions::new()), Cluster::new("b"));
-    expect_outages(&mut b);
+    expect_elections(&mut b);
     connect(&mut a, &mut b, json!({})).await;
     let planned = finding(&a, "state_stream").await;
     start(&mut a, &mut b).await;

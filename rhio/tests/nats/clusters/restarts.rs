@@ -1,6 +1,6 @@
 //! Rolling restarts of a cluster's servers while messages flow.
 
-use common::{SOON, expect_outages, start};
+use common::{SOON, expect_elections, start};
 use serde_json::json;
 use testkit::checker::Witness;
 use testkit::{Cluster, NatsOptions, eventually};
@@ -61,7 +61,7 @@ async fn leaders_are_killed_in_turn_and_a_listed_server_is_down_at_startup() {
 #[ignore = "needs NATS clusters: make test-all"]
 async fn discovered_servers_replace_the_only_listed_one() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
-    expect_outages(&mut a);
+    expect_elections(&mut a);
     connect(&mut a, &mut b, json!({})).await;
     let listed = b.nats.address();
     b.rhio.rewrite_config(|config| config.nats_endpoint = listed);
@@ -83,7 +83,7 @@ async fn discovered_servers_replace_the_only_listed_one() {
 #[ignore = "needs NATS clusters: make test-all"]
 async fn restarting_the_only_replica_leaves_no_gap() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
-    expect_outages(&mut a);
+    expect_elections(&mut a);
     connect(&mut a, &mut b, json!({"num_replicas": 1})).await;
     let client = b.client().await;
     let witness = Witness::of(&client, "S");
@@ -105,8 +105,8 @@ async fn restarting_the_only_replica_leaves_no_gap() {
 async fn a_leader_that_is_cut_off_from_the_others_keeps_nothing_to_itself() {
     let (mut a, mut b) =
         tokio::join!(Cluster::new("a"), Cluster::of_three_with_gates("b", NatsOptions::new(), |rhio| rhio));
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_elections(&mut a);
+    expect_elections(&mut b);
     connect(&mut a, &mut b, json!({})).await;
     let client = b.client().await;
     let witness = Witness::of(&client, "S");
@@ -135,7 +135,7 @@ async fn a_leader_that_is_cut_off_from_the_others_keeps_nothing_to_itself() {
 #[ignore = "needs NATS clusters: make test-all"]
 async fn a_stream_is_scaled_and_moved_while_it_is_written_to() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), three("b"));
-    expect_outages(&mut a);
+    expect_elections(&mut a);
     connect(&mut a, &mut b, json!({})).await;
     let client = b.client().await;
     let witness = Witness::of(&client, "S");
@@ -162,7 +162,7 @@ mod release {
         connect(&mut a, &mut b, json!({})).await;
         // Another allowed subscriber, which stays offline throughout.
         let mut late = Cluster::new("late").await;
-        expect_outages(&mut late);
+        expect_elections(&mut late);
         late.create_stream("S", &["s.>"]).await;
         testkit::link(&mut a, &mut late);
         late.subscribe("s.>", "S", &a);
@@ -190,7 +190,7 @@ mod release {
     #[ignore = "needs NATS clusters: make test-release"]
     async fn many_publications_start_while_a_server_is_down() {
         let (mut a, mut b) = tokio::join!(three("a"), Cluster::new("b"));
-        expect_outages(&mut b);
+        expect_elections(&mut b);
         a.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
         b.create_stream("S", &["s.>"]).await;
         testkit::link(&mut a, &mut b);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::expect_outages;
+use common::expect_elections;
 use serde_json::{Value, json};
 use testkit::checker::{Publisher, Record, Witness, expected_of, read_stream};
 use testkit::{Cluster, NatsOptions, eventually, link};
@@ -17,7 +17,7 @@ pub const STREAMS: [&str; 2] = ["S", "RHIO"];
 pub async fn three(name: &str) -> Cluster {
     let replicated = |config: &mut testkit::RhioConfig| config.nats_lines.push_str("  state: { replicas: 3 }\n");
     let mut cluster = Cluster::of_three(name, NatsOptions::new(), |rhio| rhio.configure(replicated)).await;
-    expect_outages(&mut cluster);
+    expect_elections(&mut cluster);
     cluster
 }
 

@@ -4,7 +4,7 @@ use testkit::Look;
 
 use super::commands::named_pair;
 use super::page::Dashboard;
-use common::{expect_departures, expect_outages, finish, replicating_pair, start};
+use common::{expect_departures, expect_nats_outage, finish, replicating_pair, start};
 
 const SUBSCRIPTION: &str = "#subscriptions tbody";
 /// Whether no row has a warning of its own.
@@ -16,7 +16,7 @@ const NO_NOTES: &str =
 async fn a_nats_outage_is_shown_and_clears() {
     let (mut a, mut b) = replicating_pair().await;
     expect_departures(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
     dashboard.wait_for("#verdict", "Everything works").await;

@@ -6,7 +6,7 @@ use serde_json::Value;
 use testkit::{Cluster, LogEvent, NatsOptions, eventually};
 
 use super::{lone, wait_for, wait_for_readiness};
-use common::{SOON, delete_stream, expect_departures, expect_outages, finish, replicating_pair, start};
+use common::{SOON, delete_stream, expect_departures, expect_nats_outage, finish, replicating_pair, start};
 
 #[tokio::test]
 async fn a_linked_pair_is_running_and_every_stream_is_named() {
@@ -28,7 +28,7 @@ async fn a_linked_pair_is_running_and_every_stream_is_named() {
 #[tokio::test]
 async fn a_node_without_nats_is_live_and_reports_why_it_waits() {
     let mut a = Cluster::with("a", NatsOptions::default(), |rhio| rhio.ready_log("nats-unreachable")).await;
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     a.create_stream("S", &["s.>"]).await;
     a.publish("s.>", "S");
     a.nats.stop().await;
@@ -49,8 +49,8 @@ async fn a_node_without_nats_is_live_and_reports_why_it_waits() {
 #[tokio::test]
 async fn a_nats_outage_is_an_error_until_it_ends() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut a);
-    expect_outages(&mut b);
+    expect_nats_outage(&mut a);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     wait_for_readiness(&b.rhio, 200).await;
     b.nats.stop().await;
@@ -69,7 +69,7 @@ async fn a_nats_outage_is_an_error_until_it_ends() {
 #[tokio::test]
 async fn a_missing_stream_is_reported_until_it_exists() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     start(&mut a, &mut b).await;
     wait_for_readiness(&b.rhio, 200).await;
     delete_stream(&b, "S").await;
@@ -88,7 +88,7 @@ async fn a_missing_stream_is_reported_until_it_exists() {
 #[tokio::test]
 async fn a_missing_bucket_and_an_s3_outage_are_reported() {
     let mut a = Cluster::with_s3("a").await;
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     a.rhio.allow_text("bucket");
     a.publish_bucket("pictures");
     a.start().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::{Cluster, NatsOptions, S3Section, eventually};
 
 use super::{lone, wait_for};
-use common::{SOON, expect_outages, finish, publish, replicating_pair, start, wait_for_records};
+use common::{SOON, expect_nats_outage, finish, publish, replicating_pair, start, wait_for_records};
 
 #[tokio::test]
 async fn bad_requests_get_a_proper_status_and_a_json_error() {
@@ -80,7 +80,7 @@ async fn no_response_contains_a_secret() {
     s3.credentials = Some((secrets[2].to_owned(), secrets[1].to_owned()));
     a.rhio.config.s3 = Some(s3);
     a.publish_bucket("pictures");
-    expect_outages(&mut a);
+    expect_nats_outage(&mut a);
     a.rhio.allow_text("bucket");
     a.start().await;
     publish(&a, "s.x", &[], "a payload is no one's business").await;

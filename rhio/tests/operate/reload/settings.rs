@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use common::buckets::{Kind, content, linked, pair_of, put, wait_for_object};
 use common::collector::Collector;
-use common::{SOON, counted, expect_departures, expect_outages, finish, replicating_pair, start};
+use common::{SOON, counted, expect_departures, expect_nats_outage, finish, replicating_pair, start};
 use testkit::{Cluster, LogEvent, NatsOptions, NatsServer, PortLease, S3Section, eventually};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -107,7 +107,7 @@ async fn both_nodes_move_to_other_nats_endpoints_under_load_and_leave_nothing_be
 #[tokio::test]
 async fn an_endpoint_that_was_dead_when_the_node_left_it_is_not_dialled_again() {
     let (mut a, mut b) = replicating_pair().await;
-    expect_outages(&mut b);
+    expect_nats_outage(&mut b);
     let (proxy, direct) = (Proxy::to(b.nats.address()).await, b.nats.address());
     b.rhio.rewrite_config(|config| config.nats_endpoint.clone_from(&proxy.address));
     start(&mut a, &mut b).await;
