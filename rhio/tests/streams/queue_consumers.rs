@@ -89,6 +89,50 @@ async fn a_job_in_flight_when_consumers_is_added_reaches_only_one_site() {
 }
 
 #[tokio::test]
+async fn jobs_of_a_closed_log_are_replicated_before_the_queue_is_released() {
+    let (mut a, mut b) = sites("workqueue").await;
+    publish_with(&mut a, "");
+    common::expect_nats_outage(&mut a);
+    common::expect_restarts(&mut b);
+    let moved = fill(&a, "s.x", 0..2).await;
+    a.start().await;
+    eventually!(SOON, "the jobs to be signed", common::counted(&a, "rhio_sealed_messages_total").await == 2.0);
+    a.rhio.terminate().await;
+    // This closes the log.
+    a.nats.restart().await;
+
+    let jobs = fill(&a, "s.x", 2..4).await;
+    publish_with(&mut a, "consumers: ['*']");
+    start(&mut a, &mut b).await;
+    waits_with(&a, CODE, "limits retention").await;
+    assert_eq!(work(&a, "S", 2).await, jobs);
+    assert_eq!(texts(&common::records(&b, "S").await), moved);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_rejected_job_does_not_block_the_release() {
+    let (mut a, mut b) = sites("workqueue").await;
+    publish_with(&mut a, "signatures: require");
+    a.rhio.allow_events(["message-not-replicable", "messages-lost"]);
+    b.rhio.allow_event("messages-lost");
+    common::expect_restarts(&mut b);
+    let jobs = fill(&a, "s.x", 0..1).await;
+    let key = rhio_client::key(a.rhio.folder().join("app.txt")).unwrap();
+    let app =
+        rhio_client::Publisher::connect(rhio_client::nats(&a.nats.endpoint()).unwrap(), &key, None).await.unwrap();
+    app.publish(rhio_client::Message::new("s.x", "signed")).await.unwrap();
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "the signed job to leave the queue", a.stream_len("S").await == 1);
+
+    publish_with(&mut a, "signatures: require, consumers: ['*']");
+    a.rhio.reload();
+    waits_with(&a, CODE, "limits retention").await;
+    assert_eq!(work(&a, "S", 1).await, jobs);
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn an_interest_stream_is_reported_and_keeps_its_messages_for_both() {
     let (mut a, mut b) = sites("interest").await;
     work(&a, "S", 0).await;

@@ -12,7 +12,6 @@ use rhio_core::messages::queue::drained::Drained;
 use rhio_core::messages::queue::lookup::Evidence;
 use rhio_core::messages::queue::{Ledger, Stall};
 use rhio_core::receipts::format::{Receipt, Scope};
-use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
 use tracing::debug;
@@ -53,39 +52,6 @@ impl Evidence for Streams {
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, PublishError> {
         Ok(self.live.source.time_of(seq).await?)
     }
-}
-
-/// Why a work queue must be left to its local workers: its publication has `consumers`, and rhio would take their jobs.
-///
-/// An interest stream is published anyway. It keeps each message for every consumer, and would keep none for an absent rhio.
-pub(super) fn workers_conflict(publication: &Publication, source: &SourceStream) -> Option<Diagnostic> {
-    source.is_work_queue().then(|| publication.consumers_conflict(source)).flatten()
-}
-
-/// Whether the queue still holds a job up to `signed`. A subscriber may have stored it, so no local worker may get it.
-pub(super) async fn has_signed_jobs(
-    publication: &Publication,
-    source: &SourceStream,
-    signed: SourceSeq,
-) -> Result<bool, SourceError> {
-    Ok(source.walk(&publication.filter, (1, signed.0), true).next().await?.is_some())
-}
-
-/// Leaves a work queue to its workers, and fails. Returns `true` instead while signed jobs have to be replicated first.
-pub(super) async fn release(
-    cx: &Context,
-    publication: &Publication,
-    source: &SourceStream,
-    signed: SourceSeq,
-) -> Result<bool, PublishError> {
-    let Some(conflict) = workers_conflict(publication, source) else { return Ok(false) };
-    if has_signed_jobs(publication, source, signed).await? {
-        return Ok(true);
-    }
-    if let Err(error) = source.release_work_queue(cx.me).await {
-        debug!(%error, "failed to delete the work queue's consumer; the next attempt retries");
-    }
-    Err(PublishError::ConsumersOnQueue(conflict.to_string()))
 }
 
 fn drained_subject(log: &LogDescriptor) -> Option<StateSubject> {

@@ -49,7 +49,9 @@ impl Session {
 
     async fn take(&mut self, delivered: Delivered, signatures: Signatures, now: u64) -> Result<(), PublishError> {
         let Delivered { position, record, stamped, is_signed, gone, ack, .. } = delivered;
-        if self.skips_unsigned() && position.seq > self.ingest.signer.durable().through.seq {
+        // Earlier logs may have signed more than this one.
+        let is_signed_earlier = self.release.as_ref().is_some_and(|release| position.seq <= release.signed);
+        if self.skips_unsigned() && position.seq > self.ingest.signer.durable().through.seq && !is_signed_earlier {
             return Ok(());
         }
         let is_new = self.ingest.arrived(position)?;

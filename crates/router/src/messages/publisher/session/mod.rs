@@ -19,8 +19,9 @@ use rhio_nats::source::Follower;
 use rhio_nats::state::StateError;
 use tokio::time::{Instant, timeout};
 
+use self::release::Release;
 use super::error::{PublishError, is_full};
-use super::queue::{self, StrandedCheck, Streams};
+use super::queue::{StrandedCheck, Streams};
 use super::stamps::Stamps;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
@@ -34,6 +35,7 @@ mod blocked;
 mod deliveries;
 mod open;
 mod poll;
+mod release;
 
 /// Timeout for sending an acknowledgement, and for the last append of a session.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -65,8 +67,8 @@ pub(super) struct Session {
     pruned_at: Instant,
     /// The status reports a stalled queue.
     is_stalled: bool,
-    /// The work queue goes to its local workers once the jobs up to this one have left. Nothing more is signed.
-    release_after: Option<SourceSeq>,
+    /// The work queue goes to its local workers once the signed jobs have left. Nothing more is signed.
+    release: Option<Arc<Release>>,
 }
 
 impl Session {
@@ -170,12 +172,12 @@ impl Session {
 
     /// Restarts the session when a reload has added or removed a work queue's `consumers`.
     fn check_workers(&self) -> Result<(), Recovery> {
-        let has_workers = queue::workers_conflict(&self.publication, &self.live.source).is_some();
-        if has_workers == self.release_after.is_some() { Ok(()) } else { Err(Recovery::Start) }
+        let has_workers = release::workers_conflict(&self.publication, &self.live.source).is_some();
+        if has_workers == self.release.is_some() { Ok(()) } else { Err(Recovery::Start) }
     }
 
     fn skips_unsigned(&self) -> bool {
-        self.release_after.is_some() || self.blocked.as_ref().is_some_and(Blocked::skips_unsigned)
+        self.release.is_some() || self.blocked.as_ref().is_some_and(Blocked::skips_unsigned)
     }
 
     /// Signs the next operation, if records wait, and starts its append.

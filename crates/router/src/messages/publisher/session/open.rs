@@ -15,13 +15,14 @@ use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
 use tokio::time::Instant;
 
 use super::Session;
+use super::release::Release;
 use crate::messages::context::Context;
 use crate::messages::publication::live_log::LiveLog;
 use crate::messages::publication::{Logs, Publication};
 use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::recovery::{Recovered, find_log};
 use crate::messages::publisher::stamps::Stamps;
-use crate::messages::publisher::{failback, identity, lost_logs, pruning, queue, sent};
+use crate::messages::publisher::{failback, identity, lost_logs, pruning, sent};
 use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;
 
@@ -43,13 +44,7 @@ impl Session {
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
         let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;
-        let signed = logs
-            .iter()
-            .filter(|log| log.stream_id() == stream.id())
-            .map(|log| log.through.seq)
-            .max()
-            .unwrap_or_default();
-        let is_releasing = Box::pin(queue::release(cx, publication, &stream, signed)).await?;
+        let release = Box::pin(Release::begin(cx, publication, &stream, &logs)).await?;
         let lineage = Arc::new(Box::pin(failback::prepare(cx, publication, &stream, &logs)).await?);
         let Recovered { descriptor, tail, after, state_seq, closed, .. } =
             find_log(cx, publication, &stream, cause).await?;
@@ -115,7 +110,7 @@ impl Session {
             signed_at: now,
             pruned_at: now,
             is_stalled: false,
-            release_after: is_releasing.then_some(signed),
+            release,
         };
         publication.set_logs(Logs { closed, live: Some(live), lineage });
         publication.status.set_active();

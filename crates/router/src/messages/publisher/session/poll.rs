@@ -56,10 +56,10 @@ impl Session {
         let stranded = self.ingest.ledger.stranded(&live.committed().borrow()).take(MAX_STRANDED_READS).collect();
         let cx = Arc::clone(&self.cx);
         let publication = Arc::clone(&self.publication);
-        let release_after = self.release_after;
+        let release = self.release.clone();
         Box::pin(async move {
-            if let Some(signed) = release_after
-                && !queue::has_signed_jobs(&publication, &live.source, signed).await?
+            if let Some(release) = release
+                && !Box::pin(release.is_waiting(&state, &publication, &live.source)).await?
             {
                 return Err(Recovery::Start.into());
             }
@@ -100,7 +100,7 @@ impl Session {
         self.ingest.signer.is_idle()
             && counts.ack_pending == 0
             && !self.is_stalled
-            && self.release_after.is_none()
+            && self.release.is_none()
             && !(is_estimating && self.live.source.info().has_short_retention())
     }
 

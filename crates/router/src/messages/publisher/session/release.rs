@@ -1,0 +1,84 @@
+//! Leaves a work queue to its local workers when its publication has `consumers`.
+//!
+//! A subscriber may have stored any job that a log lists. So rhio keeps its consumer until those jobs have left the queue, and
+//! signs no further one.
+
+use std::sync::Arc;
+
+use rhio_core::id::{LogId, SourceSeq};
+use rhio_core::log::record::Position;
+use rhio_nats::source::{SourceError, SourceStream};
+use rhio_nats::state::StateStore;
+use tracing::debug;
+
+use crate::messages::context::Context;
+use crate::messages::publication::Publication;
+use crate::messages::publisher::error::PublishError;
+use crate::messages::publisher::identity::KnownLog;
+use crate::status::diagnostic::Diagnostic;
+
+/// Why rhio must not take a work queue's jobs.
+///
+/// An interest stream is published anyway. It keeps each message for every consumer, and would keep none for an absent rhio.
+pub(super) fn workers_conflict(publication: &Publication, source: &SourceStream) -> Option<Diagnostic> {
+    source.is_work_queue().then(|| publication.consumers_conflict(source)).flatten()
+}
+
+/// A release that waits for signed jobs.
+pub(super) struct Release {
+    /// The logs that can list the publication's jobs.
+    logs: Vec<LogId>,
+    /// The last sequence that they have reached.
+    pub signed: SourceSeq,
+}
+
+impl Release {
+    /// `None` without a conflict. Once no signed job is left, deletes rhio's consumer and fails with the conflict.
+    pub async fn begin(
+        cx: &Context,
+        publication: &Publication,
+        source: &SourceStream,
+        logs: &[KnownLog],
+    ) -> Result<Option<Arc<Self>>, PublishError> {
+        let Some(conflict) = workers_conflict(publication, source) else { return Ok(None) };
+        let mut release = Self { logs: Vec::new(), signed: SourceSeq(0) };
+        for log in logs.iter().filter(|log| log.stream_id() == source.id()) {
+            if log.descriptor.filter().is_some_and(|filter| filter.overlaps(&publication.filter)) {
+                release.logs.push(log.descriptor.id());
+                release.signed = release.signed.max(log.through.seq);
+            }
+        }
+        if release.is_waiting(&cx.state, publication, source).await? {
+            return Ok(Some(Arc::new(release)));
+        }
+        if let Err(error) = source.release_work_queue(cx.me).await {
+            debug!(%error, "failed to delete the work queue's consumer; the next attempt retries");
+        }
+        Err(PublishError::ConsumersOnQueue(conflict.to_string()))
+    }
+
+    /// Whether the queue still holds a signed job. A rejected message stays there too, but no log lists it.
+    pub async fn is_waiting(
+        &self,
+        state: &StateStore,
+        publication: &Publication,
+        source: &SourceStream,
+    ) -> Result<bool, PublishError> {
+        let mut queued = source.walk(&publication.filter, (1, self.signed.0), true);
+        while let Some(message) = queued.next().await.map_err(SourceError::from)? {
+            for log in &self.logs {
+                if lists(state, *log, message.position()).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+async fn lists(state: &StateStore, log: LogId, job: Position) -> Result<bool, PublishError> {
+    let subject = state.own_subject(log);
+    let Some(commit) = state.find_by(&subject, |last| last.through().seq >= job.seq).await? else { return Ok(false) };
+    let operations = commit.operations(state)?;
+    Ok(operations.iter().any(|operation| operation.records().iter().any(|record| record.position == job)))
+}
