@@ -68,6 +68,8 @@ pub struct Turn {
     revision: Option<RecordHandle>,
     /// The stored record has an open intent.
     is_stored_open: bool,
+    /// The last record that was adopted, and its process.
+    adopted: Option<(u64, Intents)>,
     /// No record is stored.
     is_cleared: bool,
     last_foreign_write: Option<Instant>,
@@ -88,12 +90,16 @@ impl Turn {
 }
 
 impl IntentLog {
-    /// Reads the stored record, and adopts it if another process wrote it. Returns whether it did.
+    /// Reads the stored record, and returns whether another process wrote it. Such a record is adopted once.
     pub async fn load(&self, turn: &mut Turn) -> Result<bool, StateError> {
         let (revision, stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
         (turn.revision, turn.is_cleared) = (Some(revision), false);
         turn.is_stored_open = stored.as_ref().is_some_and(|stored| stored.intents.open().is_some());
         let Some(stored) = stored.filter(|stored| stored.process != self.process) else { return Ok(false) };
+        let record = Some((stored.process, stored.intents.clone()));
+        if std::mem::replace(&mut turn.adopted, record.clone()) == record {
+            return Ok(true);
+        }
         *self.intents.lock() = stored.intents;
         turn.end = None;
         turn.shared_at = stored.is_shared.then(Instant::now);

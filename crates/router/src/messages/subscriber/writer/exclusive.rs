@@ -141,7 +141,7 @@ impl Exclusive {
 
     /// Resolves an interrupted write, and returns the stream's last sequence.
     async fn recover(&self, turn: &mut Turn, sink: &mut Sink) -> Result<LocalSeq, ApplyError> {
-        let is_adopted = self.log.load(turn).await?;
+        let is_foreign = self.log.load(turn).await?;
         let mut end = sink.last_seq().await?;
         if let Some(intent) = self.open_intent().filter(|intent| end < intent.end()) {
             if intent.claim != self.claim {
@@ -155,8 +155,8 @@ impl Exclusive {
             }
         }
         self.resolve(turn, sink, end, Vec::new()).await?;
-        if is_adopted {
-            // Otherwise the next session would adopt the same intent, and count the same foreign write again.
+        if is_foreign {
+            // Otherwise the next process would adopt the same intent, and count the same foreign write again.
             self.store_outcome(turn).await?;
         }
         Ok(end)
