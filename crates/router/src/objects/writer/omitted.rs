@@ -46,8 +46,10 @@ pub async fn confirm(
 ) -> Result<(), TransferError> {
     match is_deleted(cx, subscription, key, epoch, MAX_HOPS).await? {
         Some(true) => Ok(()),
-        Some(false) => Err(TransferError::Retry("the author's catalog omits the object, but its bucket still has it")),
-        None => Err(TransferError::Retry(UNCONFIRMED)),
+        Some(false) if cx.replication.links.get(&subscription.author).is_some() => {
+            Err(TransferError::Retry("the author's catalog omits the object, but its bucket still has it"))
+        }
+        Some(false) | None => Err(TransferError::Retry(UNCONFIRMED)),
     }
 }
 
@@ -98,11 +100,12 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
     let subscriptions = cx.registry.subscriptions().into_iter().filter(|it| it.author == author && it.remote == bucket);
     let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
     let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
-    let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok()? {
+    let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
         Some(is_deleted) => is_deleted,
-        None if cx.replication.links.get(&author).is_some() => return None,
+        // Without a response, the next replica would take the author for unreachable.
+        None if cx.replication.links.get(&author).is_some() => false,
         // If this replica has deleted it, the author confirmed that before it became unreachable.
-        None => Box::pin(lacks(cx, &subscription, &key)).await.filter(|lacks| *lacks)?,
+        None => Box::pin(lacks(cx, &subscription, &key)).await.unwrap_or(false),
     };
     serde_json::to_vec(&Response { is_deleted }).ok().map(Bytes::from)
 }
