@@ -144,6 +144,11 @@ impl Sink {
         self.destination.last_seq().await
     }
 
+    /// The last sequence, confirmed by a majority of the stream's replicas.
+    pub async fn confirmed_last_seq(&self) -> Result<LocalSeq, SinkError> {
+        self.destination.confirmed_last_seq().await
+    }
+
     /// Whether no message was ever removed from the stream.
     pub async fn has_all_messages(&self) -> Result<bool, SinkError> {
         let state = self.destination.current_info().await?.state;

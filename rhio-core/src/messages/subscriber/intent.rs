@@ -104,6 +104,12 @@ impl Intents {
         self.open.as_ref()
     }
 
+    /// The highest sequence that an uncommitted write has, or may have. A lower end makes messages count as not stored,
+    /// so it must not come from a deposed leader.
+    pub fn reach(&self) -> LocalSeq {
+        self.spans.iter().map(|span| span.local).chain(self.open.iter().map(Intent::end)).max().unwrap_or_default()
+    }
+
     /// Opens an intent for the origin's next messages, in source order. Store it before they are sent.
     pub fn begin(&mut self, origin: &Origin, claim: &str, base: LocalSeq, positions: &[Position]) {
         let Some(first) = positions.first().map(|first| first.seq) else { return };

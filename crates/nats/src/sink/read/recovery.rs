@@ -12,7 +12,6 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 
 use crate::jetstream::wire::GetRequest;
-use crate::leader;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::scan::{Scan, peek};
 use crate::read::single::get_lossy;
@@ -53,7 +52,7 @@ impl StoredRecords<'_> {
         if local.0 == 0 {
             return Ok(Presence::Present);
         }
-        if destination.last_seq().await? < local && self.confirmed_last_seq().await? < local {
+        if destination.last_seq().await? < local && destination.confirmed_last_seq().await? < local {
             return Ok(Presence::Lost);
         }
         if let Some(message) = peek(&destination.client, &destination.stream, local.0).await? {
@@ -146,12 +145,6 @@ impl StoredRecords<'_> {
     fn position(self, message: &Scanned) -> Option<Position> {
         let (incarnation, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
         (incarnation == self.incarnation.as_bytes()).then_some(position)
-    }
-
-    /// The last sequence, confirmed by a majority of the stream's replicas.
-    async fn confirmed_last_seq(self) -> Result<LocalSeq, SinkError> {
-        let last = Box::pin(leader::confirmed_last(&self.destination.stream)).await;
-        last.map(LocalSeq).map_err(|error| self.destination.failed(error))
     }
 
     /// Has the server match a message against a filter. It cannot report a subject that is not UTF-8, but can compare it.

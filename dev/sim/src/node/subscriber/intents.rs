@@ -73,7 +73,11 @@ impl Sink<'_> {
                 log.end = None;
             }
         }
-        let end = self.last().await?;
+        let mut end = self.last().await?;
+        let reach = self.intent_log().intents.reach();
+        if end < reach {
+            end = LocalSeq(self.session.nats.confirmed_last().await?);
+        }
         self.resolve(end, Vec::new()).await?;
         if is_adopted && self.intent_log().is_stored_open {
             self.store().await?;

@@ -154,6 +154,10 @@ impl Exclusive {
                 previous = Some(std::mem::replace(&mut end, sink.last_seq().await?));
             }
         }
+        let reach = self.log.intents.lock().reach();
+        if end < reach {
+            end = sink.confirmed_last_seq().await?;
+        }
         self.resolve(turn, sink, end, Vec::new()).await?;
         if is_foreign {
             // Otherwise the next process would adopt the same intent, and count the same foreign write again.
