@@ -206,7 +206,8 @@ async fn an_idle_server_is_pinged_and_then_times_out() {
     client.send("PONG\r\n").await;
     client.expect("PING\r\n").await;
     assert_eq!(wait_closed(&mut reader).await, Lost::Silent);
-    let (took, expected) = (start.elapsed(), KEEPALIVE * 3);
+    let took = start.elapsed();
+    let expected = KEEPALIVE * 3;
     assert!(took > expected - Duration::from_secs(1) && took < expected + Duration::from_secs(3), "{took:?}");
     assert!(writer.lost().is_cancelled());
 }

@@ -42,7 +42,8 @@ impl Measure {
     }
 
     fn end(self) {
-        let (took, cpu_time) = (self.started.elapsed().as_secs_f64(), cpu_time() - self.cpu_time);
+        let took = self.started.elapsed().as_secs_f64();
+        let cpu_time = cpu_time() - self.cpu_time;
         let million = 1e6 / MESSAGES as f64;
         let rate = MESSAGES as f64 / took;
         println!("{:26} {rate:9.0} messages/s, {:.2} CPU s per million", self.label, cpu_time * million);

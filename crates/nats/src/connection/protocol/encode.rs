@@ -260,7 +260,8 @@ mod tests {
 
     #[test]
     fn a_large_payload_is_sent_in_order_without_a_copy() {
-        let (large, small) = (Bytes::from(vec![7; ZERO_COPY_THRESHOLD]), Bytes::from_static(b"x"));
+        let large = Bytes::from(vec![7; ZERO_COPY_THRESHOLD]);
+        let small = Bytes::from_static(b"x");
         let mut outbox = Outbox::default();
         for payload in [&small, &large, &small] {
             outbox.publish(&Publish { subject: b"s", reply: None, headers: &[], payload }).unwrap();

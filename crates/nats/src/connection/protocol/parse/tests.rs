@@ -100,7 +100,8 @@ fn malformed_input_fails_at_once() {
 #[test]
 fn an_endless_line_is_rejected() {
     let endless = |field: &[u8], max: usize| {
-        let (mut parser, mut buffer) = (Parser::default(), BytesMut::from(field));
+        let mut parser = Parser::default();
+        let mut buffer = BytesMut::from(field);
         for _ in 0..max / 1024 + 1 {
             buffer.extend_from_slice(&[b'x'; 1024]);
             if let Err(error) = parser.next(&mut buffer) {
