@@ -2,10 +2,15 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::subject::Filter;
 use rhio_core::text::plain;
-use rhio_net::protocol::notices::MAX_LEN;
+use rhio_core::wire::CloseCode;
+use rhio_net::protocol::notices::{MAX_LEN, NOTICES, REQUEST};
+use rhio_net::rpc::{Message, Request};
+use rhio_net::stream::StreamError;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -121,19 +126,67 @@ impl Notices {
     pub fn is_empty(&self) -> bool {
         self.skipped.is_empty() && self.waiting.is_empty()
     }
+}
 
-    /// The payload, without the notices that do not fit.
-    pub fn encode(mut self) -> Vec<u8> {
+impl Message for Notices {
+    const KIND: u8 = NOTICES;
+    const MAX_LEN: usize = MAX_LEN;
+    const MISSING: StreamError = StreamError::Closed(CloseCode::Done);
+
+    /// Leaves out the notices that do not fit into a frame.
+    fn encode(&self) -> Bytes {
+        let mut kept = self.clone();
         loop {
-            let payload = serde_json::to_vec(&self).unwrap_or_default();
+            let payload = serde_json::to_vec(&kept).unwrap_or_default();
             if payload.len() <= MAX_LEN {
-                return payload;
+                return payload.into();
             }
-            if self.skipped.is_empty() {
-                self.waiting.truncate(self.waiting.len() / 2);
+            if kept.skipped.is_empty() {
+                kept.waiting.truncate(kept.waiting.len() / 2);
             }
-            self.skipped.truncate(self.skipped.len() / 2);
+            kept.skipped.truncate(kept.skipped.len() / 2);
         }
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        Ok(serde_json::from_slice(&payload).map_err(|_| DecodeError::Invalid("publication notices"))?)
+    }
+}
+
+/// The empty frame with which a subscriber opens a notice stream.
+pub struct NoticeRequest;
+
+impl Request for NoticeRequest {
+    type Response = Notices;
+}
+
+impl Message for NoticeRequest {
+    const KIND: u8 = REQUEST;
+    const MAX_LEN: usize = 0;
+
+    fn encode(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn decode(_: Bytes) -> Result<Self, StreamError> {
+        Ok(Self)
+    }
+}
+
+/// Each further frame of the subscriber: the skipped items that it does not get from their own author.
+pub struct NoticeReport(pub Vec<Skipped>);
+
+impl Message for NoticeReport {
+    const KIND: u8 = REQUEST;
+    const MAX_LEN: usize = MAX_LEN;
+    const MISSING: StreamError = Notices::MISSING;
+
+    fn encode(&self) -> Bytes {
+        Notices { skipped: self.0.clone(), waiting: Vec::new() }.encode()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        Ok(Self(Notices::decode(payload)?.skipped))
     }
 }
 

@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rhio_core::id::PublicKey;
 use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, MAX_AUDIT_LEN};
-use rhio_net::stream::{self, FrameReader, FrameWriter};
+use rhio_net::rpc;
+use rhio_net::stream::{self, StreamError};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -72,10 +74,52 @@ pub enum ProbeResponse {
     Failed(String),
 }
 
-#[derive(Clone)]
+/// The frame that carries a [`Probe`]. It has the kind of an audit request, and the receiver decodes it as one.
+#[derive(Serialize, Deserialize)]
+struct ProbeRequest {
+    probe: Probe,
+}
+
+impl rpc::Request for ProbeRequest {
+    type Response = ProbeResponse;
+}
+
+impl rpc::Message for ProbeRequest {
+    const KIND: u8 = AUDIT_REQUEST;
+    const MAX_LEN: usize = MAX_AUDIT_LEN;
+
+    fn encode(&self) -> Bytes {
+        json!(self).to_string().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)
+    }
+}
+
+impl rpc::Message for ProbeResponse {
+    const KIND: u8 = AUDIT_RESPONSE;
+    const MAX_LEN: usize = MAX_AUDIT_LEN;
+    const MISSING: StreamError = StreamError::Unexpected;
+
+    fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    fn decode(payload: Bytes) -> Result<Self, StreamError> {
+        serde_json::from_slice(&payload).map_err(|_| StreamError::Unexpected)
+    }
+}
+
 struct Writer {
     node: PublicKey,
     destination: Destination,
+}
+
+impl Writer {
+    fn request(&self, find: Option<Marker>) -> ProbeRequest {
+        ProbeRequest { probe: Probe { subscription: self.destination.subscription.clone(), find } }
+    }
 }
 
 /// The destinations of a wait that are known to differ.
@@ -124,11 +168,13 @@ async fn find_shared(cx: &Context, own: &Writer, others: &[&Writer]) -> Result<O
 /// Requests that `marking` writes a marker. Returns the first of `searching` that finds it.
 async fn probe(cx: &Context, marking: &Writer, searching: &[&Writer]) -> Result<Option<PublicKey>> {
     let probing = async {
-        let (writer, mut reader) = send(cx, marking, None).await?;
-        let ProbeResponse::Marked(marker) = receive(&mut reader).await? else { bail!(UNEXPECTED) };
+        let connection = cx.links.get(&marking.node).context("not connected")?;
+        let (mut writer, mut reader) = stream::open(&connection).await?;
+        rpc::send(&mut writer, &marking.request(None)).await?;
+        let ProbeResponse::Marked(marker) = check(rpc::receive(&mut reader).await)? else { bail!(UNEXPECTED) };
         let found = try_join_all(searching.iter().map(|other| find(cx, other, marker.clone()))).await?;
-        let ((), response) = tokio::join!(writer.finish(), receive(&mut reader));
-        let ProbeResponse::Released = response? else { bail!(UNEXPECTED) };
+        let ((), response) = tokio::join!(writer.finish(), rpc::receive(&mut reader));
+        let ProbeResponse::Released = check(response)? else { bail!(UNEXPECTED) };
         Ok(found.into_iter().flatten().next())
     };
     timeout(PROBE_TIMEOUT, probing).await.context("timed out")?
@@ -138,23 +184,17 @@ const UNEXPECTED: &str = "unexpected response";
 
 /// The node, if it finds the marker.
 async fn find(cx: &Context, searching: &Writer, marker: Marker) -> Result<Option<PublicKey>> {
-    let (_writer, mut reader) = send(cx, searching, Some(marker)).await?;
-    let ProbeResponse::Found(is_found) = receive(&mut reader).await? else { bail!(UNEXPECTED) };
+    let connection = cx.links.get(&searching.node).context("not connected")?;
+    let response = rpc::call(&connection, &searching.request(Some(marker))).await;
+    let ProbeResponse::Found(is_found) = check(response)? else { bail!(UNEXPECTED) };
     Ok(is_found.then_some(searching.node))
 }
 
-async fn send(cx: &Context, to: &Writer, find: Option<Marker>) -> Result<(FrameWriter, FrameReader)> {
-    let connection = cx.links.get(&to.node).context("not connected")?;
-    let request = json!({ "probe": Probe { subscription: to.destination.subscription.clone(), find } });
-    let (mut writer, reader) = stream::open(&connection).await?;
-    writer.send_extension(AUDIT_REQUEST, request.to_string().as_bytes()).await?;
-    Ok((writer, reader))
-}
-
-async fn receive(reader: &mut FrameReader) -> Result<ProbeResponse> {
-    let payload = reader.next_extension(AUDIT_RESPONSE, MAX_AUDIT_LEN).await?.context(UNEXPECTED)?;
-    match serde_json::from_slice(&payload).context(UNEXPECTED)? {
-        ProbeResponse::Failed(reason) => bail!("{reason:.500}"),
-        response => Ok(response),
+/// Turns a missing, malformed or `Failed` response into an error.
+fn check(response: Result<ProbeResponse, StreamError>) -> Result<ProbeResponse> {
+    match response {
+        Ok(ProbeResponse::Failed(reason)) => bail!("{reason:.500}"),
+        Err(StreamError::Unexpected) => bail!(UNEXPECTED),
+        response => Ok(response?),
     }
 }

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::notices::{CAPABILITY, MAX_LEN, NOTICES, REQUEST};
-use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
+use rhio_net::protocol::notices::CAPABILITY;
+use rhio_net::rpc;
+use rhio_net::stream::{self, StreamError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
 use super::collect;
-use crate::replication::notices::format::{Notices, Scope, Skipped};
+use crate::replication::notices::format::{NoticeReport, NoticeRequest, Notices, Scope, Skipped};
 use crate::replication::notices::store::Published;
 use crate::replication::session_error::SessionError;
 use crate::router::layers::Layers;
@@ -72,17 +72,20 @@ async fn receive(
     connection: &Connection,
     subscribed: &mut watch::Receiver<Subscribed>,
 ) -> Result<Infallible, SessionError> {
-    let (mut writer, mut reader) =
-        IdleTimeout::default().run(connection, open(connection)).await.ok_or(PeerTimeout)??;
+    let open = async {
+        let (mut writer, reader) = stream::open(connection).await?;
+        rpc::send(&mut writer, &NoticeRequest).await.map(|()| (writer, reader))
+    };
+    let (mut writer, mut reader) = IdleTimeout::default().run(connection, open).await.ok_or(PeerTimeout)??;
     let inbox = &layers.replication.notices.notices;
-    let first = IdleTimeout::default().run(connection, read(&mut reader, NOTICES)).await.ok_or(PeerTimeout)??;
+    let first =
+        IdleTimeout::default().run(connection, rpc::receive::<Notices>(&mut reader)).await.ok_or(PeerTimeout)??;
     let mut latest = inbox.insert(author, first);
     loop {
-        let skipped = lacking(&latest.notices.skipped, author, &subscribed.borrow_and_update());
-        let report = Notices { skipped, waiting: Vec::new() }.encode();
-        within::<_, SessionError>(FRAME_TIMEOUT, writer.send_extension(REQUEST, &report)).await?;
+        let report = NoticeReport(lacking(&latest.notices.skipped, author, &subscribed.borrow_and_update()));
+        within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &report)).await?;
         tokio::select! {
-            notices = read(&mut reader, NOTICES) => latest = inbox.insert(author, notices?),
+            notices = rpc::receive::<Notices>(&mut reader) => latest = inbox.insert(author, notices?),
             Ok(()) = subscribed.changed() => {}
         }
     }
@@ -103,23 +106,7 @@ pub async fn fetch(layers: &Layers, author: PublicKey) -> Result<Notices, Sessio
     if !connection.supports(CAPABILITY).await {
         return Ok(Notices::default());
     }
-    let request = async {
-        let (_writer, mut reader) = open(&connection).await?;
-        read(&mut reader, NOTICES).await
-    };
-    Ok(IdleTimeout::default().run(&connection, request).await.ok_or(PeerTimeout)??)
-}
-
-async fn open(connection: &Connection) -> Result<(FrameWriter, FrameReader), StreamError> {
-    let (mut writer, reader) = stream::open(connection).await?;
-    writer.send_extension(REQUEST, &[]).await?;
-    Ok((writer, reader))
-}
-
-/// Cancel-safe.
-async fn read(reader: &mut FrameReader, kind: u8) -> Result<Notices, StreamError> {
-    let payload = reader.next_extension(kind, MAX_LEN).await?.ok_or(StreamError::Closed(CloseCode::Done))?;
-    Ok(serde_json::from_slice(&payload).map_err(|_| DecodeError::Invalid("publication notices"))?)
+    Ok(IdleTimeout::default().run(&connection, rpc::call(&connection, &NoticeRequest)).await.ok_or(PeerTimeout)??)
 }
 
 /// The author's end.
@@ -130,7 +117,7 @@ pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionErr
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
-    within::<_, SessionError>(RESPONSE_TIMEOUT, reader.next_extension(REQUEST, 0)).await?;
+    within::<_, SessionError>(RESPONSE_TIMEOUT, rpc::receive::<NoticeRequest>(&mut reader)).await?;
     collect::refresh(layers);
     let mut published = store.published.subscribe();
     let mut sent = None;
@@ -139,12 +126,11 @@ pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionErr
         let notices = addressed_to(peer, &published.borrow_and_update());
         if sent.as_ref() != Some(&notices) {
             sent = Some(notices.clone());
-            let payload = notices.clone().encode();
-            within::<_, SessionError>(FRAME_TIMEOUT, writer.send_extension(NOTICES, &payload)).await?;
+            within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &notices)).await?;
         }
         tokio::select! {
-            report = read(&mut reader, REQUEST) => {
-                let reported = report?.skipped;
+            report = rpc::receive::<NoticeReport>(&mut reader) => {
+                let NoticeReport(reported) = report?;
                 let skipped = notices.skipped.into_iter().filter(|one| reported.contains(one)).collect();
                 _report = store.reports.insert(peer, Notices { skipped, waiting: Vec::new() });
             }

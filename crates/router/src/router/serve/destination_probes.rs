@@ -9,7 +9,8 @@ use rhio_core::object::ObjectKey;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::subject::StateSubject;
-use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE};
+use rhio_net::protocol::receipts::AUDIT_REQUEST;
+use rhio_net::rpc;
 use rhio_net::stream::{FrameReader, FrameWriter};
 use tokio::time::timeout;
 use tracing::debug;
@@ -53,8 +54,7 @@ struct Requester {
 
 impl Requester {
     async fn send(&mut self, response: &ProbeResponse) -> Result<(), SessionError> {
-        let payload = serde_json::to_vec(response).unwrap_or_default();
-        within(RESPONSE_TIMEOUT, self.writer.send_extension(AUDIT_RESPONSE, &payload)).await
+        within(RESPONSE_TIMEOUT, rpc::send(&mut self.writer, response)).await
     }
 
     /// Announces a marker, and waits until the author is done with it.
