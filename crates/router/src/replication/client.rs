@@ -7,7 +7,7 @@ pub mod source_selection;
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::error::Error;
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use super::forwarding::upstream::Upstream;
 use super::logs::replica::{LogReplica, LogReplicas};
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, RetryAction, Supervised, Worker, WriteConflicts};
-use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
+use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{EntryStatus, Lag, Rejection};
 use log_watch::LogWatch;
@@ -64,7 +64,7 @@ pub enum Fault<'a> {
 /// Applies an author's logs. Each kind of log implements it.
 pub trait LogConsumer: Send + Sync {
     /// What ends an attempt.
-    type Failure: Error + From<StreamError> + From<StateError> + From<PeerTimeout> + Send;
+    type Failure: Error + PeerError + From<StateError> + Send;
     /// The recovered local state.
     type Recovered: Send;
 
@@ -106,10 +106,11 @@ pub trait LogConsumer: Send + Sync {
 }
 
 /// Requests a log, and reports the local head.
-pub async fn pull<E>(connection: &Connection, pull: Pull, head: Option<Head>) -> Result<(FrameWriter, FrameReader), E>
-where
-    E: From<StreamError> + From<PeerTimeout>,
-{
+pub async fn pull<E: PeerError>(
+    connection: &Connection,
+    pull: Pull,
+    head: Option<Head>,
+) -> Result<(FrameWriter, FrameReader), E> {
     let request = async {
         let (mut writer, reader) = stream::open(connection).await?;
         writer.send(&Frame::Pull(pull)).await?;
@@ -122,10 +123,7 @@ where
 }
 
 /// Acknowledges a log up to `head`, which is durable.
-pub async fn acknowledge<E>(writer: &mut FrameWriter, head: Head) -> Result<(), E>
-where
-    E: From<StreamError> + From<PeerTimeout>,
-{
+pub async fn acknowledge<E: PeerError>(writer: &mut FrameWriter, head: Head) -> Result<(), E> {
     within(RESPONSE_TIMEOUT, writer.send(&Frame::Applied(head))).await
 }
 

@@ -41,20 +41,22 @@ pub struct Context {
 }
 
 impl Context {
+    /// A peer's name, or else its abbreviated key.
+    pub fn short_name(&self, peer: &PublicKey) -> String {
+        self.links.name(peer).unwrap_or_else(|| peer.short())
+    }
+
     /// Explains why a peer is unreachable.
     pub fn unreachable(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
-        let (cause, message) = if refused {
-            let message = format!(
-                "peer {peer} refused the connection: its 'nodes' does not list this node's public key {}",
-                self.me
-            );
-            (ErrorCode::RefusesUs, message)
+        if refused {
+            let me = self.me;
+            let message =
+                format!("peer {peer} refused the connection: its 'nodes' does not list this node's public key {me}");
+            Diagnostic::new(ErrorCode::RefusesUs, message)
         } else if self.links.can_dial(peer) {
-            (ErrorCode::NotConnected, format!("not connected to peer {peer}"))
+            Diagnostic::new(ErrorCode::NotConnected, format!("not connected to peer {peer}"))
         } else {
-            let message = format!("not connected to peer {peer}: no address is known for it");
-            (ErrorCode::NoAddress, message)
-        };
-        Diagnostic::new(cause, message)
+            Diagnostic::new(ErrorCode::NoAddress, format!("not connected to peer {peer}: no address is known for it"))
+        }
     }
 }

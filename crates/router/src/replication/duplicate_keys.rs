@@ -80,12 +80,11 @@ async fn request(peer: PublicKey, connection: &Connection) -> Option<InstanceId>
 
 /// A health condition for each key that several nodes use, with the node that it is about.
 pub fn conditions(cx: &Context) -> Vec<(String, Diagnostic)> {
-    let mut conditions = Vec::new();
-    for (peer, count) in cx.instances.duplicates(Instant::now()) {
-        let title = cx.links.name(&peer).unwrap_or_else(|| peer.short());
-        conditions.push((format!("node {title}"), diagnose(cx, &peer, count)));
-    }
-    conditions
+    let duplicates = cx.instances.duplicates(Instant::now());
+    duplicates
+        .iter()
+        .map(|(peer, count)| (format!("node {}", cx.short_name(peer)), diagnose(cx, peer, *count)))
+        .collect()
 }
 
 fn diagnose(cx: &Context, peer: &PublicKey, count: usize) -> Diagnostic {

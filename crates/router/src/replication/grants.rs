@@ -13,7 +13,6 @@ use rhio_core::wire::Interest;
 use rhio_nats::state::{StateError, StateStore};
 use rhio_net::links::Guests;
 use tokio::sync::{broadcast, watch};
-use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::runtime::clock::now_millis;
@@ -51,15 +50,8 @@ impl Grants {
         Self { me, state, known, by_log, loaded: watch::Sender::new(false), superseded, refusing, refreshes }
     }
 
-    /// Loads the stored grants and stores new ones, until stopped.
-    pub async fn persist(&self, stop: CancellationToken) {
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = self.store_all() => {}
-        }
-    }
-
-    async fn store_all(&self) {
+    /// Loads the stored grants, and then stores each new one.
+    pub async fn persist(&self) {
         let mut stored = retry("failed to load forwarding grants", MAX_BACKOFF, || self.load()).await;
         self.loaded.send_replace(true);
         let mut known = self.known.subscribe();

@@ -8,7 +8,6 @@ use rhio_core::id::PublicKey;
 use rhio_core::peers::record::SignedPeerRecord;
 use rhio_nats::state::{StateError, StateStore};
 use rhio_net::discovery::Discovery;
-use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
@@ -19,15 +18,8 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 
 type Stored = BTreeMap<PublicKey, Arc<SignedPeerRecord>>;
 
-/// Loads the stored records and stores new ones, until stopped.
-pub async fn persist(state: Arc<StateStore>, discovery: Arc<Discovery>, stop: CancellationToken) {
-    tokio::select! {
-        () = stop.cancelled() => {}
-        () = store_all(&state, &discovery) => {}
-    }
-}
-
-async fn store_all(state: &StateStore, discovery: &Discovery) {
+/// Loads the stored records, and then stores each new one.
+pub async fn persist(state: &StateStore, discovery: &Discovery) {
     let mut stored = retry("failed to load stored peer addresses", MAX_BACKOFF, || load(state, discovery)).await;
     let mut book = discovery.book();
     loop {

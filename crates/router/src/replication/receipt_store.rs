@@ -95,16 +95,14 @@ pub struct Receipts {
 
 impl Receipts {
     pub fn new(me: PublicKey) -> Self {
-        let (inner, changes, loaded, board) = Default::default();
-        let [streams, audits] = [(); 2].map(|()| Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1));
         Self {
             me,
-            inner,
-            changes,
-            loaded,
-            board,
-            streams,
-            audits,
+            inner: Mutex::default(),
+            changes: watch::Sender::default(),
+            loaded: watch::Sender::default(),
+            board: Board::default(),
+            streams: Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1),
+            audits: Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1),
             signing: Mutex::default(),
             audited: Mutex::default(),
         }
@@ -113,6 +111,12 @@ impl Receipts {
     /// The receipts for a log. At a subscriber, that includes its own.
     pub fn of(&self, log: LogId) -> Vec<Receipt> {
         self.select(|of| of.receipt.claim().log == log).into_iter().map(|of| of.receipt).collect()
+    }
+
+    /// One signer's receipts for the logs of one author.
+    pub(super) fn signed_by(&self, signer: PublicKey, author: PublicKey) -> Vec<Receipt> {
+        let found = self.select(|of| of.receipt.signer() == signer && of.receipt.claim().author == author);
+        found.into_iter().map(|ranked| ranked.receipt).collect()
     }
 
     /// Whether it holds a receipt of this other node.

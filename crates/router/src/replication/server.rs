@@ -4,7 +4,6 @@
 mod flow_control;
 pub mod readership;
 
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

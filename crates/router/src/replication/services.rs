@@ -27,22 +27,11 @@ pub enum PeerRequestError {
 
 /// Sends one request to a service whose name is also its capability. It does not dial.
 pub async fn request(cx: &Context, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
-    send(cx, peer, service, service, body).await
-}
-
-/// Sends one request to a connected peer that has `capability`.
-pub async fn send(
-    cx: &Context,
-    peer: &PublicKey,
-    capability: &str,
-    service: &str,
-    body: &[u8],
-) -> Result<Bytes, PeerRequestError> {
     let connection = cx.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
-    send_on(&connection, capability, service, body).await
+    send_on(&connection, service, service, body).await
 }
 
-/// Like [`send`], on one particular connection.
+/// Sends one request on this connection, if the peer has `capability`.
 pub async fn send_on(
     connection: &Connection,
     capability: &str,

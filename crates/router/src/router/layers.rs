@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use rhio_core::id::PublicKey;
+use rhio_core::id::{LogId, PublicKey};
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_nats::state::StateError;
 
@@ -18,6 +18,18 @@ pub struct Layers {
     pub replication: Arc<replication::context::Context>,
     pub messages: Arc<messages::context::Context>,
     pub objects: Arc<objects::context::Context>,
+}
+
+impl Layers {
+    /// Whether `reader` may read an author's log from this node, which publishes or forwards it.
+    pub fn may_read(&self, reader: &PublicKey, author: &PublicKey, log: LogId) -> bool {
+        let Self { replication, messages, objects } = self;
+        if *author != replication.me {
+            return replication.forwarding.enabled && replication.grants.admits_to(reader, author, log, now_millis());
+        }
+        messages.registry.publisher_of(log).is_some_and(|publication| publication.readership.admits(reader))
+            || objects.registry.publisher_of(log).is_some_and(|publication| publication.readership.admits(reader))
+    }
 }
 
 impl BlobQueue for BlobRequests {

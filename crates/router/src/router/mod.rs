@@ -10,22 +10,20 @@
 //! | `notices` | exchanges warnings about publications with peers |
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use p2panda_core::SigningKey;
-use rhio_api::CommandError;
-use rhio_api::model::{Obstacle, OpenInvite};
-use rhio_api::times::rfc3339;
 use rhio_blobs::bucket::s3::S3Stats;
 use rhio_core::id::PublicKey;
-use rhio_core::settings::router::{Desired, S3, Settings};
+use rhio_core::receipts::format::Receipt;
+use rhio_core::settings::router::{Desired, Node, S3, Settings};
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::StateStore;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
 use rhio_net::links::Links;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::messages::context::BlobQueue;
 use crate::objects::blob_requests::BlobRequests;
@@ -65,7 +63,6 @@ pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, 
 pub use queries::objects::{ObjectPage, is_object_cursor};
 pub use queries::proofs::ProofRequest;
 use queries::readahead::Readahead;
-use queries::status::{self, Detail};
 pub use queries::status::{BucketStats, Status};
 pub use queries::validation::CandidateCursor;
 pub use queries::waits::WaitRequest;
@@ -197,7 +194,6 @@ impl Router {
             waits: Default::default(),
             jobs: Default::default(),
         };
-        router.peer_requests.register_builtin();
         router.reconcile(desired);
         router.spawn_background(connections, gate);
         let layers = router.layers.clone();
@@ -226,12 +222,17 @@ impl Router {
             stop.run_until_cancelled(gate.attempted()).await;
             links.run(connections).await;
         });
-        tasks.spawn(|stop| async move { grants.persist(stop).await });
-        tasks.spawn(|stop| async move { cx.forks.load(stop).await });
+        tasks.spawn_cancellable(async move { grants.persist().await });
+        tasks.spawn_cancellable(async move { cx.forks.load().await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
         tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
         tasks.spawn_cancellable(notices::run(self.layers.clone()));
-        tasks.spawn_cancellable(serve::receipts::maintain(self.layers.clone()));
+        let cx = self.layers.clone();
+        tasks.spawn_cancellable(async move {
+            let is_admitted =
+                |receipt: &Receipt| cx.may_read(&receipt.signer(), &receipt.claim().author, receipt.claim().log);
+            cx.replication.receipts.persist(&cx.replication.state, is_admitted).await;
+        });
         tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.layers.messages))));
         tasks.spawn_cancellable(crate::objects::state_monitor::run(Arc::clone(objects)));
         tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));
@@ -248,41 +249,8 @@ impl Router {
     }
 
     /// The configured and the joined peers, and their changes. Joined peers are loaded shortly after the start.
-    pub fn nodes(&self) -> tokio::sync::watch::Receiver<Vec<rhio_core::settings::router::Node>> {
+    pub fn nodes(&self) -> watch::Receiver<Vec<Node>> {
         self.reconciler.nodes.subscribe()
-    }
-
-    /// The part of [`status`](Self::status) that is cheap enough to sample: the counters and lag of every entry.
-    pub fn progress(&self) -> Status {
-        self.reconciler.with_view(|view| status::build(&self.layers, view, Detail::Progress))
-    }
-
-    /// The state of every entry and peer. It does no IO.
-    pub fn status(&self) -> Status {
-        let mut status = self.reconciler.with_view(|view| status::build(&self.layers, view, Detail::Full));
-        let invite = |(name, expires): (&str, u64)| OpenInvite {
-            name: name.to_owned(),
-            expires: rfc3339(UNIX_EPOCH + Duration::from_millis(expires)),
-        };
-        status.invites = self.reconciler.with_roster(|roster| roster.open_invites(now_millis()).map(invite).collect());
-        status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));
-        status
-    }
-
-    /// Runs an operator's command, and returns the reply: within 20 s, except for an import.
-    pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
-        commands::run(self, command).await
-    }
-
-    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or if a subscription's
-    /// worker times out.
-    pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
-        queries::objects::page(&self.layers.objects, bucket, cursor, max).await
-    }
-
-    /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
-    pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<Obstacle>> {
-        queries::objects::failures(&self.layers.objects, id, after, max).map(status::obstacles)
     }
 
     /// Requests to and from the services of peers.

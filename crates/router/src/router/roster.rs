@@ -68,12 +68,10 @@ impl Peer {
     }
 }
 
-fn conflict(reason: String) -> CommandError {
-    CommandError::conflict(reason)
-}
-
 fn name_taken(name: &str) -> CommandError {
-    conflict(format!("the name '{name}' belongs to another peer; choose another name, or remove that peer first"))
+    CommandError::conflict(format!(
+        "the name '{name}' belongs to another peer; choose another name, or remove that peer first"
+    ))
 }
 
 impl Roster {
@@ -171,9 +169,10 @@ impl Roster {
         digest: &str,
     ) -> Result<(), CommandError> {
         match self.peers.iter().find(|peer| peer.joined_with.as_deref() == Some(digest)) {
-            Some(peer) => {
-                Err(conflict(format!("the token is already used: this node has joined '{}' with it", peer.name)))
-            }
+            Some(peer) => Err(CommandError::conflict(format!(
+                "the token is already used: this node has joined '{}' with it",
+                peer.name
+            ))),
             None => self.check_free(configured, name, inviter),
         }
     }
@@ -191,7 +190,9 @@ impl Roster {
             match (node.name.as_deref(), node.public_key == key) {
                 (Some(other), false) if other == name => return Err(name_taken(name)),
                 (Some(other), true) if other != name => {
-                    return Err(conflict(format!("node {key} is already the peer '{other}'; use that name")));
+                    return Err(CommandError::conflict(format!(
+                        "node {key} is already the peer '{other}'; use that name"
+                    )));
                 }
                 _ => {}
             }
@@ -212,7 +213,7 @@ impl Roster {
             return Ok(Some((name, public_key)));
         }
         if self.nodes(configured).iter().any(|node| is_target(node.name.as_deref(), node.public_key)) {
-            return Err(conflict(format!(
+            return Err(CommandError::conflict(format!(
                 "peer '{target}' is listed in 'nodes'; remove it from the configuration file"
             )));
         }

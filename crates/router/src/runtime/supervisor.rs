@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::fmt::Display;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -123,7 +122,7 @@ pub async fn run(mut worker: impl Worker) {
     let status = worker.entry().status().clone();
     let stop = worker.entry().stop().clone();
     // A separate task, so that a hung worker's failure is still logged.
-    tokio::spawn(log_reminders(status.clone(), stop.clone()));
+    tokio::spawn(stop.clone().run_until_cancelled_owned(log_reminders(status.clone())));
     let mut policy = RetryPolicy::default();
     loop {
         let started = Instant::now();
@@ -181,14 +180,12 @@ impl RetryPolicy {
 }
 
 /// Logs a persistent failure every minute.
-async fn log_reminders(status: EntryStatus, stop: CancellationToken) {
+async fn log_reminders(status: EntryStatus) {
     let mut tick = tokio::time::interval(REMINDER_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = tick.tick() => status.log_reminder(),
-        };
+        tick.tick().await;
+        status.log_reminder();
     }
 }
 

@@ -1,6 +1,5 @@
 //! Timeouts for peers. Both writes, which wait for the peer's flow control, and responses need one.
 
-use std::future::Future;
 use std::time::Duration;
 
 pub use rhio_net::rpc::{FRAME_TIMEOUT, IdleTimeout, RESPONSE_TIMEOUT};
@@ -12,8 +11,13 @@ use thiserror::Error;
 #[error("timeout: the peer is not responding or not reading")]
 pub struct PeerTimeout;
 
-/// Runs a peer operation with a timeout.
-pub async fn within<T, E: From<StreamError> + From<PeerTimeout>>(
+/// Any error type that can hold both ways in which a request to a peer fails.
+pub trait PeerError: From<StreamError> + From<PeerTimeout> {}
+
+impl<E: From<StreamError> + From<PeerTimeout>> PeerError for E {}
+
+/// Runs a read or write on a QUIC stream with a timeout.
+pub async fn within<T, E: PeerError>(
     limit: Duration,
     operation: impl Future<Output = Result<T, StreamError>>,
 ) -> Result<T, E> {

@@ -70,29 +70,6 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// A counter for each error code.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ErrorCounts(Box<[u64]>);
-
-impl Default for ErrorCounts {
-    fn default() -> Self {
-        Self(vec![0; ErrorCode::ALL.len()].into())
-    }
-}
-
-impl ErrorCounts {
-    pub fn count(&mut self, cause: ErrorCode) {
-        if let Some(count) = self.0.get_mut(cause.index()) {
-            *count += 1;
-        }
-    }
-
-    /// The codes whose count is not zero.
-    pub fn iter(&self) -> impl Iterator<Item = (ErrorCode, u64)> + '_ {
-        ErrorCode::ALL.iter().copied().zip(self.0.iter().copied()).filter(|(_, count)| *count > 0)
-    }
-}
-
 impl From<CloseCode> for ErrorCode {
     fn from(code: CloseCode) -> Self {
         match code {

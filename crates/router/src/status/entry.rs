@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
 
 use super::conditions::{LOG_INTERVAL, Recent};
-use super::diagnostic::{Diagnostic, ErrorCode, ErrorCounts};
+use super::diagnostic::{Diagnostic, ErrorCode};
 use super::losses::{Absence, Losses, Unlogged, reasons};
 use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
 
@@ -121,14 +121,13 @@ impl Inner {
     }
 
     fn add_rejection(&mut self, why: Rejection) {
-        let index = Rejection::ALL.iter().position(|(reason, _)| *reason == why);
-        if let Some(count) = index.and_then(|index| self.report.rejections.get_mut(index)) {
+        if let Some(count) = self.report.rejections.get_mut(why as usize) {
             *count += 1;
         }
     }
 
     fn count_error(&mut self, diagnostic: &Diagnostic) {
-        self.report.errors.count(diagnostic.cause());
+        *self.report.errors.entry(diagnostic.cause()).or_default() += 1;
         self.set_last_error(diagnostic);
     }
 
@@ -154,29 +153,8 @@ impl EntryStatus {
     /// A new entry. `name` describes it in health problems, and `span` holds the fields of its log events.
     /// Create the span with `error_span!`, so that it is enabled at every log level.
     pub fn new(id: String, name: String, span: Span) -> Self {
-        let report = Report {
-            state: State::Starting,
-            done: Count::default(),
-            operations: 0,
-            verified: Count::default(),
-            sent: Count::default(),
-            lost: Lost::default(),
-            possibly_lost: Lost::default(),
-            lag: Lag::default(),
-            lag_age: None,
-            end: None,
-            last_progress: None,
-            last_error: None,
-            errors: ErrorCounts::default(),
-            rejections: [0; Rejection::ALL.len()],
-            restarts: 0,
-            announced: 0,
-            writes: 0,
-            failed_writes: 0,
-        };
-        let created_at = Instant::now();
         let inner = Inner {
-            report,
+            report: Report::default(),
             label: None,
             is_paused: false,
             outage: None,
@@ -189,7 +167,7 @@ impl EntryStatus {
             cleanup_failure: None,
             foreign_write: None,
             foreign_writes: Recent::default(),
-            created_at,
+            created_at: Instant::now(),
             error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, LOG_INTERVAL),
             change_log: Throttle::with_burst(MAX_CHANGES, LOG_INTERVAL),
         };
@@ -222,6 +200,11 @@ impl EntryStatus {
     /// The name that the configuration gives it.
     pub fn label(&self) -> Option<String> {
         self.with(|inner| inner.label.clone())
+    }
+
+    /// Whether a command that names `name` means this entry: by its id, or by its label.
+    pub fn has_name(&self, name: &str) -> bool {
+        self.id() == name || self.label().as_deref() == Some(name)
     }
 
     pub fn set_label(&self, label: Option<String>) {
@@ -471,12 +454,8 @@ impl EntryStatus {
         self.with(|inner| inner.report.sent += count);
     }
 
-    /// Counts lost records. They are logged as a warning, and degrade health for a while.
-    pub fn count_lost(&self, lost: Lost) {
-        self.count_absent(lost, Absence::Loss);
-    }
-
-    /// Counts absent records. Those that `absence` does not explain are [lost](Self::count_lost).
+    /// Counts messages that do not arrive. Those that `absence` does not explain are lost: they are logged as a warning,
+    /// and degrade health for a while.
     pub fn count_absent(&self, lost: Lost, absence: Absence) {
         if lost.items() == 0 {
             return;
@@ -528,7 +507,7 @@ impl EntryStatus {
     /// each minute.
     pub fn count_unreplicable(&self, why: &str) {
         self.report_error(&Diagnostic::new(ErrorCode::Unreplicable, why));
-        self.count_lost(Lost { unreplicable: 1, ..Lost::default() });
+        self.count_absent(Lost { unreplicable: 1, ..Lost::default() }, Absence::Loss);
     }
 
     /// Sets the checkpoint, and the source timestamp of its last record.

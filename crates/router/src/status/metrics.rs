@@ -40,6 +40,9 @@ impl Metrics {
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {
             register_histogram_with_registry!(HistogramOpts::new(name, help).buckets(buckets), registry)
         };
+        let counters = |name: &str, help: &str, labels: &[&str]| {
+            register_int_counter_vec_with_registry!(Opts::new(name, help), labels, registry)
+        };
         // 250 µs to 4 s for processing, and 1 ms to 12 days for the age of messages.
         let work = exponential_buckets(0.000_25, 2.0, 15)?;
         let age = exponential_buckets(0.001, 4.0, 16)?;
@@ -60,15 +63,15 @@ impl Metrics {
                 "Time from a message's source timestamp to its commit on this node, including clock skew",
                 age,
             )?,
-            transfers: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_transfers_total", "Finished object transfers, by direction and outcome"),
+            transfers: counters(
+                "rhio_transfers_total",
+                "Finished object transfers, by direction and outcome",
                 &["direction", "outcome"],
-                registry
             )?,
-            transfer_bytes: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_transfer_bytes_total", "Object bytes transferred, by direction"),
+            transfer_bytes: counters(
+                "rhio_transfer_bytes_total",
+                "Object bytes transferred, by direction",
                 &["direction"],
-                registry
             )?,
             transfer_seconds: register_histogram_vec_with_registry!(
                 HistogramOpts::new("rhio_transfer_duration_seconds", "Duration of successful object transfers")
@@ -81,16 +84,12 @@ impl Metrics {
                 "Objects repaired after a delayed request of an earlier leader changed them",
                 registry
             )?,
-            connections_refused: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_connections_refused_total", "Peer connections refused by this node or by the peer"),
+            connections_refused: counters(
+                "rhio_connections_refused_total",
+                "Peer connections refused by this node or by the peer",
                 &["by"],
-                registry
             )?,
-            spans: register_int_counter_vec_with_registry!(
-                Opts::new("rhio_tracing_spans_total", "Trace spans exported or dropped"),
-                &["outcome"],
-                registry
-            )?,
+            spans: counters("rhio_tracing_spans_total", "Trace spans exported or dropped", &["outcome"])?,
             registry,
         };
         metrics.initialize_series();

@@ -1,5 +1,6 @@
 //! The state and counters that a publication or subscription records, before they are formatted for the API.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 pub use rhio_api::model::Totals as Count;
@@ -7,12 +8,13 @@ use rhio_core::id::LogId;
 use rhio_core::log::operation::{Head, OperationError};
 use rhio_core::messages::subscriber::applier::{Lost, Violation};
 
-use super::diagnostic::{Diagnostic, ErrorCounts};
+use super::diagnostic::{Diagnostic, ErrorCode};
 
 /// The state of a publication or subscription.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum State {
     /// The first attempt is in progress.
+    #[default]
     Starting,
     /// Replicating.
     Active,
@@ -81,7 +83,7 @@ impl From<&Violation> for Rejection {
 }
 
 impl Rejection {
-    /// Every reason, with its label in metrics.
+    /// Every reason in the order of declaration, with its label in metrics.
     pub const ALL: [(Self, &'static str); 5] = [
         (Self::Protocol, "protocol"),
         (Self::Signature, "signature"),
@@ -110,7 +112,7 @@ pub struct LastError {
 }
 
 /// Counters and state of one entry.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Report {
     pub state: State,
     /// Signed, or applied.
@@ -134,7 +136,7 @@ pub struct Report {
     pub last_progress: Option<SystemTime>,
     pub last_error: Option<LastError>,
     /// Errors by code; a persistent one counts once.
-    pub errors: ErrorCounts,
+    pub errors: BTreeMap<ErrorCode, u64>,
     /// Rejections, in the order of [`Rejection::ALL`].
     pub rejections: [u64; Rejection::ALL.len()],
     /// Restarts after a stall.

@@ -16,7 +16,7 @@ use opentelemetry_proto::tonic::trace::v1::{Span, SpanFlags};
 use rhio_core::id::{OpHash, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::log::record::{CanonicalRecord, SourceRecord};
+use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::headers;
 use rhio_core::messages::publisher::signer::SignedBatch;
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::Count;
 use super::metrics::Metrics;
-pub use ids::{Context, Sample, TRACEPARENT, root_id, span_id, trace_id};
+use ids::{Context, Sample, TRACEPARENT, root_id, span_id, trace_id};
 
 /// The maximum number of message contexts that a batch's span links to.
 const MAX_LINKS: usize = 32;
@@ -77,18 +77,12 @@ impl Traces {
             number("rhio.records", batch.records.len() as u64),
             number("rhio.bytes", operation.body().content.amount().bytes),
         ]);
-        tracer.emit(Span {
-            span_id: root_id(&operation.hash()).to_vec(),
-            links,
-            dropped_links_count: dropped,
-            // The message's timestamp comes from the NATS server's clock, which may be ahead.
-            ..span(operation.hash(), "rhio.batch", SpanKind::Producer, operation.first().time.min(signed), end)
-                .with_attributes(attributes)
-        });
-        tracer.emit(
-            span(operation.hash(), "rhio.seal", SpanKind::Internal, signed, end)
-                .child_of(&root_id(&operation.hash()), false),
-        );
+        let hash = operation.hash();
+        let root = root_id(&hash);
+        // The message's timestamp comes from the NATS server's clock, which may be ahead.
+        let whole = span(hash, "rhio.batch", SpanKind::Producer, operation.first().time.min(signed), end);
+        tracer.emit(Span { span_id: root.to_vec(), attributes, links, dropped_links_count: dropped, ..whole });
+        tracer.emit(child_of(&root, false, span(hash, "rhio.seal", SpanKind::Internal, signed, end)));
     }
 
     /// Records that an operation was written to a subscriber's connection, starting at `started`.
@@ -98,11 +92,8 @@ impl Traces {
         let mut attributes = operation_attributes(operation);
         attributes.push(text("rhio.peer", peer));
         attributes.extend(count_attributes(sent));
-        tracer.emit(
-            span(operation.hash(), "rhio.send", SpanKind::Internal, clock.at(started), clock.nanos)
-                .with_attributes(attributes)
-                .child_of(&root_id(&operation.hash()), false),
-        );
+        let send = span(operation.hash(), "rhio.send", SpanKind::Internal, clock.at(started), clock.nanos);
+        tracer.emit(Span { attributes, ..child_of(&root_id(&operation.hash()), false, send) });
     }
 
     /// Records that an operation which arrived at `arrived` is verified. `None` if it is not sampled.
@@ -129,16 +120,13 @@ impl Traces {
         let parent_id = span_id();
         let stored = stored.unwrap_or(committing);
         let parent = span(hash, "rhio.receive", SpanKind::Consumer, clock.at(arrived), clock.nanos);
-        tracer.emit(Span {
-            span_id: parent_id.to_vec(),
-            ..parent.with_attributes(attributes).child_of(&root_id(&hash), true)
-        });
+        tracer.emit(Span { span_id: parent_id.to_vec(), attributes, ..child_of(&root_id(&hash), true, parent) });
         for (name, start, end) in [
             ("rhio.verify", clock.at(arrived), clock.at(verified)),
             ("rhio.apply", clock.at(verified), clock.at(stored)),
             ("rhio.commit", clock.at(committing), clock.nanos),
         ] {
-            tracer.emit(span(hash, name, SpanKind::Internal, start, end).child_of(&parent_id, false));
+            tracer.emit(child_of(&parent_id, false, span(hash, name, SpanKind::Internal, start, end)));
         }
     }
 }
@@ -192,22 +180,10 @@ fn span(operation: OpHash, name: &str, kind: SpanKind, start: u64, end: u64) -> 
     }
 }
 
-/// Builder methods for a span.
-trait SpanExt {
-    fn with_attributes(self, attributes: Vec<KeyValue>) -> Self;
-    /// `remote`: another node emits the parent.
-    fn child_of(self, parent: &[u8; 8], remote: bool) -> Self;
-}
-
-impl SpanExt for Span {
-    fn with_attributes(self, attributes: Vec<KeyValue>) -> Self {
-        Self { attributes, ..self }
-    }
-
-    fn child_of(self, parent: &[u8; 8], remote: bool) -> Self {
-        let flags = self.flags | if remote { SpanFlags::ContextIsRemoteMask as u32 } else { 0 };
-        Self { parent_span_id: parent.to_vec(), flags, ..self }
-    }
+/// Gives a span its parent. `is_remote` means that another node emits the parent.
+fn child_of(parent: &[u8; 8], is_remote: bool, span: Span) -> Span {
+    let flags = span.flags | if is_remote { SpanFlags::ContextIsRemoteMask as u32 } else { 0 };
+    Span { parent_span_id: parent.to_vec(), flags, ..span }
 }
 
 fn attribute(key: &str, value: Value) -> KeyValue {
@@ -236,7 +212,9 @@ fn count_attributes(count: Count) -> [KeyValue; 2] {
 fn links(records: &[SourceRecord]) -> (Vec<Link>, u32) {
     let mut contexts: Vec<Context> = Vec::new();
     let mut dropped = 0;
-    for context in records.iter().filter_map(|record| context(&record.record)) {
+    for context in
+        records.iter().filter_map(|source| Context::parse(headers::get(source.record.headers(), TRACEPARENT)?))
+    {
         if contexts.contains(&context) {
             continue;
         }
@@ -251,17 +229,12 @@ fn links(records: &[SourceRecord]) -> (Vec<Link>, u32) {
     (contexts.iter().map(link).collect(), dropped)
 }
 
-/// The trace context in a message's headers.
-fn context(record: &CanonicalRecord) -> Option<Context> {
-    headers::get(record.headers(), TRACEPARENT).and_then(Context::parse)
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use rhio_core::id::SourceSeq;
-    use rhio_core::log::record::Position;
+    use rhio_core::log::record::{CanonicalRecord, Position};
 
     use super::*;
 

@@ -1,7 +1,6 @@
 //! Watches the list of an author's logs, at the author or at a replica. The same stream carries forwarding grants and
 //! redirects.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
 
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;
-use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
+use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
 
 /// Completes when a watch on a replica should end.
 pub type Preemption = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -47,57 +46,45 @@ struct Replica {
 
 impl LogWatch {
     /// Opens a watch on the author, and waits for the first list.
-    pub async fn open<E>(
+    pub async fn open<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
         interest: Interest,
-    ) -> Result<Self, E>
-    where
-        E: From<StreamError> + From<PeerTimeout>,
-    {
+    ) -> Result<Self, E> {
         Self::request(cx, connection, author, Frame::Watch(interest), None).await
     }
 
     /// Like [`open`](Self::open), for a subscriber that a replica serves: the author does not redirect it.
-    pub async fn listen<E>(
+    pub async fn listen<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
         interest: Interest,
-    ) -> Result<Self, E>
-    where
-        E: From<StreamError> + From<PeerTimeout>,
-    {
+    ) -> Result<Self, E> {
         Self::request(cx, connection, author, Frame::Seek { author, interest }, None).await
     }
 
     /// Opens a watch on a replica, which ends when `preempted` completes.
-    pub async fn seek<E>(
+    pub async fn seek<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
         interest: Interest,
         preempted: Preemption,
-    ) -> Result<Self, E>
-    where
-        E: From<StreamError> + From<PeerTimeout>,
-    {
+    ) -> Result<Self, E> {
         let request = Frame::Seek { author, interest: interest.clone() };
         let replica = Replica { me: cx.me, interest, logs: Vec::new(), preempted: preempted.fuse() };
         Self::request(cx, connection, author, request, Some(replica)).await
     }
 
-    async fn request<E>(
+    async fn request<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
         request: Frame,
         replica: Option<Replica>,
-    ) -> Result<Self, E>
-    where
-        E: From<StreamError> + From<PeerTimeout>,
-    {
+    ) -> Result<Self, E> {
         let requesting = async {
             let (mut writer, reader) = stream::open(connection).await?;
             writer.send(&request).await?;

@@ -25,7 +25,7 @@ use super::log_watch::{LogWatch, Preemption};
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;
 use crate::runtime::clock::now_millis;
-use crate::runtime::timeouts::PeerTimeout;
+use crate::runtime::timeouts::{PeerError, PeerTimeout};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{EntryStatus, Rejection};
 
@@ -97,10 +97,11 @@ pub struct Wanted<'a> {
 }
 
 /// Finds a provider and opens a watch on it. Waits without limit for the author, and tries replicas meanwhile.
-pub async fn find<E>(cx: &Context, wanted: &Wanted<'_>, providers: &mut Providers) -> (Provider, Result<LogWatch, E>)
-where
-    E: From<StreamError> + From<PeerTimeout> + Send,
-{
+pub async fn find<E: PeerError + Send>(
+    cx: &Context,
+    wanted: &Wanted<'_>,
+    providers: &mut Providers,
+) -> (Provider, Result<LogWatch, E>) {
     let reconnected = async {
         let Some(old) = &wanted.unserved_on else { return pending().await };
         old.closed().await;
@@ -118,10 +119,11 @@ where
     search(cx, wanted, providers).await
 }
 
-async fn search<E>(cx: &Context, wanted: &Wanted<'_>, providers: &mut Providers) -> (Provider, Result<LogWatch, E>)
-where
-    E: From<StreamError> + From<PeerTimeout> + Send,
-{
+async fn search<E: PeerError + Send>(
+    cx: &Context,
+    wanted: &Wanted<'_>,
+    providers: &mut Providers,
+) -> (Provider, Result<LogWatch, E>) {
     let author = wanted.author;
     let mut timeout = if wanted.was_on_replica { Duration::ZERO } else { AUTHOR_TIMEOUT };
     loop {

@@ -14,7 +14,6 @@ use rhio_core::wire::{Frame, Pull, Want};
 use rhio_nats::state::StateStore;
 use rhio_net::connection::Connection;
 use rhio_net::stream;
-use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::replica::LogReplica;
@@ -40,9 +39,8 @@ impl Forks {
     }
 
     /// Loads the stored proofs.
-    pub async fn load(&self, stop: CancellationToken) {
-        let reading = retry("failed to load recorded log forks", MAX_BACKOFF, || self.state.forks());
-        let Some(stored) = stop.run_until_cancelled(reading).await else { return };
+    pub async fn load(&self) {
+        let stored = retry("failed to load recorded log forks", MAX_BACKOFF, || self.state.forks()).await;
         let forks = stored.into_iter().filter_map(|(found, raw)| Some((found, Fork::read(raw).ok()?)));
         self.known.lock().extend(forks.map(|(found, fork)| (fork.first().log(), (found, Arc::new(fork)))));
     }

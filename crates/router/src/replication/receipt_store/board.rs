@@ -32,7 +32,7 @@ pub struct Statement {
 /// The peer that a subscription replicates from.
 type ProviderOf = Box<dyn Fn() -> Option<PublicKey> + Send + Sync>;
 
-struct Entry {
+pub struct Entry {
     author: PublicKey,
     /// Counts the restarts of the subscription. Only its latest task posts.
     generation: u64,
@@ -96,19 +96,8 @@ impl Board {
         entries.values().filter_map(|entry| entry.statements.as_deref()).flatten().any(|of| of.log == log)
     }
 
-    /// Resolves whenever the board has changed since the last time.
-    pub fn changes(&self) -> Changes {
-        Changes(self.0.subscribe())
-    }
-}
-
-pub struct Changes(watch::Receiver<BTreeMap<u64, Entry>>);
-
-impl Changes {
-    /// Cancel-safe.
-    pub async fn next(&mut self) {
-        // The board outlives its readers.
-        let _ = self.0.changed().await;
+    pub fn changes(&self) -> watch::Receiver<BTreeMap<u64, Entry>> {
+        self.0.subscribe()
     }
 }
 

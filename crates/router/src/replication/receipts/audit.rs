@@ -110,8 +110,8 @@ impl Findings {
         uplink::expedite(cx);
         uplink::sign(cx, author);
         let next_version = now_micros();
-        let own = cx.receipts.select(|of| of.receipt.signer() == cx.me && of.receipt.claim().author == author);
-        let versions = own.iter().map(|of| (name(&of.receipt), of.receipt.claim().version)).collect();
+        let own = cx.receipts.signed_by(cx.me, author);
+        let versions = own.iter().map(|receipt| (name(receipt), receipt.claim().version)).collect();
         Self { lost, follows_deletes, destinations, versions, next_version }
     }
 
@@ -198,11 +198,10 @@ async fn audit(
                 connection
             }
         };
-        let known = cx.receipts.select(|of| of.receipt.signer() == node && of.receipt.claim().author == cx.me);
+        let known = cx.receipts.signed_by(node, cx.me);
         // A signer that has restarted with an earlier clock learns its previous versions from its receipt stream.
-        let is_ordered = |findings: &Findings| {
-            known.iter().all(|of| of.receipt.claim().version <= findings.min_version(&of.receipt))
-        };
+        let is_ordered =
+            |findings: &Findings| known.iter().all(|receipt| receipt.claim().version <= findings.min_version(receipt));
         match timeout(AUDIT_TIMEOUT, request_audit(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
             Ok(Response::Audited(findings)) if is_ordered(&findings) => {
                 let audited = Instant::now();

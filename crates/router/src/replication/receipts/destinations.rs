@@ -135,16 +135,12 @@ impl Distinct {
         for own in &added {
             let alike: Vec<_> = admitted.iter().filter(|other| other.destination.may_equal(&own.destination)).collect();
             if let Some(other) = find_shared(cx, own, &alike).await? {
-                bail!("it writes to the same destination as {}, so it holds no separate copy", name(cx, other));
+                bail!("it writes to the same destination as {}, so it holds no separate copy", cx.short_name(&other));
             }
         }
         admitted.extend(added);
         Ok(())
     }
-}
-
-fn name(cx: &Context, node: PublicKey) -> String {
-    cx.links.name(&node).unwrap_or_else(|| node.short())
 }
 
 /// The node among `others` that has the destination of `own`.
@@ -157,7 +153,8 @@ async fn find_shared(cx: &Context, own: &Writer, others: &[&Writer]) -> Result<O
     }
     // A paused or full destination takes no marker, but can be searched for one.
     for other in others {
-        let unknown = |error| anyhow!("cannot tell its destination from that of {}: {error}", name(cx, other.node));
+        let unknown =
+            |error| anyhow!("cannot tell its destination from that of {}: {error}", cx.short_name(&other.node));
         if probe(cx, other, &[own]).await.map_err(unknown)?.is_some() {
             return Ok(Some(other.node));
         }

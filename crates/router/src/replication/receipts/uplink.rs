@@ -47,7 +47,7 @@ pub async fn run(cx: Arc<Context>) {
         }
         tokio::select! {
             Ok(()) = links.changed() => {}
-            () = board.next() => {}
+            _ = board.changed() => {}
             () = sleep(ROUTE_INTERVAL) => {}
         }
         sleep(BACKOFF.min).await;
@@ -115,7 +115,7 @@ async fn session(
             exchange.push(&mut writer, |_| true).await?;
             tokio::select! {
                 _ = receipts.changed() => {}
-                () = board.next() => {}
+                _ = board.changed() => {}
                 () = sleep_until(next), if is_delayed => {}
             }
         }
@@ -140,8 +140,8 @@ pub(super) fn sign(cx: &Context, author: PublicKey) {
     let _signing = cx.receipts.signing.lock();
     let store = &cx.receipts;
     let board = cx.receipts.board.of(author);
-    let own = store.select(|of| of.receipt.signer() == cx.me && of.receipt.claim().author == author);
-    for claim in own.iter().map(|of| of.receipt.claim()) {
+    let own = store.signed_by(cx.me, author);
+    for claim in own.iter().map(Receipt::claim) {
         let is_backed = board.get(&claim.subscription).is_some_and(|statements| {
             statements.as_ref().is_none_or(|statements| statements.iter().any(|of| of.log == claim.log))
         });

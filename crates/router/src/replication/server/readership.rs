@@ -24,20 +24,16 @@ pub struct Reader {
 #[derive(Debug)]
 pub struct Readership {
     allowed: RwLock<Readers>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<Mutex<Sessions>>,
 }
 
 /// A session's reader and, for messages, its filter.
 type Session = (Reader, Option<Filter>);
 
-/// The last session number, and the open sessions.
 #[derive(Debug, Default)]
-struct Sessions(Mutex<(u64, BTreeMap<u64, Session>)>);
-
-impl Sessions {
-    fn with<T>(&self, change: impl FnOnce(&mut (u64, BTreeMap<u64, Session>)) -> T) -> T {
-        change(&mut self.0.lock())
-    }
+struct Sessions {
+    last_number: u64,
+    open: BTreeMap<u64, Session>,
 }
 
 impl Readership {
@@ -65,24 +61,21 @@ impl Readership {
 
     /// Registers a session until the guard is dropped.
     pub fn register(&self, peer: PublicKey, subjects: Option<Filter>) -> SessionGuard {
-        let number = self.sessions.with(|(next, sessions)| {
-            *next += 1;
-            sessions.insert(*next, (Reader { peer, since: SystemTime::now(), applied: None }, subjects));
-            *next
-        });
+        let mut sessions = self.sessions.lock();
+        sessions.last_number += 1;
+        let number = sessions.last_number;
+        sessions.open.insert(number, (Reader { peer, since: SystemTime::now(), applied: None }, subjects));
         SessionGuard { sessions: Arc::clone(&self.sessions), number }
     }
 
     /// Each reader once, though it may have a session for every epoch.
     pub fn list(&self) -> Vec<Reader> {
         let mut readers: BTreeMap<PublicKey, Reader> = BTreeMap::new();
-        self.sessions.with(|(_, sessions)| {
-            for (reader, _) in sessions.values() {
-                let known = readers.entry(reader.peer).or_insert(*reader);
-                known.since = known.since.min(reader.since);
-                known.applied = reader.applied.or(known.applied);
-            }
-        });
+        for (reader, _) in self.sessions.lock().open.values() {
+            let known = readers.entry(reader.peer).or_insert(*reader);
+            known.since = known.since.min(reader.since);
+            known.applied = reader.applied.or(known.applied);
+        }
         readers.into_values().collect()
     }
 
@@ -91,31 +84,29 @@ impl Readership {
         let is_all = |(reader, subjects): &Session| {
             reader.peer == *peer && subjects.as_ref().is_some_and(|subjects| subjects.covers(filter))
         };
-        self.sessions.with(|(_, sessions)| sessions.values().any(is_all))
+        self.sessions.lock().open.values().any(is_all)
     }
 }
 
 /// Keeps a session registered.
 #[derive(Debug)]
 pub struct SessionGuard {
-    sessions: Arc<Sessions>,
+    sessions: Arc<Mutex<Sessions>>,
     number: u64,
 }
 
 impl SessionGuard {
     /// Records an acknowledgement.
     pub fn applied(&self, seq: OpSeq) {
-        self.sessions.with(|(_, sessions)| {
-            if let Some((reader, _)) = sessions.get_mut(&self.number) {
-                reader.applied = Some(seq);
-            }
-        });
+        if let Some((reader, _)) = self.sessions.lock().open.get_mut(&self.number) {
+            reader.applied = Some(seq);
+        }
     }
 }
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.sessions.with(|(_, sessions)| sessions.remove(&self.number));
+        self.sessions.lock().open.remove(&self.number);
     }
 }
 

@@ -14,11 +14,7 @@ pub fn confirm(layers: &Layers, name: &str) -> Result<String, CommandError> {
 /// Lets the next `resync --prune` remove the keys that the last one held. `None` if `name` selects no KV bucket.
 fn confirm_prune(layers: &Layers, name: &str) -> Option<Result<String, CommandError>> {
     let mut found = layers.messages.registry.subscriptions();
-    found.retain(|entry| {
-        let is_named =
-            entry.stream == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name);
-        is_named && entry.stream.starts_with("KV_")
-    });
+    found.retain(|entry| (entry.stream == name || entry.status.has_name(name)) && entry.stream.starts_with("KV_"));
     let stream = found.first()?.stream.clone();
     found.retain(|entry| entry.prune_guard.lock().is_holding());
     match &found[..] {
@@ -28,18 +24,17 @@ fn confirm_prune(layers: &Layers, name: &str) -> Option<Result<String, CommandEr
             let command = shell::command("rhio resync", name, "--prune");
             Some(Ok(format!("confirmed the removal of {keys} from stream '{stream}'; to remove them, run: {command}")))
         }
-        several => {
-            let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.status.id())).collect();
-            let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
-            Some(Err(CommandError::conflict(reason)))
-        }
+        several => Some(Err(ambiguous(several.iter().map(|entry| entry.status.id().to_owned())))),
     }
 }
 
 fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
-    let publication = layers.objects.registry.publications().into_iter().find(|entry| {
-        entry.bucket.name() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
-    });
+    let publication = layers
+        .objects
+        .registry
+        .publications()
+        .into_iter()
+        .find(|entry| entry.bucket.name() == name || entry.status.has_name(name));
     let Some(publication) = publication else { return confirm_subscription_deletes(layers, name) };
     if !publication.folder.holds_deletes() {
         return confirm_subscription_deletes(layers, name).map_err(|error| match error.kind {
@@ -66,9 +61,7 @@ fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, C
     if found.iter().any(|entry| entry.bucket.name() == name) {
         found.retain(|entry| entry.bucket.name() == name);
     } else {
-        found.retain(|entry| {
-            entry.destination() == name || entry.status.id() == name || entry.status.label().as_deref() == Some(name)
-        });
+        found.retain(|entry| entry.destination() == name || entry.status.has_name(name));
     }
     let bucket = match &found[..] {
         [] => {
@@ -86,10 +79,11 @@ fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, C
             only.deletes_confirmed.notify_one();
             Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
         }
-        several => {
-            let names: Vec<_> = several.iter().map(|entry| format!("'{}'", entry.destination())).collect();
-            let reason = format!("several subscriptions hold deletes; give one of {}", names.join(", "));
-            Err(CommandError::conflict(reason))
-        }
+        several => Err(ambiguous(several.iter().map(|entry| entry.destination()))),
     }
+}
+
+fn ambiguous(names: impl Iterator<Item = String>) -> CommandError {
+    let names: Vec<_> = names.map(|name| format!("'{name}'")).collect();
+    CommandError::conflict(format!("several subscriptions hold deletes; give one of {}", names.join(", ")))
 }

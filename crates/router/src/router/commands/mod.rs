@@ -1,7 +1,10 @@
 //! The commands that operators can send to a running node, and their dispatch under a common timeout.
 
+use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use rhio_api::CommandError;
 use rhio_core::id::PublicKey;
 use rhio_core::settings::net::NodeEndpoint;
@@ -9,11 +12,11 @@ use rhio_core::settings::net::NodeEndpoint;
 use super::Router;
 use super::reply::Reply;
 use crate::objects::import::file::{self, FileImport};
+use crate::objects::import::put::{self, PutRequest, Stored};
 
 mod deletes;
 pub mod jobs;
 mod pins;
-mod put;
 mod resync;
 mod subscriptions;
 
@@ -76,28 +79,40 @@ pub enum Command {
     InheritPeers(PublicKey),
 }
 
-pub async fn run(router: &Router, command: Command) -> Result<Reply, CommandError> {
-    let Router { layers, settings, membership, tasks, jobs, .. } = router;
-    match command {
-        // No timeout: the duration depends on the file's size.
-        Command::Import(request) => {
-            Ok(Reply::Text(file::import(&layers.objects, &settings.import, request).await?.hash.to_string()))
+impl Router {
+    /// Streams content into a published bucket, and returns once the object is in the catalog.
+    pub async fn put(
+        &self,
+        request: PutRequest,
+        body: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<Stored, CommandError> {
+        put::put(&self.layers.objects, &self.settings.import, request, body).await
+    }
+
+    /// Runs an operator's command, and returns the reply: within 20 s, except for an import.
+    pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
+        let Self { layers, settings, membership, tasks, jobs, .. } = self;
+        match command {
+            // No timeout: the duration depends on the file's size.
+            Command::Import(request) => {
+                Ok(Reply::Text(file::import(&layers.objects, &settings.import, request).await?.hash.to_string()))
+            }
+            Command::Pause(name) => with_timeout(subscriptions::pause(layers, &name)).await.map(Reply::Text),
+            Command::Resume(name) => with_timeout(subscriptions::resume(layers, &name)).await.map(Reply::Text),
+            Command::Resync(name) => with_timeout(resync::run(layers, &name)).await.map(Reply::Text),
+            Command::StartJob { name, kind, wait } => {
+                let id = runner::start(layers, tasks, jobs, &name, kind)?;
+                jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
+            }
+            Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
+            Command::ConfirmDeletes(name) => deletes::confirm(layers, &name).map(Reply::Text),
+            Command::Pin(path) => with_timeout(pins::pin(self, &path)).await.map(Reply::Text),
+            Command::Unpin(path) => with_timeout(pins::unpin(self, &path)).await.map(Reply::Text),
+            Command::Invite { name, ttl, endpoints } => with_timeout(membership.invite(&name, ttl, endpoints)).await,
+            Command::Join { token, name } => with_timeout(membership.join(&token, &name)).await,
+            Command::RemovePeer(target) => with_timeout(membership.remove(&target)).await,
+            Command::InheritPeers(previous) => with_timeout(membership.inherit(previous)).await,
         }
-        Command::Pause(name) => with_timeout(subscriptions::pause(layers, &name)).await.map(Reply::Text),
-        Command::Resume(name) => with_timeout(subscriptions::resume(layers, &name)).await.map(Reply::Text),
-        Command::Resync(name) => with_timeout(resync::run(layers, &name)).await.map(Reply::Text),
-        Command::StartJob { name, kind, wait } => {
-            let id = runner::start(layers, tasks, jobs, &name, kind)?;
-            jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
-        }
-        Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
-        Command::ConfirmDeletes(name) => deletes::confirm(layers, &name).map(Reply::Text),
-        Command::Pin(path) => with_timeout(pins::pin(router, &path)).await.map(Reply::Text),
-        Command::Unpin(path) => with_timeout(pins::unpin(router, &path)).await.map(Reply::Text),
-        Command::Invite { name, ttl, endpoints } => with_timeout(membership.invite(&name, ttl, endpoints)).await,
-        Command::Join { token, name } => with_timeout(membership.join(&token, &name)).await,
-        Command::RemovePeer(target) => with_timeout(membership.remove(&target)).await,
-        Command::InheritPeers(previous) => with_timeout(membership.inherit(previous)).await,
     }
 }
 

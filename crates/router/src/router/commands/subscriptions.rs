@@ -43,7 +43,7 @@ impl Target {
 pub fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
     let rank = |target: &Target| match target.parts() {
         _ if name.is_empty() => None,
-        (status, ..) if status.id() == name || status.label().as_deref() == Some(name) => Some(0),
+        (status, ..) if status.has_name(name) => Some(0),
         (.., local) if local == name => Some(if matches!(target, Target::Bucket(_)) { 1 } else { 2 }),
         _ => matches!(target, Target::Bucket(entry) if entry.destination() == name).then_some(0),
     };

@@ -39,11 +39,12 @@ pub fn start(
     tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
     if let Some(discovery) = topics.discovery {
         let gate = gate.clone();
-        let records = peer_records::persist(Arc::clone(state), Arc::clone(&discovery), tasks.stop.clone());
+        let state = Arc::clone(state);
+        let persisted = Arc::clone(&discovery);
         tasks.spawn_cancellable(async move {
             // Wait for the joined peers: the task drops the stored addresses of nodes that are not in the directory.
             gate.loaded(None).await;
-            records.await;
+            peer_records::persist(&state, &persisted).await;
         });
         tasks.spawn(|stop| async move { discovery.run(stop).await });
     }

@@ -39,12 +39,8 @@ pub struct Membership {
     joining: Mutex<()>,
 }
 
-fn invalid(reason: String) -> CommandError {
-    CommandError::invalid(reason)
-}
-
 fn check_peer_name(name: &str) -> Result<(), CommandError> {
-    check_name(name).map_err(|problem| invalid(format!("the peer name {problem}")))
+    check_name(name).map_err(|problem| CommandError::invalid(format!("the peer name {problem}")))
 }
 
 fn state_error(error: StateError) -> CommandError {
@@ -86,12 +82,12 @@ impl Membership {
         check_peer_name(name)?;
         let ttl = ttl.unwrap_or(DEFAULT_TTL);
         if !(Duration::from_secs(1)..=MAX_TTL).contains(&ttl) {
-            return Err(invalid("an invite's lifetime must be between 1 second and 7 days".into()));
+            return Err(CommandError::invalid("an invite's lifetime must be between 1 second and 7 days"));
         }
         let configured = self.addresses.iter().take(Token::MAX_ADDRESSES).cloned().collect();
         let endpoints = [endpoints, configured].into_iter().find(|endpoints| !endpoints.is_empty());
         if let Some(endpoint) = endpoints.iter().flatten().find(|endpoint| !endpoint.is_dialable()) {
-            return Err(invalid(format!(
+            return Err(CommandError::invalid(format!(
                 "a peer cannot dial {endpoint}; give this node's host name or IP address with --endpoint or in \
                  'network.addresses'"
             )));
@@ -105,7 +101,8 @@ impl Membership {
             endpoints: endpoints.unwrap_or_else(|| self.cx.links.own_endpoints()),
             relays: self.cx.links.relays().into_iter().take(Token::MAX_ADDRESSES).collect(),
         };
-        let text = token.encode().map_err(|error| invalid(format!("cannot create the token: {error}")))?;
+        let text =
+            token.encode().map_err(|error| CommandError::invalid(format!("cannot create the token: {error}")))?;
         self.update(|roster, nodes| {
             roster.invite(nodes, name, token.proof().digest(), token.expires)?;
             check_size(roster)
@@ -117,15 +114,18 @@ impl Membership {
 
     pub async fn join(&self, token: &str, name: &str) -> Result<Reply, CommandError> {
         check_peer_name(name)?;
-        let token = Token::parse(token.trim())
-            .map_err(|error| invalid(format!("invalid token: {error}; copy the whole output of `rhio invite`")))?;
+        let token = Token::parse(token.trim()).map_err(|error| {
+            CommandError::invalid(format!("invalid token: {error}; copy the whole output of `rhio invite`"))
+        })?;
         let inviter = token.inviter;
         let digest = token.proof().digest();
         if inviter == self.cx.me {
-            return Err(invalid("this node issued the token; run `rhio join` at the other site".into()));
+            return Err(CommandError::invalid("this node issued the token; run `rhio join` at the other site"));
         }
         if token.network != self.network {
-            return Err(invalid("the inviter has a different 'network_id'; set the same one on both nodes".into()));
+            return Err(CommandError::invalid(
+                "the inviter has a different 'network_id'; set the same one on both nodes",
+            ));
         }
         let add = |roster: &mut Roster, nodes: &[Node], endpoints: &[NodeEndpoint]| {
             roster.check_join(nodes, name, inviter, &digest)?;

@@ -54,7 +54,7 @@ impl RosterStore {
         // The peers are in effect even if the write below fails, for example on a full stream.
         self.reconciler.set_roster(roster.clone());
 
-        let configured = self.reconciler.configured();
+        let configured = self.reconciler.with_configured(|configured| configured.nodes.clone());
         roster.prune(&configured, now_millis());
         let outcome = change(&mut roster, &configured);
         roster.prune(&configured, now_millis());
@@ -78,7 +78,7 @@ impl RosterStore {
         let mut backoff = backoff();
         let mut failures = 0;
         loop {
-            let outcome = self.sync().await;
+            let outcome = self.update(|_, _| Ok::<(), ()>(())).await;
             failures = if outcome.is_ok() { 0 } else { failures + 1 };
             self.report(outcome.err().as_ref(), failures);
             if failures > 0 {
@@ -93,10 +93,6 @@ impl RosterStore {
             }
             tokio::time::sleep(SYNC_INTERVAL).await;
         }
-    }
-
-    async fn sync(&self) -> Result<(), StateError> {
-        self.update(|_, _| Ok::<(), ()>(())).await.map(drop)
     }
 
     fn report(&self, error: Option<&StateError>, failures: u32) {

@@ -8,7 +8,7 @@ use rhio_api::model::{Comparison, Verification};
 use rhio_core::id::PublicKey;
 use rhio_net::protocol::notices::CAPABILITY;
 
-use super::collect::{self, bucket_scope, stream_scope};
+use super::collect::{self, bucket_scope};
 use super::exchange::{fetch, lacking};
 use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
@@ -49,21 +49,8 @@ impl<'a> Findings<'a> {
         Self { layers, published, notices, reports: store.reports.all(), subscribed }
     }
 
-    /// Like [`new`](Self::new), with the publications as they are now.
-    pub fn refreshed(layers: &'a Layers) -> Self {
-        collect::refresh(layers);
-        Self::new(layers)
-    }
-
-    pub fn of_stream(&self, subscription: &Subscription) -> Option<Finding> {
-        self.of_subscription(subscription.author, &stream_scope(subscription))
-    }
-
-    pub fn of_bucket(&self, subscription: &BucketSubscription) -> Option<Finding> {
-        self.of_subscription(subscription.author, &bucket_scope(subscription))
-    }
-
-    fn of_subscription(&self, author: PublicKey, scope: &Scope) -> Option<Finding> {
+    /// What a subscription of this node lacks, according to its author's notices.
+    pub fn of_subscription(&self, author: PublicKey, scope: &Scope) -> Option<Finding> {
         let received = self.notices.iter().find(|received| received.peer == author)?;
         let skipped = within(scope, lacking(&received.notices.skipped, author, &self.subscribed));
         finding(self.layers, &skipped, "this node", received.at)
@@ -125,7 +112,7 @@ impl<'a> Findings<'a> {
         let is_lacking =
             |one: &&Skipped| one.author != reader && report.is_none_or(|report| report.notices.skipped.contains(one));
         let skipped: Vec<_> = self.skipped(id).iter().filter(is_lacking).cloned().collect();
-        let name = self.layers.replication.links.name(&reader).unwrap_or_else(|| reader.short());
+        let name = self.layers.replication.short_name(&reader);
         finding(self.layers, &skipped, &format!("node {name}"), SystemTime::now())
     }
 
@@ -143,7 +130,7 @@ impl<'a> Findings<'a> {
         let of_report = |report: &Arc<Received>| {
             let is_from_here = |one: &&Skipped| one.author == author && one.source.as_ref() == Some(scope);
             let skipped: Vec<_> = report.notices.skipped.iter().filter(is_from_here).cloned().collect();
-            let name = self.layers.replication.links.name(&report.peer).unwrap_or_else(|| report.peer.short());
+            let name = self.layers.replication.short_name(&report.peer);
             finding(self.layers, &skipped, &format!("node {name}"), report.at)
         };
         self.reports.iter().filter_map(of_report).take(MAX_SUBSCRIBERS).collect()

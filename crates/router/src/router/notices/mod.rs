@@ -9,6 +9,6 @@ mod collect;
 mod exchange;
 mod findings;
 
-pub use collect::{bucket_scope, stream_scope};
+pub use collect::{bucket_scope, refresh, stream_scope};
 pub use exchange::{run, serve};
 pub use findings::{Finding, Findings, annotate};

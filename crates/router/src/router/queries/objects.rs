@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rhio_api::model::Blob;
+use rhio_api::model::{Blob, Obstacle};
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::CatalogEntry;
 
-use crate::objects::context::Context;
-use crate::objects::failures::ObjectFailure;
+use super::status::obstacles;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
+use crate::router::Router;
 
 /// How long a subscription's worker may take to reply.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,25 +33,39 @@ fn parse_cursor(cursor: &str) -> Option<(usize, usize)> {
     Some((entry.parse().ok()?, from.parse().ok()?))
 }
 
-pub async fn page(cx: &Context, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
-    let (mut entry, mut from) = cursor.map_or(Some((0, 0)), parse_cursor)?;
-    let published = cx.registry.publications();
-    let subscribed = cx.registry.subscriptions();
-    let entries = published.len() + subscribed.len();
-    let is_wanted = |name| bucket.is_none_or(|wanted| wanted == name);
-    let mut objects = Vec::new();
-    while objects.len() < max && entry < entries {
-        let left = max - objects.len();
-        let subscription = entry.checked_sub(published.len()).and_then(|index| subscribed.get(index));
-        let (page, next) = match (published.get(entry), subscription) {
-            (Some(of), _) if is_wanted(of.bucket.name()) => published_page(of, cx.me, from, left),
-            (_, Some(of)) if is_wanted(of.bucket.name()) => subscribed_page(of, from, left).await?,
-            _ => (Vec::new(), None),
-        };
-        objects.extend(page);
-        (entry, from) = next.map_or((entry + 1, 0), |next| (entry, next));
+impl Router {
+    /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
+    pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<Obstacle>> {
+        let published = self.layers.objects.registry.publications();
+        let subscribed = self.layers.objects.registry.subscriptions();
+        let published = published.iter().map(|entry| (&entry.status, &entry.failures));
+        let mut all = published.chain(subscribed.iter().map(|entry| (&entry.status, &entry.failures)));
+        all.find(|(status, _)| status.id() == id).map(|(_, failures)| obstacles(failures.list(after, max)))
     }
-    Some(ObjectPage { objects, next: (entry < entries).then(|| format!("{entry}.{from}")) })
+
+    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or if a subscription's
+    /// worker times out.
+    pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
+        let cx = &self.layers.objects;
+        let (mut entry, mut from) = cursor.map_or(Some((0, 0)), parse_cursor)?;
+        let published = cx.registry.publications();
+        let subscribed = cx.registry.subscriptions();
+        let entries = published.len() + subscribed.len();
+        let is_wanted = |name| bucket.is_none_or(|wanted| wanted == name);
+        let mut objects = Vec::new();
+        while objects.len() < max && entry < entries {
+            let left = max - objects.len();
+            let subscription = entry.checked_sub(published.len()).and_then(|index| subscribed.get(index));
+            let (page, next) = match (published.get(entry), subscription) {
+                (Some(of), _) if is_wanted(of.bucket.name()) => published_page(of, cx.me, from, left),
+                (_, Some(of)) if is_wanted(of.bucket.name()) => subscribed_page(of, from, left).await?,
+                _ => (Vec::new(), None),
+            };
+            objects.extend(page);
+            (entry, from) = next.map_or((entry + 1, 0), |next| (entry, next));
+        }
+        Some(ObjectPage { objects, next: (entry < entries).then(|| format!("{entry}.{from}")) })
+    }
 }
 
 type Page = (Vec<Blob>, Option<usize>);
@@ -91,12 +105,4 @@ async fn subscribed_page(subscription: &BucketSubscription, from: usize, max: us
         }
     });
     Some((objects.collect(), next))
-}
-
-pub fn failures(cx: &Context, id: &str, after: Option<&str>, max: usize) -> Option<Vec<ObjectFailure>> {
-    let published = cx.registry.publications();
-    let subscribed = cx.registry.subscriptions();
-    let published = published.iter().map(|entry| (&entry.status, &entry.failures));
-    let mut all = published.chain(subscribed.iter().map(|entry| (&entry.status, &entry.failures)));
-    all.find(|(status, _)| status.id() == id).map(|(_, failures)| failures.list(after, max))
 }

@@ -13,11 +13,12 @@ use rhio_net::protocol::Version;
 use rhio_net::protocol::receipts::CAPABILITY;
 use tokio::time::{Instant, timeout_at};
 
+use crate::messages::publication::Publication;
 use crate::messages::receipts::wait::StreamWait;
 use crate::objects::receipts::wait;
 use crate::replication::server::readership::Readership;
 use crate::router::layers::Layers;
-use crate::router::notices::Findings;
+use crate::router::notices::{self, Findings};
 
 /// How long a report may take. Publications that are not compared by then are reported as unknown.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +44,12 @@ fn readers(cx: &Layers, readership: &Readership, logs: &[LogId]) -> BTreeMap<Pub
     }
     readers.retain(|peer, _| readership.admits(peer) && *peer != cx.replication.me);
     readers
+}
+
+/// The closed logs of a stream's publication, and its open one.
+pub(super) fn log_ids(publication: &Publication) -> Vec<LogId> {
+    let logs = publication.logs().borrow().clone();
+    logs.closed.iter().map(|log| log.descriptor.id()).chain(logs.live.map(|live| live.log)).collect()
 }
 
 /// The publication that a group of rows is about.
@@ -122,7 +129,8 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
     let mut all = Vec::new();
     let timed_out = |_| Err(anyhow!("timed out comparing the receipts"));
     let _ = timeout_at(deadline, cx.replication.receipts.loaded()).await;
-    let findings = Findings::refreshed(cx);
+    notices::refresh(cx);
+    let findings = Findings::new(cx);
     for publication in cx.objects.registry.publications() {
         let log = publication.view().borrow().as_ref().map(|view| view.log);
         let readers = readers(cx, &publication.readership, log.as_slice());
@@ -137,10 +145,7 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
         all.extend(rows(cx, &findings, &source, readers, &lacking.unwrap_or_else(timed_out)));
     }
     for publication in cx.messages.registry.publications() {
-        let logs = publication.logs().borrow().clone();
-        let logs: Vec<_> =
-            logs.closed.iter().map(|log| log.descriptor.id()).chain(logs.live.map(|live| live.log)).collect();
-        let readers = readers(cx, &publication.readership, &logs);
+        let readers = readers(cx, &publication.readership, &log_ids(&publication));
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, async {
             let mut wait = StreamWait::begin(&cx.messages, &publication.stream, 0, None).await?;

@@ -16,7 +16,7 @@ use rhio_core::receipts::objects::MAX_NODES;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::receipts::{self, describe_missing, is_unsupported};
+use super::receipts::{self, describe_missing, is_unsupported, log_ids};
 use crate::messages::publication::Publication;
 use crate::messages::receipts::wait::{Snapshot, StreamWait};
 use crate::objects::receipts::wait::{BucketWait, MAX_OBJECTS};
@@ -55,7 +55,11 @@ pub struct WaitRequest {
 
 /// The result of a wait's latest evaluation.
 #[derive(Clone, Default)]
-struct Evaluation {
+struct State {
+    /// The stream's end when the wait started.
+    snapshot: Option<Snapshot>,
+    /// Why the wait cannot start. It is not retried.
+    refusal: Option<CommandError>,
     /// Whether every node has signed for everything; `None` while that may still happen.
     verdict: Option<bool>,
     /// One for the stream or bucket; two if a stream and a bucket have the target's name.
@@ -66,7 +70,11 @@ struct Evaluation {
     error: Option<String>,
 }
 
-impl Evaluation {
+impl State {
+    fn is_finished(&self) -> bool {
+        self.verdict.is_some() || self.refusal.is_some()
+    }
+
     /// The response to a poll. `nodes` has the name, or else the key, of each node of the target.
     fn into_response(self, target: String, nodes: Vec<String>, token: String) -> Wait {
         let total = |unit| self.parts.iter().find(|part| part.unit == unit).map(|part| part.total);
@@ -116,13 +124,6 @@ struct Target {
     copies: usize,
 }
 
-#[derive(Clone, Default)]
-struct State {
-    snapshot: Option<Snapshot>,
-    progress: Evaluation,
-    refusal: Option<CommandError>,
-}
-
 type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
 
 /// The running waits.
@@ -161,14 +162,13 @@ impl Router {
             None => (fastrand::u64(..), None),
         };
         let mut state = self.attach(id, &target, snapshot)?;
-        let is_finished = |state: &State| state.progress.verdict.is_some() || state.refusal.is_some();
-        let _ = timeout(request.timeout, state.wait_for(is_finished)).await;
-        let State { snapshot, progress, refusal } = state.borrow().clone();
-        if let Some(error) = refusal {
+        let _ = timeout(request.timeout, state.wait_for(State::is_finished)).await;
+        let progress = state.borrow().clone();
+        if let Some(error) = progress.refusal {
             return Err(error);
         }
         let name = |node: &PublicKey| self.layers.replication.links.name(node).unwrap_or_else(|| node.to_string());
-        let token = hex::encode(serde_json::to_vec(&(id, snapshot)).unwrap_or_default());
+        let token = hex::encode(serde_json::to_vec(&(id, progress.snapshot)).unwrap_or_default());
         Ok(progress.into_response(request.target, target.nodes.iter().map(name).collect(), token))
     }
 
@@ -305,7 +305,7 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
             (auditor, has_repeated) = (start_audits(cx, target), true);
             continue;
         }
-        state.send_modify(|State { progress, refusal, .. }| match outcome {
+        state.send_modify(|progress| match outcome {
             Ok(Ok(mut parts)) => {
                 let mut missing = parts.iter().flat_map(|part| &part.missing).peekable();
                 progress.verdict = match missing.peek() {
@@ -322,11 +322,10 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
                 }
                 (progress.parts, progress.error) = (parts, None);
             }
-            Ok(Err(error)) => *refusal = Some(error),
+            Ok(Err(error)) => progress.refusal = Some(error),
             Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
         });
-        let is_finished = state.borrow().progress.verdict.is_some() || state.borrow().refusal.is_some();
-        if is_finished && state.receiver_count() > 0 {
+        if state.borrow().is_finished() && state.receiver_count() > 0 {
             return;
         }
         sleep(MIN_INTERVAL.max(started.elapsed().min(MAX_INTERVAL))).await;
@@ -383,10 +382,7 @@ fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -
 fn receipt_age(cx: &Layers, target: &Target, node: &PublicKey) -> Option<Duration> {
     let bucket = target.bucket.as_ref().and_then(|(name, _)| cx.objects.registry.publication(name));
     let mut logs = Vec::from_iter(bucket.and_then(|of| of.view().borrow().as_ref().map(|view| view.log)));
-    for publication in stream_publications(cx, target) {
-        let of = publication.logs().borrow().clone();
-        logs.extend(of.closed.iter().map(|log| log.descriptor.id()).chain(of.live.map(|live| live.log)));
-    }
+    logs.extend(stream_publications(cx, target).iter().flat_map(|publication| log_ids(publication)));
     let receipts = logs.into_iter().flat_map(|log| cx.replication.receipts.of(log));
     let signed = receipts.filter(|receipt| receipt.signer() == *node).map(|receipt| receipt.claim().time).max()?;
     Some(Duration::from_millis(now_millis().saturating_sub(signed)))

@@ -54,11 +54,6 @@ impl Reconciler {
         Self { layers, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
     }
 
-    /// The entries of `nodes`.
-    pub fn configured(&self) -> Vec<Node> {
-        self.state.lock().configured.nodes.clone()
-    }
-
     /// Reads the configuration.
     pub fn with_configured<T>(&self, read: impl FnOnce(&Desired) -> T) -> T {
         read(&self.state.lock().configured)
@@ -102,7 +97,7 @@ impl Reconciler {
         let Resolved { desired, blocked, mut conditions } =
             names::resolve(&state.configured, &state.roster, self.layers.replication.me);
         self.nodes.send_if_modified(|nodes| std::mem::replace(nodes, desired.nodes.clone()) != *nodes);
-        workers::apply(&self.layers, &self.settings, &self.tasks, &self.gate, &desired, &state.configured);
+        workers::apply(self, &desired, &state.configured);
         self.gate.set(load.clone());
 
         if *load != Load::Done {

@@ -12,6 +12,7 @@ use rhio_core::settings::router::{
 };
 use rhio_net::links::Directory;
 
+use super::Reconciler;
 use super::gate::Gate;
 use crate::messages::publication::Publication;
 use crate::messages::subscription::Subscription;
@@ -26,14 +27,8 @@ use crate::status::EntryStatus;
 use crate::{messages, objects};
 
 /// `desired` is `configured` with its names resolved.
-pub fn apply(
-    layers: &Layers,
-    settings: &Settings,
-    tasks: &Tasks,
-    gate: &Gate,
-    desired: &Desired,
-    configured: &Desired,
-) {
+pub fn apply(reconciler: &Reconciler, desired: &Desired, configured: &Desired) {
+    let Reconciler { layers, settings, tasks, gate, .. } = reconciler;
     layers.replication.links.set_directory(directory(desired, settings, layers.replication.me));
     reconcile_messages(&layers.messages, tasks, gate, desired);
     // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not mistaken for

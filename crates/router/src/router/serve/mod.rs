@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rhio_core::wire::{CloseCode, Frame, Interest};
 use rhio_net::links::Incoming;
-use rhio_net::protocol::{content, join};
+use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipts, service, shard};
 use rhio_net::stream::{self, StreamError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -15,8 +15,9 @@ use tracing::{debug, warn};
 use super::layers::Layers;
 use crate::messages::publisher::watch;
 use crate::objects::publisher::content_server::{self, BlobError, RequestOptions};
-use crate::objects::publisher::{redirect, watch as bucket_watch};
+use crate::objects::publisher::{exists_server, hash_server, redirect, watch as bucket_watch};
 use crate::objects::shards;
+use crate::replication::receipts::downlink;
 use crate::replication::session_error::SessionError;
 use crate::runtime::quotas::Quotas;
 use crate::runtime::supervisor::BoxedTask;
@@ -26,7 +27,6 @@ mod author_queries;
 mod destination_probes;
 pub mod peer_requests;
 mod pull;
-pub mod receipts;
 mod replica_watch;
 
 use peer_requests::PeerRequests;
@@ -48,12 +48,7 @@ pub fn run(
 ) -> BoxedTask {
     Box::pin(async move {
         let quotas = Quotas::new(MAX_STREAMS, MAX_STREAMS_PER_PEER);
-        loop {
-            let opened = tokio::select! {
-                () = stop.cancelled() => return,
-                opened = incoming.recv() => opened,
-            };
-            let Some(opened) = opened else { return };
+        while let Some(Some(opened)) = stop.run_until_cancelled(incoming.recv()).await {
             // Waiting for a permit would block all peers.
             let Some(permit) = quotas.try_acquire(opened.peer) else {
                 refuse(&cx, opened);
@@ -103,20 +98,20 @@ async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incomi
                 Err(error) => Err(error.into()),
             }
         }
-        Ok(Ok(Some(rhio_net::protocol::delta::REQUEST))) => {
-            Box::pin(crate::objects::publisher::hash_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
+        Ok(Ok(Some(delta::REQUEST))) => Box::pin(hash_server::serve(&cx.objects, incoming)).await.map_err(Into::into),
+        Ok(Ok(Some(exists::REQUEST))) => {
+            Box::pin(exists_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
         }
-        Ok(Ok(Some(rhio_net::protocol::exists::REQUEST))) => {
-            Box::pin(crate::objects::publisher::exists_server::serve(&cx.objects, incoming)).await.map_err(Into::into)
+        Ok(Ok(Some(shard::REQUEST))) => shards::server::serve(&cx.objects, incoming).await,
+        Ok(Ok(Some(partial::NOTICE))) => cx.objects.registry.partial_readers.serve(incoming).await.map_err(Into::into),
+        Ok(Ok(Some(notices::REQUEST))) => Box::pin(super::notices::serve(cx, incoming)).await,
+        Ok(Ok(Some(receipts::REQUEST))) => {
+            let serving =
+                downlink::serve(&cx.replication, incoming, |reader, author, log| cx.may_read(reader, author, log));
+            Box::pin(serving).await.map_err(Into::into)
         }
-        Ok(Ok(Some(rhio_net::protocol::shard::REQUEST))) => shards::server::serve(&cx.objects, incoming).await,
-        Ok(Ok(Some(rhio_net::protocol::partial::NOTICE))) => {
-            cx.objects.registry.partial_readers.serve(incoming).await.map_err(Into::into)
-        }
-        Ok(Ok(Some(rhio_net::protocol::notices::REQUEST))) => Box::pin(super::notices::serve(cx, incoming)).await,
-        Ok(Ok(Some(rhio_net::protocol::receipts::REQUEST))) => Box::pin(receipts::serve(cx, incoming)).await,
-        Ok(Ok(Some(rhio_net::protocol::receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
-        Ok(Ok(Some(rhio_net::protocol::service::REQUEST))) => Box::pin(services.serve(incoming)).await,
+        Ok(Ok(Some(receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
+        Ok(Ok(Some(service::REQUEST))) => Box::pin(services.serve(incoming)).await,
         Ok(Ok(_)) => serve_request(cx, incoming, deadline).await,
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(StreamError::Timeout.into()),
@@ -138,28 +133,23 @@ async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incomi
 }
 
 async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
-    match timeout_at(deadline, incoming.request()).await {
-        Ok(Ok(Some(Frame::Watch(Interest::Messages(filter))))) => watch::serve(&cx.messages, incoming, filter).await,
-        Ok(Ok(Some(Frame::Watch(Interest::Bucket(bucket))))) => {
-            bucket_watch::serve(&cx.objects, incoming, &bucket).await
-        }
-        Ok(Ok(Some(Frame::Seek { author, interest: Interest::Messages(filter) }))) if author == cx.replication.me => {
+    let request = timeout_at(deadline, incoming.request()).await.map_err(|_| StreamError::Timeout)??;
+    let Some(request) = request else { return Ok(()) };
+    match request {
+        Frame::Watch(Interest::Messages(filter)) => watch::serve(&cx.messages, incoming, filter).await,
+        Frame::Watch(Interest::Bucket(bucket)) => bucket_watch::serve(&cx.objects, incoming, &bucket).await,
+        Frame::Seek { author, interest: Interest::Messages(filter) } if author == cx.replication.me => {
             watch::serve_without_redirect(&cx.messages, incoming, filter).await
         }
-        Ok(Ok(Some(Frame::Seek { author, interest: Interest::Bucket(bucket) }))) if author == cx.replication.me => {
+        Frame::Seek { author, interest: Interest::Bucket(bucket) } if author == cx.replication.me => {
             redirect::fall_back(&cx.objects, incoming, &bucket).await;
             Ok(())
         }
-        Ok(Ok(Some(Frame::Seek { author, interest }))) => replica_watch::serve(cx, incoming, author, &interest).await,
-        Ok(Ok(Some(Frame::Hello { seen_at }))) => {
-            cx.replication.gossip.serve(incoming, seen_at).await.map_err(Into::into)
-        }
-        Ok(Ok(Some(Frame::Pull(pull)))) => Box::pin(pull::serve(cx, incoming, pull)).await,
-        Ok(Ok(Some(Frame::Blob))) => serve_content(cx, incoming, RequestOptions::PLAIN).await,
-        Ok(Ok(Some(_))) => Err(StreamError::Unexpected.into()),
-        Ok(Ok(None)) => Ok(()),
-        Ok(Err(error)) => Err(error.into()),
-        Err(_) => Err(StreamError::Timeout.into()),
+        Frame::Seek { author, interest } => replica_watch::serve(cx, incoming, author, &interest).await,
+        Frame::Hello { seen_at } => cx.replication.gossip.serve(incoming, seen_at).await.map_err(Into::into),
+        Frame::Pull(pull) => Box::pin(pull::serve(cx, incoming, pull)).await,
+        Frame::Blob => serve_content(cx, incoming, RequestOptions::PLAIN).await,
+        _ => Err(StreamError::Unexpected.into()),
     }
 }
 

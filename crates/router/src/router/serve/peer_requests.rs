@@ -45,21 +45,10 @@ pub struct PeerRequests {
 }
 
 impl PeerRequests {
+    /// Starts with the router's own services.
     pub(crate) fn new(layers: Layers) -> Self {
-        Self {
-            layers,
-            handlers: Arc::default(),
-            quotas: Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER)),
-        }
-    }
-
-    /// Serves `service` for as long as the router runs. The handler must not own this value.
-    pub fn register(&self, service: &'static str, handler: PeerHandler) {
-        self.handlers.lock().insert(service, handler);
-    }
-
-    /// Registers the router's own services.
-    pub(crate) fn register_builtin(&self) {
+        let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
+        let requests = Self { layers, handlers: Arc::default(), quotas };
         let services: [(&'static str, Builtin); 7] = [
             (service::DESCRIBE, |layers, peer, body| Box::pin(describe::serve(&layers.messages, peer, body))),
             (service::INSTANCE, |layers, _, _| {
@@ -72,13 +61,19 @@ impl PeerRequests {
             (service::OMISSIONS, |layers, peer, body| Box::pin(author_queries::serve(layers, peer, body))),
         ];
         for (name, serve) in services {
-            let layers = self.layers.clone();
+            let layers = requests.layers.clone();
             let handler: PeerHandler = Arc::new(move |peer, body| {
                 let layers = layers.clone();
                 Box::pin(async move { serve(&layers, peer, body).await })
             });
-            self.register(name, handler);
+            requests.register(name, handler);
         }
+        requests
+    }
+
+    /// Serves `service` for as long as the router runs. The handler must not own this value.
+    pub fn register(&self, service: &'static str, handler: PeerHandler) {
+        self.handlers.lock().insert(service, handler);
     }
 
     /// Whether there is a connection with a peer.
@@ -94,7 +89,8 @@ impl PeerRequests {
 
     /// Sends one request to a connected peer. It does not dial.
     pub async fn request(&self, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
-        services::send(&self.layers.replication, peer, CAPABILITY, service, body).await
+        let connection = self.layers.replication.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
+        services::send_on(&connection, CAPABILITY, service, body).await
     }
 
     /// Serves one request.

@@ -85,37 +85,27 @@ fn logs_for_author(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<L
     let subscriptions = cx.messages.registry.subscriptions();
     let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.replicas.all());
     let logs = logs.filter(|replica| replica.descriptor.filter().is_some_and(|covered| covered.overlaps(filter)));
-    let state = |replica: Arc<LogReplica>| {
-        let Tail { head, through, total } = *replica.end().borrow();
-        LogState {
-            descriptor: replica.descriptor.clone(),
-            closed: false,
-            head,
-            through,
-            total,
-            pending: None,
-            consumed: false,
-            settled: None,
-        }
-    };
-    logs.map(state).take(MAX_LOGS).collect()
+    logs.map(|replica| log_state(&replica)).take(MAX_LOGS).collect()
 }
 
 /// The logs that these grants cover, with their positions here.
 fn granted_logs(cx: &Layers, author: PublicKey, grants: &[Arc<SignedGrant>]) -> Vec<LogState> {
     let logs = grants.iter().flat_map(|grant| grant.statement().logs.iter().map(move |terms| (grant, terms)));
     let state = |(grant, terms): (&Arc<SignedGrant>, &_)| {
-        let descriptor = grant.statement().descriptor(author, terms);
-        let log = descriptor.id();
-        let (replica, settled) = match cx.objects.registry.replica_of(log) {
-            Some((subscription, replica)) => (replica, Some(subscription.settled(log))),
-            None => {
-                let replicas = cx.messages.registry.replicas_of(log).into_iter().map(|(_, replica)| replica);
-                (replicas.max_by_key(|replica| replica.end().borrow().head.map(|head| head.seq))?, None)
-            }
-        };
-        let Tail { head, through, total } = *replica.end().borrow();
-        Some(LogState { descriptor, closed: false, head, through, total, pending: None, consumed: false, settled })
+        let log = grant.statement().descriptor(author, terms).id();
+        if let Some((subscription, replica)) = cx.objects.registry.replica_of(log) {
+            let settled = Some(subscription.settled(log));
+            return Some(LogState { settled, ..log_state(&replica) });
+        }
+        let replicas = cx.messages.registry.replicas_of(log).into_iter().map(|(_, replica)| replica);
+        let longest = replicas.max_by_key(|replica| replica.end().borrow().head.map(|head| head.seq))?;
+        Some(log_state(&longest))
     };
     logs.filter_map(state).take(MAX_LOGS).collect()
+}
+
+fn log_state(replica: &LogReplica) -> LogState {
+    let Tail { head, through, total } = *replica.end().borrow();
+    let descriptor = replica.descriptor.clone();
+    LogState { descriptor, closed: false, head, through, total, pending: None, consumed: false, settled: None }
 }

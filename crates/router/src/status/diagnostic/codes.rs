@@ -569,9 +569,4 @@ impl ErrorCode {
     pub fn find(code: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|cause| cause.code() == code)
     }
-
-    /// Its index in [`ALL`](Self::ALL).
-    pub(super) fn index(self) -> usize {
-        self as usize
-    }
 }

@@ -11,13 +11,13 @@ use super::*;
 #[test]
 fn codes_are_unique_and_have_a_remedy() {
     let mut codes = BTreeSet::new();
-    for (index, cause) in ErrorCode::ALL.iter().enumerate() {
+    for cause in ErrorCode::ALL {
         let code = cause.code();
         assert!(codes.insert(code), "{code} twice");
         assert!(code.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'), "{code}");
         assert!(!code.starts_with('-') && !code.ends_with('-') && !code.contains("--"), "{code}");
         assert!(cause.remedy().len() > 10 && !cause.remedy().ends_with('.'), "{code}: {}", cause.remedy());
-        assert_eq!((cause.index(), ErrorCode::find(code)), (index, Some(*cause)));
+        assert_eq!(ErrorCode::find(code), Some(*cause));
     }
     assert_eq!(ErrorCode::find("no such code"), None);
 }
@@ -28,18 +28,6 @@ fn every_meaning_is_a_sentence() {
         let meaning = cause.meaning();
         assert!(meaning.starts_with(char::is_uppercase) && meaning.ends_with('.'), "{}: {meaning}", cause.code());
     }
-}
-
-#[test]
-fn codes_are_counted_separately() {
-    let mut counts = ErrorCounts::default();
-    assert_eq!(counts.iter().count(), 0);
-    for cause in ErrorCode::ALL {
-        counts.count(*cause);
-    }
-    counts.count(ErrorCode::Internal);
-    assert_eq!(counts.iter().count(), ErrorCode::ALL.len());
-    assert!(counts.iter().all(|(cause, count)| count == if cause == ErrorCode::Internal { 2 } else { 1 }));
 }
 
 fn forbidden(why: Denied) -> BucketError {

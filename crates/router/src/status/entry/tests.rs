@@ -103,7 +103,7 @@ fn errors_are_counted_by_code_and_a_persistent_one_counts_once() {
     entry.set_waiting(offline("not connected"));
     entry.report_error(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
     entry.count_unreplicable("a message");
-    let counts: Vec<_> = entry.report().errors.iter().collect();
+    let counts: Vec<_> = entry.report().errors.into_iter().collect();
     let expected = [
         (ErrorCode::StreamMissing, 1),
         (ErrorCode::Unreplicable, 1),

@@ -1,8 +1,6 @@
 //! Trace and span ids, and W3C `traceparent` headers. Every node derives the same trace id and root span id from an
 //! operation's hash.
 
-#![expect(clippy::indexing_slicing, reason = "a hash is longer than any id")]
-
 use rhio_core::id::OpHash;
 pub use rhio_core::settings::traces::{Sample, trace_id};
 
@@ -13,11 +11,7 @@ const ROOT: &[u8] = b"rhio trace root";
 pub fn root_id(operation: &OpHash) -> [u8; 8] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(ROOT).update(operation.as_bytes());
-    first(hasher.finalize().as_bytes())
-}
-
-fn first<const N: usize>(bytes: &[u8; 32]) -> [u8; N] {
-    std::array::from_fn(|i| bytes[i])
+    hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
 /// A random id for any other span.
@@ -45,14 +39,14 @@ impl Context {
         let version = field::<1>(parts.next()?)?;
         let trace = field::<16>(parts.next()?)?;
         let span = field::<8>(parts.next()?)?;
-        let flags = field::<1>(parts.next()?)?;
+        let [flags] = field::<1>(parts.next()?)?;
         let has_valid_end = match version {
             [0] => rest.is_empty(),
             [0xff] => false,
             _ => rest.first().is_none_or(|byte| *byte == b'-'),
         };
         let has_ids = trace != [0; 16] && span != [0; 8];
-        (parts.next().is_none() && has_valid_end && has_ids).then_some(Self { trace, span, flags: flags[0] })
+        (parts.next().is_none() && has_valid_end && has_ids).then_some(Self { trace, span, flags })
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rhio_api::CommandError;
 use rhio_api::model::{Job, JobProgress};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -150,16 +149,11 @@ pub enum Admission {
     Joined(String),
 }
 
+#[derive(Default)]
 pub struct Jobs {
     entries: Mutex<Vec<Arc<Entry>>>,
-    /// One scan runs at a time, which bounds memory.
-    pub scans: Arc<Semaphore>,
-}
-
-impl Default for Jobs {
-    fn default() -> Self {
-        Self { entries: Mutex::default(), scans: Arc::new(Semaphore::new(1)) }
-    }
+    /// Lets one scan run at a time, which bounds memory.
+    scan_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Jobs {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use rhio_api::CommandError;
 use rhio_api::model::{Job, Move, Pruned, Verification};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -37,7 +37,9 @@ pub fn start(layers: &Layers, tasks: &Tasks, jobs: &Jobs, name: &str, kind: JobK
         Admission::Joined(id) => return Ok(id),
     };
     let id = entry.id.clone();
-    tasks.spawn(|stop| Runner { layers: layers.clone(), scans: Arc::clone(&jobs.scans), entry, stop }.run(targets));
+    tasks.spawn(|stop| {
+        Runner { layers: layers.clone(), scan_lock: Arc::clone(&jobs.scan_lock), entry, stop }.run(targets)
+    });
     Ok(id)
 }
 
@@ -91,7 +93,7 @@ enum Output {
 
 struct Runner {
     layers: Layers,
-    scans: Arc<Semaphore>,
+    scan_lock: Arc<Mutex<()>>,
     entry: Arc<Entry>,
     stop: CancellationToken,
 }
@@ -136,14 +138,14 @@ impl Runner {
                 Box::pin(consumers::demote(cx, entry, consumer.as_deref())).await.map(Output::Moved)
             }
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
-                let _permit = self.scan_permit(progress).await;
+                let _guard = self.lock_scans(progress).await;
                 let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
                 let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
                 let scope = notices::stream_scope(entry);
                 Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, entry.author, scope, verification)).await))
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
-                let _permit = self.scan_permit(progress).await;
+                let _guard = self.lock_scans(progress).await;
                 let verification = Box::pin(objects::verify::run(&self.layers.objects, entry, deep, progress)).await;
                 let scope = notices::bucket_scope(entry);
                 Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, entry.author, scope, verification)).await))
@@ -151,7 +153,7 @@ impl Runner {
             (JobKind::Prune, Target::Stream(entry)) => {
                 progress.phase("restoring missing messages", None);
                 let report = resync(&self.layers, entry).await?;
-                let _permit = self.scan_permit(progress).await;
+                let _guard = self.lock_scans(progress).await;
                 let mut pruned = Box::pin(messages::verify::prune(cx, entry, progress)).await?;
                 if report.restored > 0 {
                     pruned.notes.push(format!("restored {}", counted(report.restored, "missing message")));
@@ -163,12 +165,11 @@ impl Runner {
         }
     }
 
-    async fn scan_permit(&self, progress: &Progress) -> Option<SemaphorePermit<'_>> {
+    async fn lock_scans(&self, progress: &Progress) -> MutexGuard<'_, ()> {
         progress.phase("waiting for another verify or prune", None);
-        // The semaphore is never closed.
-        let permit = self.scans.acquire().await.ok();
+        let guard = self.scan_lock.lock().await;
         progress.phase("starting", None);
-        permit
+        guard
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use rhio_api::model::{self, Obstacle, Totals};
+use rhio_api::model::{self, Obstacle, OpenInvite, Totals};
 use rhio_api::times::rfc3339;
 use rhio_core::log::fork::Fork;
 
@@ -12,9 +12,11 @@ use crate::objects::failures::{ObjectFailure, ObjectFailures};
 use crate::objects::store::transfers::{Direction, Transfer};
 use crate::replication::duplicate_keys;
 use crate::replication::server::readership::Readership;
+use crate::router::Router;
 use crate::router::layers::Layers;
 use crate::router::notices::{Finding, Findings};
 use crate::router::reconcile::View;
+use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{EntryStatus, api, summarize};
 
@@ -64,14 +66,33 @@ pub struct BucketStats {
 
 /// How much a [`Status`] contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Detail {
+enum Detail {
     Full,
     /// No peers or consumers, and no grant expiry for subscriptions, each of which would search all grants.
     Progress,
 }
 
-/// Everything but the invites, which the roster has.
-pub fn build(layers: &Layers, view: &View, detail: Detail) -> Status {
+impl Router {
+    /// The part of [`status`](Self::status) that is cheap enough to sample: the counters and lag of every entry.
+    pub fn progress(&self) -> Status {
+        self.reconciler.with_view(|view| build(&self.layers, view, Detail::Progress))
+    }
+
+    /// The state of every entry and peer.
+    pub fn status(&self) -> Status {
+        let mut status = self.reconciler.with_view(|view| build(&self.layers, view, Detail::Full));
+        let invite = |(name, expires): (&str, u64)| OpenInvite {
+            name: name.to_owned(),
+            expires: rfc3339(UNIX_EPOCH + Duration::from_millis(expires)),
+        };
+        status.invites = self.reconciler.with_roster(|roster| roster.open_invites(now_millis()).map(invite).collect());
+        status.conditions.extend(self.membership.store.failure().map(|failure| ("joined peers".to_owned(), failure)));
+        status
+    }
+}
+
+/// Builds everything but the invites.
+fn build(layers: &Layers, view: &View, detail: Detail) -> Status {
     let Layers { replication, messages, objects } = layers;
     let status = Status {
         peers: if detail == Detail::Full { peers::list(replication, &view.joined) } else { Vec::new() },

@@ -11,6 +11,7 @@ use crate::messages::consumer_state::ConsumerState;
 use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
+use crate::router::notices::{bucket_scope, stream_scope};
 use crate::router::reconcile::names::Blocked;
 use crate::router::reconcile::placeholder::Placeholder;
 use crate::status::{Lag, Report, State, api};
@@ -25,7 +26,7 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
     builder.degrade(status, discards.map(|discards| discards.diagnostic));
 
     let mut notices = stream_notices(subscription, consumers);
-    let skipped = builder.findings.of_stream(subscription);
+    let skipped = builder.findings.of_subscription(subscription.author, &stream_scope(subscription));
     notices.extend(builder.skip_notices(status, skipped.as_slice()));
     let mut report = status.report();
     if let Some(waiting) = builder.findings.waiting_publication(subscription) {
@@ -52,7 +53,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
     builder.degrade(status, [subscription.handover.status().conditions(), subscription.notices.conditions()].concat());
 
     let mut notices = obstacles(subscription.notices.list(None, MAX_FAILURES));
-    let skipped = builder.findings.of_bucket(subscription);
+    let skipped = builder.findings.of_subscription(subscription.author, &bucket_scope(subscription));
     notices.extend(builder.skip_notices(status, skipped.as_slice()));
     let mut report = status.report();
     if let Some(waiting) = builder.findings.waiting_bucket(subscription).filter(|_| report.state == State::Active) {
