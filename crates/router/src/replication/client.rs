@@ -32,7 +32,7 @@ use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{EntryStatus, Lag, Rejection};
 use log_watch::LogWatch;
-use source_selection::{Provider, Wanted, find};
+use source_selection::{Provider, ProviderQuery, find};
 
 /// The minimum time between comparisons of a log's head with one provider's. A lagging replica reports a new head with each
 /// batch.
@@ -128,10 +128,12 @@ pub async fn acknowledge<E: PeerError>(writer: &mut FrameWriter, head: Head) -> 
 }
 
 /// When each log's head was last compared with the provider's.
+// rename: LastCompared
 pub type Compared = HashMap<LogId, Instant>;
 
 /// Compares the provider's heads with the local replicas. Nothing is pulled from a provider that is not ahead, so a fork
 /// there would otherwise go unnoticed.
+// rename: compare_heads
 pub async fn compare(
     cx: &Context,
     status: &EntryStatus,
@@ -181,7 +183,7 @@ pub struct Subscriber<F> {
     /// The last provider was a replica.
     was_on_replica: bool,
     /// The connection on which the author last had nothing to serve, as when it shuts down.
-    unserved_on: Option<Connection>,
+    unavailable_on: Option<Connection>,
     conflicts: WriteConflicts,
 }
 
@@ -194,7 +196,7 @@ impl<F: LogConsumer> Subscriber<F> {
             providers,
             is_stuck: false,
             was_on_replica: false,
-            unserved_on: None,
+            unavailable_on: None,
             conflicts: WriteConflicts::default(),
         }
     }
@@ -223,7 +225,7 @@ impl<F: LogConsumer> Subscriber<F> {
             }
             Fault::Stream(StreamError::Closed(CloseCode::Unavailable)) | Fault::Unavailable => {
                 self.providers.failed(peer, now);
-                self.unserved_on = Some(provider.connection.clone());
+                self.unavailable_on = Some(provider.connection.clone());
             }
             Fault::Stalled | Fault::PeerTimeout => self.providers.failed(peer, now),
             _ => {}
@@ -279,27 +281,27 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, F::Failure> {
-        let Self { cx, consumer, providers, was_on_replica, unserved_on, .. } = self;
+        let Self { cx, consumer, providers, was_on_replica, unavailable_on, .. } = self;
         cx.state.ensure().await?;
         consumer.control().load(&cx.state).await?;
         let mut recovered = consumer.prepare().await?;
-        let wanted = Wanted {
+        let query = ProviderQuery {
             author: consumer.author(),
             interest: consumer.interest(),
             status: consumer.entry().status(),
             was_on_replica: *was_on_replica,
-            unserved_on: unserved_on.take(),
+            unavailable_on: unavailable_on.take(),
         };
         let (provider, watch) = tokio::select! {
-            found = find::<F::Failure>(cx, &wanted, providers) => found,
+            found = find::<F::Failure>(cx, &query, providers) => found,
             never = consumer.idle(&mut recovered) => match never {},
         };
         let started = Instant::now();
         let outcome = match watch {
             Ok(mut watch) => {
                 let mut following = pin!(consumer.follow(recovered, &provider, &mut watch));
-                let upstream = Upstream { author: wanted.author, provider: Some(provider.peer) };
-                let monitoring = Box::pin(upstream.monitor(cx, &wanted.interest, consumer.held(), consumer.control()));
+                let upstream = Upstream { author: query.author, provider: Some(provider.peer) };
+                let monitoring = Box::pin(upstream.monitor(cx, &query.interest, consumer.held(), consumer.control()));
                 tokio::select! {
                     outcome = &mut following => outcome,
                     never = monitoring, if provider.is_replica() => match never {},

@@ -33,18 +33,18 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(300);
 const RETENTION: Duration = Duration::from_secs(3600);
 
 /// Signer, log and subscription.
-pub type Key = (PublicKey, LogId, u64);
+pub type ReceiptKey = (PublicKey, LogId, u64);
 /// Orders the receipts of one key. The hash breaks a tie, which a signer that has lost its state can cause.
 pub type Rank = (u64, [u8; 32]);
 
 /// A verified receipt.
 #[derive(Clone, Debug)]
-pub struct Ranked {
+pub struct RankedReceipt {
     pub receipt: Receipt,
     pub rank: Rank,
 }
 
-impl From<Receipt> for Ranked {
+impl From<Receipt> for RankedReceipt {
     fn from(receipt: Receipt) -> Self {
         Self { rank: (receipt.claim().version, *blake3::hash(&receipt.encode()).as_bytes()), receipt }
     }
@@ -52,16 +52,16 @@ impl From<Receipt> for Ranked {
 
 #[derive(Default)]
 struct Inner {
-    receipts: BTreeMap<Key, Ranked>,
+    receipts: BTreeMap<ReceiptKey, RankedReceipt>,
     /// The count and bytes of each other signer's receipts.
     usage: BTreeMap<PublicKey, (usize, usize)>,
     /// The keys whose stored version is outdated.
-    dirty: BTreeSet<Key>,
+    dirty: BTreeSet<ReceiptKey>,
     evictions: u64,
 }
 
 impl Inner {
-    fn remove(&mut self, key: &Key) {
+    fn remove(&mut self, key: &ReceiptKey) {
         let Some(old) = self.receipts.remove(key) else { return };
         if let Some((count, bytes)) = self.usage.get_mut(&key.0) {
             (*count, *bytes) = (*count - 1, *bytes - old.receipt.encode().len());
@@ -124,11 +124,11 @@ impl Receipts {
         self.inner.lock().usage.contains_key(signer)
     }
 
-    pub(super) fn select(&self, is_wanted: impl Fn(&Ranked) -> bool) -> Vec<Ranked> {
+    pub(super) fn select(&self, is_wanted: impl Fn(&RankedReceipt) -> bool) -> Vec<RankedReceipt> {
         self.inner.lock().receipts.values().filter(|of| is_wanted(of)).cloned().collect()
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Receipt> {
+    pub(super) fn get(&self, key: &ReceiptKey) -> Option<Receipt> {
         self.inner.lock().receipts.get(key).map(|of| of.receipt.clone())
     }
 
@@ -148,7 +148,7 @@ impl Receipts {
     }
 
     /// Keeps a receipt unless a later one is known. One that exceeds a limit still removes the one that it replaces.
-    pub(super) fn insert(&self, new: Ranked) {
+    pub(super) fn insert(&self, new: RankedReceipt) {
         let key = new.receipt.key();
         let len = new.receipt.encode().len();
         let inner = &mut *self.inner.lock();
@@ -191,7 +191,7 @@ impl Receipts {
 
     /// Evicts the receipts that have been unused for [`RETENTION`]. `obsolete` holds the time at which each became
     /// unused.
-    fn sweep(&self, obsolete: &mut BTreeMap<Key, Instant>, is_admitted: &impl Fn(&Receipt) -> bool) {
+    fn sweep(&self, obsolete: &mut BTreeMap<ReceiptKey, Instant>, is_admitted: &impl Fn(&Receipt) -> bool) {
         let is_used = |receipt: &Receipt| match receipt.signer() == self.me {
             true => self.board.has(receipt.claim().log),
             false => is_admitted(receipt),
@@ -219,7 +219,7 @@ impl Receipts {
         is_stored
     }
 
-    async fn write(&self, state: &StateStore, key: &Key) -> Result<(), StateError> {
+    async fn write(&self, state: &StateStore, key: &ReceiptKey) -> Result<(), StateError> {
         let name = blake3::hash(format!("{} {} {}", key.0, key.1, key.2).as_bytes()).to_hex()[..32].to_owned();
         let written = match self.get(key) {
             Some(receipt) => Some(state.put_receipt(&name, &receipt.encode()).await),

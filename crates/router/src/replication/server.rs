@@ -73,6 +73,7 @@ pub struct EncodedBatch {
 }
 
 /// An operation and its batch.
+// rename: PreparedBatch
 pub type Prepared = (Arc<Operation>, EncodedBatch);
 
 /// Where a served log is stored, how far it goes, and who may read it.
@@ -181,6 +182,7 @@ pub trait ServedLog: LogAccess {
 }
 
 /// An operation without payloads.
+// rename: without_payloads
 pub fn bare(operation: &Operation, count: Count) -> EncodedBatch {
     EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
 }
@@ -303,7 +305,7 @@ struct CatchUp<A> {
     reader: StateReader,
     payloads: A,
     next: OpSeq,
-    _share: QuotaPermit,
+    _permit: QuotaPermit,
 }
 
 impl<S: ServedLog> ServerSession<'_, S> {
@@ -381,8 +383,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
 
     /// Starts reading at `seq`, or at the first operation that is not pruned.
     async fn open(&self, writer: &mut FrameWriter, seq: OpSeq) -> Result<CatchUp<S::PayloadReader>, SessionError> {
-        let share = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.acquire(self.peer)).await;
-        let share = share.ok().flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))?;
+        let permit = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.acquire(self.peer)).await;
+        let permit = permit.ok().flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))?;
         let state = &self.cx.state;
         let subject = self.source.subject();
         let Some(stored) = state.find(subject, seq).await? else {
@@ -405,7 +407,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             self.session.lock().skip_to(first);
         }
         let reader = state.read(subject, stored.seq).await?;
-        Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _share: share })
+        Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _permit: permit })
     }
 
     /// The operation after a group, if it may join it.

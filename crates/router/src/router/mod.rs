@@ -43,7 +43,7 @@ use crate::status::traces::Traces;
 use crate::{messages, objects, replication};
 
 mod commands;
-mod layers;
+mod contexts;
 mod membership;
 mod notices;
 mod queries;
@@ -56,7 +56,7 @@ mod tasks;
 pub use commands::Command;
 pub use commands::jobs::JobKind;
 use commands::jobs::Jobs;
-use layers::Layers;
+use contexts::Contexts;
 use membership::advertised_logs::AdvertisedLogs;
 use membership::{Membership, gossip};
 pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
@@ -68,7 +68,7 @@ pub use queries::validation::CandidateCursor;
 pub use queries::waits::WaitRequest;
 use queries::waits::Waits;
 use reconcile::Reconciler;
-use reconcile::gate::Gate;
+use reconcile::gate::RosterGate;
 pub use reply::Reply;
 pub use serve::peer_requests::{PeerHandler, PeerRequests};
 use tasks::Tasks;
@@ -95,7 +95,7 @@ pub struct Resources {
 
 /// Runs the publications and subscriptions of one node.
 pub struct Router {
-    layers: Layers,
+    contexts: Contexts,
     settings: Settings,
     tasks: Tasks,
     reconciler: Arc<Reconciler>,
@@ -127,7 +127,7 @@ impl Router {
             grants: Arc::clone(&grants),
             forwards: settings.forwarding.enabled,
         });
-        let gate = Gate::default();
+        let gate = RosterGate::default();
         let replication = Arc::new(replication::context::Context {
             me,
             key: key.clone(),
@@ -178,13 +178,14 @@ impl Router {
             traces,
             started,
         });
-        let layers = Layers { replication, messages, objects };
-        let reconciler = Arc::new(Reconciler::new(layers.clone(), settings.clone(), tasks.clone(), gate.clone()));
-        let membership = Arc::new(Membership::new(Arc::clone(&layers.replication), Arc::clone(&reconciler), &settings));
-        layers.replication.links.set_inviter(Arc::<Membership>::downgrade(&membership));
+        let contexts = Contexts { replication, messages, objects };
+        let reconciler = Arc::new(Reconciler::new(contexts.clone(), settings.clone(), tasks.clone(), gate.clone()));
+        let membership =
+            Arc::new(Membership::new(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &settings));
+        contexts.replication.links.set_inviter(Arc::<Membership>::downgrade(&membership));
         let router = Self {
-            peer_requests: PeerRequests::new(layers.clone()),
-            layers,
+            peer_requests: PeerRequests::new(contexts.clone()),
+            contexts,
             settings,
             tasks,
             reconciler,
@@ -196,15 +197,15 @@ impl Router {
         };
         router.reconcile(desired);
         router.spawn_background(connections, gate);
-        let layers = router.layers.clone();
+        let contexts = router.contexts.clone();
         let services = router.peer_requests();
-        router.tasks.spawn(|stop| serve::run(layers, services, incoming, stop, router.tasks.tracker.clone()));
+        router.tasks.spawn(|stop| serve::run(contexts, services, incoming, stop, router.tasks.tracker.clone()));
         router
     }
 
-    fn spawn_background(&self, connections: mpsc::Receiver<Connection>, gate: Gate) {
+    fn spawn_background(&self, connections: mpsc::Receiver<Connection>, gate: RosterGate) {
         let tasks = &self.tasks;
-        let Layers { replication, objects, .. } = &self.layers;
+        let Contexts { replication, objects, .. } = &self.contexts;
         let links = replication.links.clone();
         let grants = Arc::clone(&replication.grants);
         let cx = Arc::clone(replication);
@@ -214,7 +215,9 @@ impl Router {
         tasks.spawn_cancellable(async move {
             loop {
                 tokio::time::sleep(REMIND_INTERVAL).await;
-                reconciler.with_view(|view| view.placeholders.iter().for_each(|entry| entry.status.log_reminder()));
+                reconciler.with_reconciled(|reconciled| {
+                    reconciled.placeholders.iter().for_each(|entry| entry.status.log_reminder())
+                });
             }
         });
         tasks.spawn(|stop| async move {
@@ -226,14 +229,14 @@ impl Router {
         tasks.spawn_cancellable(async move { cx.forks.load().await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
         tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
-        tasks.spawn_cancellable(notices::run(self.layers.clone()));
-        let cx = self.layers.clone();
+        tasks.spawn_cancellable(notices::run(self.contexts.clone()));
+        let cx = self.contexts.clone();
         tasks.spawn_cancellable(async move {
             let is_admitted =
                 |receipt: &Receipt| cx.may_read(&receipt.signer(), &receipt.claim().author, receipt.claim().log);
             cx.replication.receipts.persist(&cx.replication.state, is_admitted).await;
         });
-        tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.layers.messages))));
+        tasks.spawn_cancellable(Box::pin(messages::consumers::run(Arc::clone(&self.contexts.messages))));
         tasks.spawn_cancellable(crate::objects::state_monitor::run(Arc::clone(objects)));
         tasks.spawn(|stop| blob_worker::run(Arc::clone(objects), self.settings.import.clone(), stop));
         if let Some(subject) = self.settings.s3.as_ref().and_then(|s3| s3.events.clone()) {
@@ -260,7 +263,7 @@ impl Router {
 
     /// The S3 client's request counters. `None` without an S3 server.
     pub fn s3_stats(&self) -> Option<S3Stats> {
-        self.layers.objects.store.buckets().stats()
+        self.contexts.objects.store.buckets().stats()
     }
 
     /// Stops all workers, and waits until they have drained. The caller sets the timeout.
@@ -268,8 +271,8 @@ impl Router {
         // Tasks stop in any order. A test can force the one in which peers see the most of it: one subscription
         // outlives the others, and keeps the receipt stream open.
         if let Some(millis) = failpoint::setting("RHIO_TEST_SUBSCRIPTIONS_STOP_FIRST_MILLIS") {
-            self.layers.messages.registry.subscriptions().iter().skip(1).for_each(|of| of.stop.cancel());
-            self.layers.objects.registry.subscriptions().iter().for_each(|of| of.stop.cancel());
+            self.contexts.messages.registry.subscriptions().iter().skip(1).for_each(|of| of.stop.cancel());
+            self.contexts.objects.registry.subscriptions().iter().for_each(|of| of.stop.cancel());
             tokio::time::sleep(Duration::from_millis(millis)).await;
         }
         self.tasks.stop.cancel();

@@ -68,7 +68,7 @@ impl Peer {
     }
 }
 
-fn name_taken(name: &str) -> CommandError {
+fn name_in_use(name: &str) -> CommandError {
     CommandError::conflict(format!(
         "the name '{name}' belongs to another peer; choose another name, or remove that peer first"
     ))
@@ -132,7 +132,7 @@ impl Roster {
         expires: u64,
     ) -> Result<(), CommandError> {
         if self.nodes(configured).iter().any(|node| node.name.as_deref() == Some(name)) {
-            return Err(name_taken(name));
+            return Err(name_in_use(name));
         }
         self.invites.retain(|invite| invite.name != name);
         if self.invites.iter().filter(|invite| invite.used_by.is_none()).count() >= MAX_OPEN_INVITES {
@@ -151,7 +151,7 @@ impl Roster {
         let is_match = |invite: &&Invite| invite.digest == digest && invite.used_by.is_none_or(|by| by == peer);
         let Invite { name, used_by, .. } = self.invites.iter().find(is_match).ok_or(Verdict::Invalid)?.clone();
         if used_by.is_none() {
-            self.check_free(configured, &name, peer).map_err(|_| Verdict::Conflict)?;
+            self.check_unused(configured, &name, peer).map_err(|_| Verdict::Conflict)?;
             if !self.peers.iter().any(|known| known.public_key == peer) {
                 self.peers.push(Peer::new(&name, peer));
             }
@@ -173,7 +173,7 @@ impl Roster {
                 "the token is already used: this node has joined '{}' with it",
                 peer.name
             ))),
-            None => self.check_free(configured, name, inviter),
+            None => self.check_unused(configured, name, inviter),
         }
     }
 
@@ -185,10 +185,10 @@ impl Roster {
     }
 
     /// Neither the name nor the key is in use, except for each other.
-    fn check_free(&self, configured: &[Node], name: &str, key: PublicKey) -> Result<(), CommandError> {
+    fn check_unused(&self, configured: &[Node], name: &str, key: PublicKey) -> Result<(), CommandError> {
         for node in self.nodes(configured) {
             match (node.name.as_deref(), node.public_key == key) {
-                (Some(other), false) if other == name => return Err(name_taken(name)),
+                (Some(other), false) if other == name => return Err(name_in_use(name)),
                 (Some(other), true) if other != name => {
                     return Err(CommandError::conflict(format!(
                         "node {key} is already the peer '{other}'; use that name"
@@ -229,7 +229,7 @@ impl Roster {
         let mut names = Vec::new();
         for peer in from.peers.iter().filter(|peer| peer.public_key != me && !peer.has_left(configured)) {
             let is_new = !self.peers.iter().any(|known| known.public_key == peer.public_key);
-            if is_new && self.check_free(configured, &peer.name, peer.public_key).is_ok() {
+            if is_new && self.check_unused(configured, &peer.name, peer.public_key).is_ok() {
                 self.peers.push(peer.clone());
                 names.push(peer.name.clone());
             }

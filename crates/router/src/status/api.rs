@@ -143,7 +143,7 @@ fn errors(report: &Report) -> EntryErrors {
         last_error_code: last.map(|last| last.diagnostic.code().to_owned()),
         last_error_remedy: last.map(|last| last.diagnostic.remedy().to_owned()),
         last_error_at: last.map(|last| rfc3339(last.at)),
-        troubles: report.errors.iter().map(|(cause, count)| (cause.code().to_owned(), *count)).collect(),
+        troubles: report.errors.iter().map(|(error_code, count)| (error_code.code().to_owned(), *count)).collect(),
         ..EntryErrors::default()
     }
 }

@@ -14,6 +14,7 @@ const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// Counts losses until none has occurred for [`LOSS_WINDOW`].
 #[derive(Clone, Copy, Debug, Default)]
+// rename: RecentLosses
 pub struct Recent(Option<(u64, Instant)>);
 
 impl Recent {
@@ -32,15 +33,15 @@ impl Recent {
 
 /// One diagnostic for each error code: the first, with the number of further ones.
 pub fn summarize<'a>(diagnostics: impl Iterator<Item = &'a Diagnostic>) -> Vec<Diagnostic> {
-    let mut by_cause: BTreeMap<ErrorCode, (&Diagnostic, usize)> = BTreeMap::new();
+    let mut by_code: BTreeMap<ErrorCode, (&Diagnostic, usize)> = BTreeMap::new();
     for diagnostic in diagnostics {
-        by_cause.entry(diagnostic.cause()).and_modify(|(_, more)| *more += 1).or_insert((diagnostic, 0));
+        by_code.entry(diagnostic.cause()).and_modify(|(_, more)| *more += 1).or_insert((diagnostic, 0));
     }
     let summary = |(first, more): (&Diagnostic, usize)| match more {
         0 => first.clone(),
         _ => Diagnostic::new(first.cause(), format!("{first} (and {more} more)")),
     };
-    by_cause.into_values().map(summary).collect()
+    by_code.into_values().map(summary).collect()
 }
 
 #[cfg(test)]

@@ -21,29 +21,30 @@ pub use codes::ErrorCode;
 /// An error code and a one-sentence message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    cause: ErrorCode,
+    error_code: ErrorCode,
     message: String,
     /// Whether it is about an entry that rhio derives from a collection.
     is_of_collection: bool,
 }
 
 impl Diagnostic {
-    pub fn new(cause: ErrorCode, message: impl Into<String>) -> Self {
-        Self { cause, message: message.into(), is_of_collection: false }
+    pub fn new(error_code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { error_code, message: message.into(), is_of_collection: false }
     }
 
+    // rename: error_code
     pub fn cause(&self) -> ErrorCode {
-        self.cause
+        self.error_code
     }
 
     /// The code's name in the API and in metrics.
     pub fn code(&self) -> &'static str {
-        self.cause.code()
+        self.error_code.code()
     }
 
     /// The suggested fix.
     pub fn remedy(&self) -> &'static str {
-        if self.is_of_collection { self.cause.collection_remedy() } else { self.cause.remedy() }
+        if self.is_of_collection { self.error_code.collection_remedy() } else { self.error_code.remedy() }
     }
 
     /// Marks it as belonging to a collection's publication or subscription, which have other remedies.
@@ -54,7 +55,7 @@ impl Diagnostic {
 
     /// Whether both have the same code and, apart from numbers, the same message.
     pub fn is_similar(&self, other: &Self) -> bool {
-        self.cause == other.cause && without_digits(&self.message) == without_digits(&other.message)
+        self.error_code == other.error_code && without_digits(&self.message) == without_digits(&other.message)
     }
 
     /// Replaces the message and keeps the code.

@@ -58,7 +58,7 @@ struct Inner {
     logged_at: Option<Instant>,
     losses: Losses,
     /// Whether it belongs to a collection, which recovers lost messages from other members.
-    is_repaired: bool,
+    is_collection: bool,
     /// Why obsolete messages stay in the destination stream.
     cleanup_failure: Option<Diagnostic>,
     /// The last report of another client's write to an exclusive destination.
@@ -102,7 +102,7 @@ impl Inner {
 
     fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
         let mut conditions = self.losses.conditions(now);
-        conditions.retain(|condition| !self.is_repaired || condition.cause() != ErrorCode::MessagesLost);
+        conditions.retain(|condition| !self.is_collection || condition.cause() != ErrorCode::MessagesLost);
         conditions.extend(self.cleanup_failure.clone());
         conditions.extend(self.foreign_writes.count(now).and_then(|_| self.foreign_write.clone()));
         let is_altered = |last: &&LastError| {
@@ -163,7 +163,7 @@ impl EntryStatus {
             newest: None,
             logged_at: None,
             losses: Losses::default(),
-            is_repaired: false,
+            is_collection: false,
             cleanup_failure: None,
             foreign_write: None,
             foreign_writes: Recent::default(),
@@ -211,12 +211,13 @@ impl EntryStatus {
         self.with(|inner| inner.label = label);
     }
 
-    pub fn set_repaired(&self, is_repaired: bool) {
-        self.with(|inner| inner.is_repaired = is_repaired);
+    pub fn set_collection(&self, is_collection: bool) {
+        self.with(|inner| inner.is_collection = is_collection);
     }
 
+    // rename: is_collection
     pub fn is_repaired(&self) -> bool {
-        self.with(|inner| inner.is_repaired)
+        self.with(|inner| inner.is_collection)
     }
 
     pub fn set_paused(&self, is_paused: bool) {
@@ -344,7 +345,7 @@ impl EntryStatus {
         let (mut lost, Unlogged { skipped, possibly_lost, deletes }) =
             self.with(|inner| inner.losses.take_unlogged(Instant::now()));
         let gone = lost.unsealed.saturating_add(lost.unfetched);
-        if gone > 0 && self.with(|inner| inner.is_repaired) {
+        if gone > 0 && self.with(|inner| inner.is_collection) {
             (lost.unsealed, lost.unfetched) = (0, 0);
             info!(
                 parent: self.span(),
@@ -462,7 +463,7 @@ impl EntryStatus {
         }
         self.with(|inner| {
             // A collection erases deltas by design, and detects a real loss of them itself.
-            let counted = if inner.is_repaired { Lost { unsealed: 0, unfetched: 0, ..lost } } else { lost };
+            let counted = if inner.is_collection { Lost { unsealed: 0, unfetched: 0, ..lost } } else { lost };
             inner.report.lost = inner.report.lost.plus(counted);
             inner.losses.add(lost, absence, Instant::now());
             inner.report.last_progress = Some(SystemTime::now());

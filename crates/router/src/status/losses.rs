@@ -128,8 +128,8 @@ impl Losses {
             (self.gone, ErrorCode::MessagesLost, "removed from the source stream before they were replicated"),
             (self.unreplicable, ErrorCode::Unreplicable, "skipped because they cannot be replicated"),
         ];
-        let condition = |(recent, cause, what): (Recent, ErrorCode, &str)| {
-            Some(Diagnostic::new(cause, format!("messages {what}: {}", recent.count(now)?)))
+        let condition = |(recent, error_code, what): (Recent, ErrorCode, &str)| {
+            Some(Diagnostic::new(error_code, format!("messages {what}: {}", recent.count(now)?)))
         };
         kinds.into_iter().filter_map(condition).collect()
     }

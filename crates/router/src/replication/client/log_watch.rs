@@ -56,6 +56,7 @@ impl LogWatch {
     }
 
     /// Like [`open`](Self::open), for a subscriber that a replica serves: the author does not redirect it.
+    // rename: open_without_redirect
     pub async fn listen<E: PeerError>(
         cx: &Context,
         connection: &Connection,
@@ -66,6 +67,7 @@ impl LogWatch {
     }
 
     /// Opens a watch on a replica, which ends when `preempted` completes.
+    // rename: open_on_replica
     pub async fn seek<E: PeerError>(
         cx: &Context,
         connection: &Connection,

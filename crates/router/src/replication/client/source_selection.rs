@@ -86,46 +86,46 @@ impl Provider {
 }
 
 /// The logs that a subscription needs.
-pub struct Wanted<'a> {
+pub struct ProviderQuery<'a> {
     pub author: PublicKey,
     pub interest: Interest,
     pub status: &'a EntryStatus,
     /// The last provider was a replica, so the author is not waited for.
     pub was_on_replica: bool,
     /// The connection on which the author had nothing to serve. Its backoff ends with the next one.
-    pub unserved_on: Option<Connection>,
+    pub unavailable_on: Option<Connection>,
 }
 
 /// Finds a provider and opens a watch on it. Waits without limit for the author, and tries replicas meanwhile.
 pub async fn find<E: PeerError + Send>(
     cx: &Context,
-    wanted: &Wanted<'_>,
+    query: &ProviderQuery<'_>,
     providers: &mut Providers,
 ) -> (Provider, Result<LogWatch, E>) {
     let reconnected = async {
-        let Some(old) = &wanted.unserved_on else { return pending().await };
+        let Some(old) = &query.unavailable_on else { return pending().await };
         old.closed().await;
-        cx.links.wait(&wanted.author).await;
+        cx.links.wait(&query.author).await;
     };
     tokio::select! {
         biased;
         () = reconnected => {}
-        found = search(cx, wanted, providers) => return found,
+        found = search(cx, query, providers) => return found,
     }
     // Probably another process, such as a new leader. Dialling an unreachable replica must not delay it.
     if !providers.is_crowded(now_millis()) {
-        providers.served(wanted.author);
+        providers.served(query.author);
     }
-    search(cx, wanted, providers).await
+    search(cx, query, providers).await
 }
 
 async fn search<E: PeerError + Send>(
     cx: &Context,
-    wanted: &Wanted<'_>,
+    query: &ProviderQuery<'_>,
     providers: &mut Providers,
 ) -> (Provider, Result<LogWatch, E>) {
-    let author = wanted.author;
-    let mut timeout = if wanted.was_on_replica { Duration::ZERO } else { AUTHOR_TIMEOUT };
+    let author = query.author;
+    let mut timeout = if query.was_on_replica { Duration::ZERO } else { AUTHOR_TIMEOUT };
     loop {
         // Replicas will refuse this node too once they have the new grant.
         let refused = cx.links.is_refused_by(&author);
@@ -140,11 +140,11 @@ async fn search<E: PeerError + Send>(
         }
         let has_none = replicas.is_empty() || (is_redirected && !reaches_any(cx, &replicas).await);
         let author_first = has_none || providers.prefers_author(now_millis());
-        if !author_first && let Some((provider, watch)) = try_replicas(cx, wanted, &replicas, providers).await {
+        if !author_first && let Some((provider, watch)) = try_replicas(cx, query, &replicas, providers).await {
             return (provider, Ok(watch));
         }
         if let Ok(connection) = tokio::time::timeout(timeout, cx.links.wait(&author)).await {
-            let watch = LogWatch::open(cx, &connection, author, wanted.interest.clone()).await;
+            let watch = LogWatch::open(cx, &connection, author, query.interest.clone()).await;
             if watch.is_ok() {
                 cx.grants.set_refused(author, false);
             }
@@ -154,7 +154,7 @@ async fn search<E: PeerError + Send>(
         let refused = cx.links.is_refused_by(&author);
         if author_first && !refused {
             tokio::select! {
-                found = try_replicas(cx, wanted, &replicas, providers) => if let Some((provider, watch)) = found {
+                found = try_replicas(cx, query, &replicas, providers) => if let Some((provider, watch)) = found {
                     return (provider, Ok(watch));
                 },
                 _ = cx.links.wait(&author) => continue,
@@ -162,7 +162,7 @@ async fn search<E: PeerError + Send>(
         }
         // A gap that no replica has is the more useful diagnostic.
         if !providers.is_stuck(now_millis()) {
-            wanted.status.set_waiting(cx.unreachable(&author, refused));
+            query.status.set_waiting(cx.unreachable(&author, refused));
         }
     }
 }
@@ -207,19 +207,19 @@ fn advertisers(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
 /// Opens a watch on the first replica that can serve.
 async fn try_replicas(
     cx: &Context,
-    wanted: &Wanted<'_>,
+    query: &ProviderQuery<'_>,
     replicas: &BTreeSet<PublicKey>,
     providers: &mut Providers,
 ) -> Option<(Provider, LogWatch)> {
     let started = Instant::now();
     for _ in 0..replicas.len() {
         let may_use_author = providers.is_crowded(now_millis()) || providers.prefers_author(now_millis());
-        if may_use_author && started.elapsed() >= SEARCH_TIMEOUT && cx.links.get(&wanted.author).is_some() {
+        if may_use_author && started.elapsed() >= SEARCH_TIMEOUT && cx.links.get(&query.author).is_some() {
             return None;
         }
-        let mut preferred = advertisers(cx, wanted.author);
+        let mut preferred = advertisers(cx, query.author);
         let mut timeout = CONNECT_TIMEOUT;
-        if is_redirected(cx, wanted.author, providers) {
+        if is_redirected(cx, query.author, providers) {
             preferred.retain(|peer| cx.links.get(peer).is_some());
             timeout = Duration::from_millis(DIAL_TIMEOUT);
         }
@@ -229,11 +229,11 @@ async fn try_replicas(
             providers.failed(peer, now_millis());
             continue;
         };
-        let preempted = author_returns(cx, wanted.author, providers.author_backoff(now_millis()));
-        match LogWatch::seek::<Unserved>(cx, &connection, wanted.author, wanted.interest.clone(), preempted).await {
+        let preempted = author_returns(cx, query.author, providers.author_backoff(now_millis()));
+        match LogWatch::seek::<ReplicaError>(cx, &connection, query.author, query.interest.clone(), preempted).await {
             Ok(watch) => {
                 info!(
-                    parent: wanted.status.span(),
+                    parent: query.status.span(),
                     code = "replica_selected",
                     peer = %peer,
                     "replicating from a replica because the author is unavailable or at its fan-out limit"
@@ -245,15 +245,15 @@ async fn try_replicas(
                 let has_others = replicas.len() > 1 || is_redirect_target;
                 return Some((Provider { peer, connection, has_others, replica }, watch));
             }
-            Err(Unserved::Stream(error)) if error.is_violation() => {
-                reject(wanted.status, peer, &connection, &error);
+            Err(ReplicaError::Stream(error)) if error.is_violation() => {
+                reject(query.status, peer, &connection, &error);
                 providers.ban(peer, now_millis());
             }
-            Err(unserved) => {
+            Err(error) => {
                 debug!(
-                    parent: wanted.status.span(),
+                    parent: query.status.span(),
                     peer = %peer,
-                    error = %unserved,
+                    error = %error,
                     "replica cannot serve this subscription"
                 );
                 providers.failed(peer, now_millis());
@@ -287,7 +287,7 @@ fn author_returns(cx: &Context, author: PublicKey, backoff_ms: u64) -> Preemptio
 
 /// Why a replica does not serve a request.
 #[derive(Debug, Error)]
-enum Unserved {
+enum ReplicaError {
     #[error(transparent)]
     Stream(#[from] StreamError),
     #[error(transparent)]

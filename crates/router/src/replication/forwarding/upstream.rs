@@ -46,15 +46,15 @@ impl Upstream {
     /// Tries to get a grant under which subscribers may skip to `first`. A replica can prune its log before the
     /// author's next periodic grant declares those messages gone.
     pub async fn refresh_grant(self, cx: &Context, first: &Operation) {
-        let is_covered = || {
+        let allows_skip = || {
             let trimmed = cx.grants.retained(&self.author, first.log()).unwrap_or_default();
             first.seq() <= trimmed.first || first.first().seq <= trimmed.from
         };
         let mut grants = cx.grants.watch();
         let query = Query { log: first.log(), hops: MAX_HOPS, kind: QueryKind::RefreshGrant };
         let refreshing = async {
-            if !is_covered() && self.send(cx, &query).await.is_some() {
-                while !is_covered() && grants.changed().await.is_ok() {}
+            if !allows_skip() && self.send(cx, &query).await.is_some() {
+                while !allows_skip() && grants.changed().await.is_ok() {}
             }
         };
         // Without it, the subscriber reports the gap and retries.

@@ -33,6 +33,7 @@ pub fn last_operation(state: &StateStore, stored: &StoredCommit) -> Result<Optio
 }
 
 /// Purges the format 1 checkpoints that a subscription's copy of `log` has passed with a commit that `is_durable`.
+// rename: purge_superseded
 pub async fn drop_passed(
     state: &StateStore,
     log: &LogDescriptor,

@@ -16,7 +16,7 @@ const MAX_STREAMS: (usize, usize) = (2048, 8);
 
 /// The notices of one local publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Published {
+pub struct PublicationNotices {
     /// The publication's id.
     pub id: String,
     pub readers: Readers,
@@ -25,7 +25,7 @@ pub struct Published {
 
 /// The latest frame of a peer's stream.
 #[derive(Debug)]
-pub struct Received {
+pub struct ReceivedNotices {
     pub peer: PublicKey,
     pub notices: Notices,
     pub at: SystemTime,
@@ -33,13 +33,13 @@ pub struct Received {
 
 /// The latest notices of each open stream. An entry ends with its stream, so none predates a reconnect.
 #[derive(Debug, Default)]
-pub struct Inbox(Mutex<Vec<Weak<Received>>>);
+pub struct LatestNotices(Mutex<Vec<Weak<ReceivedNotices>>>);
 
-impl Inbox {
+impl LatestNotices {
     /// Lists the notices for as long as the result is kept.
     #[must_use]
-    pub fn insert(&self, peer: PublicKey, notices: Notices) -> Arc<Received> {
-        let received = Arc::new(Received { peer, notices, at: SystemTime::now() });
+    pub fn insert(&self, peer: PublicKey, notices: Notices) -> Arc<ReceivedNotices> {
+        let received = Arc::new(ReceivedNotices { peer, notices, at: SystemTime::now() });
         let mut all = self.0.lock();
         all.retain(|earlier| earlier.strong_count() > 0);
         all.push(Arc::downgrade(&received));
@@ -47,18 +47,18 @@ impl Inbox {
     }
 
     /// The newest first.
-    pub fn all(&self) -> Vec<Arc<Received>> {
+    pub fn all(&self) -> Vec<Arc<ReceivedNotices>> {
         self.0.lock().iter().rev().filter_map(Weak::upgrade).collect()
     }
 }
 
 pub struct NoticeStore {
     /// Only the publications that have any.
-    pub published: watch::Sender<Vec<Published>>,
+    pub published: watch::Sender<Vec<PublicationNotices>>,
     /// From authors.
-    pub notices: Inbox,
+    pub notices: LatestNotices,
     /// From subscribers.
-    pub reports: Inbox,
+    pub reports: LatestNotices,
     pub streams: Quotas,
 }
 
@@ -66,8 +66,8 @@ impl Default for NoticeStore {
     fn default() -> Self {
         Self {
             published: watch::Sender::default(),
-            notices: Inbox::default(),
-            reports: Inbox::default(),
+            notices: LatestNotices::default(),
+            reports: LatestNotices::default(),
             streams: Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1),
         }
     }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::destinations::{Destination, Distinct, Probe};
+use super::destinations::{Destination, DistinctDestinations, Probe};
 use super::uplink;
 use crate::replication::context::Context;
 use crate::runtime::clock::now_micros;
@@ -46,7 +46,7 @@ pub struct Request {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Response {
-    Audited(Findings),
+    Audited(AuditResult),
     Failed(String),
 }
 
@@ -81,7 +81,7 @@ impl rpc::Message for Response {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Findings {
+pub struct AuditResult {
     /// How many replicated objects are missing or changed.
     pub lost: u64,
     pub follows_deletes: bool,
@@ -98,7 +98,7 @@ fn name(receipt: &Receipt) -> String {
     format!("{}/{}", receipt.claim().log, receipt.claim().subscription)
 }
 
-impl Findings {
+impl AuditResult {
     /// Signs what the audited subscriptions have posted.
     pub fn sign(
         cx: &Context,
@@ -122,31 +122,31 @@ impl Findings {
 
 /// The state of one node's audit.
 #[derive(Clone, Debug)]
-pub enum Progress {
+pub enum AuditProgress {
     Pending,
     /// The last attempt failed with this message, and is retried.
     Failed(String),
     /// The node is not connected, so its stored receipts count.
     Offline,
-    Audited(Arc<Findings>, Instant),
+    Audited(Arc<AuditResult>, Instant),
 }
 
 /// The audits of a wait's nodes at one moment. The default counts every receipt.
 #[derive(Clone, Debug, Default)]
-pub struct Audits(pub BTreeMap<PublicKey, Progress>);
+pub struct Audits(pub BTreeMap<PublicKey, AuditProgress>);
 
 impl Audits {
     /// Whether a receipt counts.
     pub fn admits(&self, receipt: &Receipt) -> bool {
         match self.0.get(&receipt.signer()) {
-            None | Some(Progress::Offline) => true,
-            Some(Progress::Pending | Progress::Failed(_)) => false,
-            Some(Progress::Audited(findings, _)) => receipt.claim().version >= findings.min_version(receipt),
+            None | Some(AuditProgress::Offline) => true,
+            Some(AuditProgress::Pending | AuditProgress::Failed(_)) => false,
+            Some(AuditProgress::Audited(result, _)) => receipt.claim().version >= result.min_version(receipt),
         }
     }
 
     pub fn any_older_than(&self, age: Duration) -> bool {
-        self.0.values().any(|progress| matches!(progress, Progress::Audited(_, at) if at.elapsed() > age))
+        self.0.values().any(|progress| matches!(progress, AuditProgress::Audited(_, at) if at.elapsed() > age))
     }
 }
 
@@ -160,9 +160,10 @@ pub struct Auditor {
 impl Auditor {
     /// No node counts as offline before `grace`.
     pub fn start(cx: &Arc<Context>, nodes: &[PublicKey], request: &Request, grace: Instant) -> Self {
-        let (sender, audits) = watch::channel(Audits(nodes.iter().map(|node| (*node, Progress::Pending)).collect()));
+        let (sender, audits) =
+            watch::channel(Audits(nodes.iter().map(|node| (*node, AuditProgress::Pending)).collect()));
         let mut tasks = JoinSet::new();
-        let distinct = Arc::new(Distinct::default());
+        let distinct = Arc::new(DistinctDestinations::default());
         for &node in nodes {
             let distinct = Arc::clone(&distinct);
             let cx = Arc::clone(cx);
@@ -179,9 +180,9 @@ async fn audit(
     cx: &Context,
     node: PublicKey,
     request: &Request,
-    distinct: &Distinct,
+    distinct: &DistinctDestinations,
     grace: Instant,
-    report: impl Fn(Progress),
+    report: impl Fn(AuditProgress),
 ) {
     let mut backoff = BACKOFF.start();
     let mut has_failed = false;
@@ -192,31 +193,31 @@ async fn audit(
             // A node that has reported a failure does not pass by disconnecting.
             Err(_) if has_failed => cx.links.wait(&node).await,
             Err(_) => {
-                report(Progress::Offline);
+                report(AuditProgress::Offline);
                 let connection = cx.links.wait(&node).await;
-                report(Progress::Pending);
+                report(AuditProgress::Pending);
                 connection
             }
         };
         let known = cx.receipts.signed_by(node, cx.me);
         // A signer that has restarted with an earlier clock learns its previous versions from its receipt stream.
-        let is_ordered =
-            |findings: &Findings| known.iter().all(|receipt| receipt.claim().version <= findings.min_version(receipt));
+        let is_monotonic =
+            |result: &AuditResult| known.iter().all(|receipt| receipt.claim().version <= result.min_version(receipt));
         match timeout(AUDIT_TIMEOUT, request_audit(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
-            Ok(Response::Audited(findings)) if is_ordered(&findings) => {
+            Ok(Response::Audited(result)) if is_monotonic(&result) => {
                 let audited = Instant::now();
-                let Err(error) = Box::pin(distinct.admit(cx, node, &findings.destinations)).await else {
-                    return report(Progress::Audited(Arc::new(findings), audited));
+                let Err(error) = Box::pin(distinct.add(cx, node, &result.destinations)).await else {
+                    return report(AuditProgress::Audited(Arc::new(result), audited));
                 };
                 has_failed = true;
-                report(Progress::Failed(error.to_string()));
+                report(AuditProgress::Failed(error.to_string()));
             }
             Ok(Response::Audited(_)) => {}
             Ok(Response::Failed(reason)) => {
                 has_failed = true;
-                report(Progress::Failed(format!("{reason:.500}")));
+                report(AuditProgress::Failed(format!("{reason:.500}")));
             }
-            Err(error) => report(Progress::Failed(error.to_string())),
+            Err(error) => report(AuditProgress::Failed(error.to_string())),
         }
         sleep(backoff.next_delay()).await;
     }

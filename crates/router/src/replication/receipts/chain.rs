@@ -8,11 +8,11 @@ use rhio_core::receipts::format::Receipt;
 use rhio_nats::state::StateError;
 
 use crate::replication::context::Context;
-use crate::replication::receipt_store::Key;
+use crate::replication::receipt_store::ReceiptKey;
 
 /// Remembers the last result for each key.
 #[derive(Default)]
-pub struct ChainCheck(BTreeMap<Key, (Head, bool)>);
+pub struct ChainCheck(BTreeMap<ReceiptKey, (Head, bool)>);
 
 impl ChainCheck {
     /// The receipts for an own log that ends at `end`, of the signers that are wanted. Subscribers may hold more of a closed

@@ -111,12 +111,12 @@ impl rpc::Message for ProbeResponse {
     }
 }
 
-struct Writer {
+struct NodeDestination {
     node: PublicKey,
     destination: Destination,
 }
 
-impl Writer {
+impl NodeDestination {
     fn request(&self, find: Option<Marker>) -> ProbeRequest {
         ProbeRequest { probe: Probe { subscription: self.destination.subscription.clone(), find } }
     }
@@ -124,17 +124,18 @@ impl Writer {
 
 /// The destinations of a wait that are known to differ.
 #[derive(Default)]
-pub struct Distinct(Mutex<Vec<Writer>>);
+pub struct DistinctDestinations(Mutex<Vec<NodeDestination>>);
 
-impl Distinct {
+impl DistinctDestinations {
     /// Adds a node's destinations.
-    pub async fn admit(&self, cx: &Context, node: PublicKey, destinations: &[Destination]) -> Result<()> {
-        let writer = |destination: &Destination| Writer { node, destination: destination.clone() };
+    pub async fn add(&self, cx: &Context, node: PublicKey, destinations: &[Destination]) -> Result<()> {
+        let writer = |destination: &Destination| NodeDestination { node, destination: destination.clone() };
         let added: Vec<_> = destinations.iter().take(MAX_DESTINATIONS).map(writer).collect();
         let mut admitted = self.0.lock().await;
         for own in &added {
-            let alike: Vec<_> = admitted.iter().filter(|other| other.destination.may_equal(&own.destination)).collect();
-            if let Some(other) = find_shared(cx, own, &alike).await? {
+            let similar: Vec<_> =
+                admitted.iter().filter(|other| other.destination.may_equal(&own.destination)).collect();
+            if let Some(other) = find_shared(cx, own, &similar).await? {
                 bail!("it writes to the same destination as {}, so it holds no separate copy", cx.short_name(&other));
             }
         }
@@ -144,7 +145,7 @@ impl Distinct {
 }
 
 /// The node among `others` that has the destination of `own`.
-async fn find_shared(cx: &Context, own: &Writer, others: &[&Writer]) -> Result<Option<PublicKey>> {
+async fn find_shared(cx: &Context, own: &NodeDestination, others: &[&NodeDestination]) -> Result<Option<PublicKey>> {
     if others.is_empty() {
         return Ok(None);
     }
@@ -163,7 +164,7 @@ async fn find_shared(cx: &Context, own: &Writer, others: &[&Writer]) -> Result<O
 }
 
 /// Requests that `marking` writes a marker. Returns the first of `searching` that finds it.
-async fn probe(cx: &Context, marking: &Writer, searching: &[&Writer]) -> Result<Option<PublicKey>> {
+async fn probe(cx: &Context, marking: &NodeDestination, searching: &[&NodeDestination]) -> Result<Option<PublicKey>> {
     let probing = async {
         let connection = cx.links.get(&marking.node).context("not connected")?;
         let (mut writer, mut reader) = stream::open(&connection).await?;
@@ -180,7 +181,7 @@ async fn probe(cx: &Context, marking: &Writer, searching: &[&Writer]) -> Result<
 const UNEXPECTED: &str = "unexpected response";
 
 /// The node, if it finds the marker.
-async fn find(cx: &Context, searching: &Writer, marker: Marker) -> Result<Option<PublicKey>> {
+async fn find(cx: &Context, searching: &NodeDestination, marker: Marker) -> Result<Option<PublicKey>> {
     let connection = cx.links.get(&searching.node).context("not connected")?;
     let response = rpc::call(&connection, &searching.request(Some(marker))).await;
     let ProbeResponse::Found(is_found) = check(response)? else { bail!(UNEXPECTED) };

@@ -38,7 +38,7 @@ pub async fn serve(
     let request = timeout(OPEN_TIMEOUT, opening).await.map_err(|_| StreamError::Timeout)??.unwrap_or_default();
     let author = <[u8; 32]>::try_from(&*request).ok().and_then(|bytes| PublicKey::from_bytes(bytes).ok());
     let author = author.ok_or(DecodeError::Invalid("author"))?;
-    let Some(_share) = store.streams.try_acquire(peer).filter(|_| author == cx.me || cx.forwarding.enabled) else {
+    let Some(_permit) = store.streams.try_acquire(peer).filter(|_| author == cx.me || cx.forwarding.enabled) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };

@@ -12,7 +12,7 @@ use rhio_net::protocol::receipts::RECEIPT;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::timeout;
 
-use crate::replication::receipt_store::{Key, Rank, Ranked, Receipts};
+use crate::replication::receipt_store::{Rank, RankedReceipt, ReceiptKey, Receipts};
 use crate::runtime::timeouts::FRAME_TIMEOUT;
 
 /// One end of a stream about one author's logs.
@@ -20,7 +20,7 @@ pub(super) struct Exchange<'a> {
     store: &'a Receipts,
     author: PublicKey,
     /// The latest receipt of each key that the peer is known to have.
-    known: Mutex<BTreeMap<Key, Rank>>,
+    known: Mutex<BTreeMap<ReceiptKey, Rank>>,
 }
 
 impl<'a> Exchange<'a> {
@@ -43,7 +43,7 @@ impl<'a> Exchange<'a> {
     /// Keeps a receipt that the peer has sent.
     pub fn accept(&self, receipt: Receipt) {
         let key = receipt.key();
-        let new = Ranked::from(receipt);
+        let new = RankedReceipt::from(receipt);
         self.known.lock().insert(key, new.rank);
         self.store.insert(new);
         // This bounds the map by the store.
@@ -53,16 +53,20 @@ impl<'a> Exchange<'a> {
     }
 
     /// Sends the receipts of which the peer has an earlier version, and those for which `is_wanted` holds.
-    pub async fn push(&self, writer: &mut FrameWriter, is_wanted: impl Fn(&Key) -> bool) -> Result<(), StreamError> {
+    pub async fn push(
+        &self,
+        writer: &mut FrameWriter,
+        is_wanted: impl Fn(&ReceiptKey) -> bool,
+    ) -> Result<(), StreamError> {
         let due = {
             let known = self.known.lock();
-            self.store.select(|Ranked { receipt, rank }| {
+            self.store.select(|RankedReceipt { receipt, rank }| {
                 let key = receipt.key();
                 receipt.claim().author == self.author
                     && known.get(&key).map_or_else(|| is_wanted(&key), |had| had < rank)
             })
         };
-        for Ranked { receipt, rank } in due {
+        for RankedReceipt { receipt, rank } in due {
             self.known.lock().insert(receipt.key(), rank);
             send(writer, RECEIPT, &receipt.encode()).await?;
         }

@@ -142,10 +142,10 @@ pub(super) fn sign(cx: &Context, author: PublicKey) {
     let board = cx.receipts.board.of(author);
     let own = store.signed_by(cx.me, author);
     for claim in own.iter().map(Receipt::claim) {
-        let is_backed = board.get(&claim.subscription).is_some_and(|statements| {
+        let has_statement = board.get(&claim.subscription).is_some_and(|statements| {
             statements.as_ref().is_none_or(|statements| statements.iter().any(|of| of.log == claim.log))
         });
-        if !is_backed {
+        if !has_statement {
             let log = claim.log;
             let scope = claim.scope.clone();
             let numbers = NumberSet::default();

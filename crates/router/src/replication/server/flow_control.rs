@@ -21,12 +21,12 @@ impl FlowControl {
         self.0.push_back((seq, written));
     }
 
-    /// Whether more may be sent; `path` is the bandwidth-delay product. The oldest operation does not count, so that
+    /// Whether more may be sent; `bdp` is the bandwidth-delay product. The oldest operation does not count, so that
     /// the next one travels while it is applied.
-    pub fn has_capacity(&mut self, applied: Option<OpSeq>, path: u64) -> bool {
+    pub fn has_capacity(&mut self, applied: Option<OpSeq>, bdp: u64) -> bool {
         while self.0.pop_front_if(|(seq, _)| Some(*seq) <= applied).is_some() {}
         let Some(((_, first), (_, last))) = self.0.front().zip(self.0.back()) else { return true };
-        last - first < path.saturating_mul(ACK_RTTS).saturating_add(SUBSCRIBER_BUFFER)
+        last - first < bdp.saturating_mul(ACK_RTTS).saturating_add(SUBSCRIBER_BUFFER)
     }
 }
 
@@ -37,10 +37,10 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     /// Fills the window with operations of one size.
-    fn filled(size: u64, path: u64) -> FlowControl {
+    fn filled(size: u64, bdp: u64) -> FlowControl {
         let mut flow = FlowControl::default();
         for seq in 0.. {
-            if !flow.has_capacity(None, path) {
+            if !flow.has_capacity(None, bdp) {
                 break;
             }
             flow.sent(OpSeq(seq), (seq + 1) * size);
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_window_grows_with_the_bandwidth_delay_product() {
-        assert_eq!([0, 20 * MIB].map(|path| filled(MIB, path).0.len()), [7, 87]);
+        assert_eq!([0, 20 * MIB].map(|bdp| filled(MIB, bdp).0.len()), [7, 87]);
     }
 
     #[test]

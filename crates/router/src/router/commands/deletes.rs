@@ -3,17 +3,17 @@
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::shell;
 
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::router::reply::counted;
 
 /// Confirms the held deletes of one publication or subscription.
-pub fn confirm(layers: &Layers, name: &str) -> Result<String, CommandError> {
-    confirm_object_deletes(layers, name).or_else(|error| confirm_prune(layers, name).unwrap_or(Err(error)))
+pub fn confirm(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    confirm_object_deletes(contexts, name).or_else(|error| confirm_prune(contexts, name).unwrap_or(Err(error)))
 }
 
 /// Lets the next `resync --prune` remove the keys that the last one held. `None` if `name` selects no KV bucket.
-fn confirm_prune(layers: &Layers, name: &str) -> Option<Result<String, CommandError>> {
-    let mut found = layers.messages.registry.subscriptions();
+fn confirm_prune(contexts: &Contexts, name: &str) -> Option<Result<String, CommandError>> {
+    let mut found = contexts.messages.registry.subscriptions();
     found.retain(|entry| (entry.stream == name || entry.status.has_name(name)) && entry.stream.starts_with("KV_"));
     let stream = found.first()?.stream.clone();
     found.retain(|entry| entry.prune_guard.lock().is_holding());
@@ -28,21 +28,21 @@ fn confirm_prune(layers: &Layers, name: &str) -> Option<Result<String, CommandEr
     }
 }
 
-fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
-    let publication = layers
+fn confirm_object_deletes(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    let publication = contexts
         .objects
         .registry
         .publications()
         .into_iter()
         .find(|entry| entry.bucket.name() == name || entry.status.has_name(name));
-    let Some(publication) = publication else { return confirm_subscription_deletes(layers, name) };
+    let Some(publication) = publication else { return confirm_subscription_deletes(contexts, name) };
     if !publication.folder.holds_deletes() {
-        return confirm_subscription_deletes(layers, name).map_err(|error| match error.kind {
+        return confirm_subscription_deletes(contexts, name).map_err(|error| match error.kind {
             ErrorKind::NotFound => CommandError::conflict(format!("no deletes are held for bucket '{name}'")),
             _ => error,
         });
     }
-    let subscriptions = layers.objects.registry.subscriptions();
+    let subscriptions = contexts.objects.registry.subscriptions();
     if let Some(other) = subscriptions.iter().find(|entry| entry.bucket.name() == name && entry.holds_deletes()) {
         return Err(CommandError::conflict(format!(
             "a publication and a subscription hold deletes; give '{}' or '{}'",
@@ -56,8 +56,8 @@ fn confirm_object_deletes(layers: &Layers, name: &str) -> Result<String, Command
 }
 
 /// A bucket's name takes precedence over a subscription's.
-fn confirm_subscription_deletes(layers: &Layers, name: &str) -> Result<String, CommandError> {
-    let mut found = layers.objects.registry.subscriptions();
+fn confirm_subscription_deletes(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    let mut found = contexts.objects.registry.subscriptions();
     if found.iter().any(|entry| entry.bucket.name() == name) {
         found.retain(|entry| entry.bucket.name() == name);
     } else {

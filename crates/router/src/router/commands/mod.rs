@@ -86,26 +86,26 @@ impl Router {
         request: PutRequest,
         body: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<Stored, CommandError> {
-        put::put(&self.layers.objects, &self.settings.import, request, body).await
+        put::put(&self.contexts.objects, &self.settings.import, request, body).await
     }
 
     /// Runs an operator's command, and returns the reply: within 20 s, except for an import.
     pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
-        let Self { layers, settings, membership, tasks, jobs, .. } = self;
+        let Self { contexts, settings, membership, tasks, jobs, .. } = self;
         match command {
             // No timeout: the duration depends on the file's size.
             Command::Import(request) => {
-                Ok(Reply::Text(file::import(&layers.objects, &settings.import, request).await?.hash.to_string()))
+                Ok(Reply::Text(file::import(&contexts.objects, &settings.import, request).await?.hash.to_string()))
             }
-            Command::Pause(name) => with_timeout(subscriptions::pause(layers, &name)).await.map(Reply::Text),
-            Command::Resume(name) => with_timeout(subscriptions::resume(layers, &name)).await.map(Reply::Text),
-            Command::Resync(name) => with_timeout(resync::run(layers, &name)).await.map(Reply::Text),
+            Command::Pause(name) => with_timeout(subscriptions::pause(contexts, &name)).await.map(Reply::Text),
+            Command::Resume(name) => with_timeout(subscriptions::resume(contexts, &name)).await.map(Reply::Text),
+            Command::Resync(name) => with_timeout(resync::run(contexts, &name)).await.map(Reply::Text),
             Command::StartJob { name, kind, wait } => {
-                let id = runner::start(layers, tasks, jobs, &name, kind)?;
+                let id = runner::start(contexts, tasks, jobs, &name, kind)?;
                 jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
             }
             Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
-            Command::ConfirmDeletes(name) => deletes::confirm(layers, &name).map(Reply::Text),
+            Command::ConfirmDeletes(name) => deletes::confirm(contexts, &name).map(Reply::Text),
             Command::Pin(path) => with_timeout(pins::pin(self, &path)).await.map(Reply::Text),
             Command::Unpin(path) => with_timeout(pins::unpin(self, &path)).await.map(Reply::Text),
             Command::Invite { name, ttl, endpoints } => with_timeout(membership.invite(&name, ttl, endpoints)).await,

@@ -22,7 +22,7 @@ fn find<'a>(router: &Router, path: &'a str) -> Result<(Vec<Arc<BucketSubscriptio
         return Err(CommandError::invalid(format!("the prefix is longer than {MAX_KEY_LEN} bytes")));
     }
     let author = router.resolve_node(node)?;
-    let mut found = router.layers.objects.registry.subscriptions();
+    let mut found = router.contexts.objects.registry.subscriptions();
     found.retain(|entry| entry.author == author && entry.remote == bucket && overlap(&entry.keys.prefix, prefix));
     if found.is_empty() {
         return Err(CommandError::not_found(format!(
@@ -36,7 +36,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
     let (found, prefix) = find(router, path)?;
     let mut replies = Vec::new();
     for subscription in found.iter().filter(|entry| entry.takes_pins()) {
-        let pinned = subscription.pins.update(&router.layers.objects.state, |pins| {
+        let pinned = subscription.pins.update(&router.contexts.objects.state, |pins| {
             pins.contains(prefix) || has_capacity(pins, prefix) && pins.insert(prefix.to_owned())
         });
         if !pinned.await.map_err(store_error)? {
@@ -69,7 +69,7 @@ pub async fn unpin(router: &Router, path: &str) -> Result<String, CommandError> 
     // A lost pin can be unpinned too, which ends its notice.
     let mut was_pinned = found.iter().any(|entry| entry.notices.get(NOTICE).is_some());
     for subscription in found.iter().filter(|entry| entry.takes_pins()) {
-        let removed = subscription.pins.update(&router.layers.objects.state, |pins| pins.remove(prefix));
+        let removed = subscription.pins.update(&router.contexts.objects.state, |pins| pins.remove(prefix));
         was_pinned |= removed.await.map_err(store_error)?;
     }
     let covering = found.iter().flat_map(|entry| entry.pins.list()).find(|pin| prefix.starts_with(pin));

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::subscriptions::{Target, find, store_error};
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::objects::subscription::BucketSubscription;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::router::reply::counted;
 use crate::runtime::clock::now_nanos;
 use crate::status::State;
@@ -22,18 +22,18 @@ const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a bucket's resync waits for the audit that follows it.
 const AUDIT_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(layers: &Layers, name: &str) -> Result<String, CommandError> {
+pub async fn run(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
     let resync = async |target: Target| match &target {
-        Target::Stream(subscription) => resync_stream(layers, subscription, &target.title()).await,
+        Target::Stream(subscription) => resync_stream(contexts, subscription, &target.title()).await,
         Target::Bucket(subscription) => Ok(resync_bucket(subscription).await),
     };
-    Ok(try_join_all(find(layers, name)?.into_iter().map(resync)).await?.join("\n"))
+    Ok(try_join_all(find(contexts, name)?.into_iter().map(resync)).await?.join("\n"))
 }
 
 /// Stores a request to resync a stream, and returns its id.
-pub async fn request_resync(layers: &Layers, subscription: &Subscription) -> Result<u64, CommandError> {
+pub async fn request_resync(contexts: &Contexts, subscription: &Subscription) -> Result<u64, CommandError> {
     let Subscription { stream, control, .. } = subscription;
-    let facts = AccountInspector::new(&layers.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
+    let facts = AccountInspector::new(&contexts.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
     if facts.is_ok_and(|facts| facts.retention != Retention::Limits) {
         let reason = format!(
             "cannot resync stream '{stream}': it deletes consumed messages, so they would be delivered again; to replay \
@@ -42,7 +42,7 @@ pub async fn request_resync(layers: &Layers, subscription: &Subscription) -> Res
         return Err(CommandError::conflict(reason));
     }
     let id = now_nanos();
-    control.update(&layers.replication.state, |requests| requests.resync = Some(id)).await.map_err(store_error)?;
+    control.update(&contexts.replication.state, |requests| requests.resync = Some(id)).await.map_err(store_error)?;
     Ok(id)
 }
 
@@ -54,10 +54,10 @@ pub async fn resync_result(subscription: &Subscription, id: u64) -> Option<Resul
     Some(outcome)
 }
 
-async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
+async fn resync_stream(contexts: &Contexts, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
     let is_recreating = subscription.create().is_some()
         && matches!(subscription.status.report().state, State::Waiting(why) if why.cause() == ErrorCode::StreamDeleted);
-    let id = request_resync(layers, subscription).await?;
+    let id = request_resync(contexts, subscription).await?;
     let control = &subscription.control;
     if control.is_paused() {
         return Ok(format!("resync of {title} is queued; it starts{}", control.starts_when()));
@@ -66,7 +66,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
         return Ok(format!("re-creating stream '{}' and replicating it from the start", subscription.stream));
     }
     match resync_result(subscription, id).await {
-        None if layers.replication.links.get(&subscription.author).is_none() => Ok(format!(
+        None if contexts.replication.links.get(&subscription.author).is_none() => Ok(format!(
             "resync of {title} is queued; it waits for a direct connection to the author, because a replica cannot serve it"
         )),
         None => Ok(format!("resync of {title} is running; the log event stream_resynced reports its end")),
@@ -78,7 +78,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
         }
         Some(Ok(report)) => {
             let mut lines = vec![format!("restored {} of {title}", counted(report.restored, "missing message"))];
-            lines.extend(left_out(report));
+            lines.extend(describe_unrestored(report));
             Ok(lines.join("\n"))
         }
         Some(Err(failure)) => Err(CommandError::unavailable(format!("resync of {title} failed: {failure}"))),
@@ -86,7 +86,7 @@ async fn resync_stream(layers: &Layers, subscription: &Subscription, title: &str
 }
 
 /// What a resync could not restore, with the remedies.
-pub fn left_out(report: ResyncReport) -> Vec<String> {
+pub fn describe_unrestored(report: ResyncReport) -> Vec<String> {
     let outdated = "would follow a newer one on the same subject; purge the subjects that `rhio verify` names at the \
                     destination, and resync again (docs/guides/verify.md#restore-a-subject)";
     let over_limit = "would exceed the destination's limits; raise them and resync again";

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::control::{Control, DRAIN_TIMEOUT};
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::status::EntryStatus;
 
 /// How long a worker may take to stop after its drain timeout.
@@ -40,16 +40,16 @@ impl Target {
 }
 
 /// The subscription with this id, name or `bucket/prefix`; else all that write to this bucket; else all that write to this stream.
-pub fn find(layers: &Layers, name: &str) -> Result<Vec<Target>, CommandError> {
+pub fn find(contexts: &Contexts, name: &str) -> Result<Vec<Target>, CommandError> {
     let rank = |target: &Target| match target.parts() {
         _ if name.is_empty() => None,
         (status, ..) if status.has_name(name) => Some(0),
         (.., local) if local == name => Some(if matches!(target, Target::Bucket(_)) { 1 } else { 2 }),
         _ => matches!(target, Target::Bucket(entry) if entry.destination() == name).then_some(0),
     };
-    let streams = layers.messages.registry.subscriptions().into_iter().map(Target::Stream);
+    let streams = contexts.messages.registry.subscriptions().into_iter().map(Target::Stream);
     let mut all: Vec<_> =
-        streams.chain(layers.objects.registry.subscriptions().into_iter().map(Target::Bucket)).collect();
+        streams.chain(contexts.objects.registry.subscriptions().into_iter().map(Target::Bucket)).collect();
     let Some(best) = all.iter().filter_map(rank).min() else {
         let reason = format!(
             "no running subscription matches '{name}'; give its name or id, or its destination stream or bucket, as \
@@ -66,24 +66,24 @@ pub(super) fn store_error(error: StateError) -> CommandError {
 }
 
 /// Replies once nothing more is written to the destination.
-pub async fn pause(layers: &Layers, name: &str) -> Result<String, CommandError> {
+pub async fn pause(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
     let pause = async |target: Target| {
         let (_, control, _) = target.parts();
-        control.update(&layers.replication.state, |requests| requests.paused = true).await.map_err(store_error)?;
+        control.update(&contexts.replication.state, |requests| requests.paused = true).await.map_err(store_error)?;
         failpoint::hit("pause-stored");
         Ok(match timeout(DRAIN_TIMEOUT + STOP_TIMEOUT, control.drained()).await {
             Ok(()) => format!("{} is paused", target.title()),
             Err(_) => format!("{} is paused; its last writes are still in flight", target.title()),
         })
     };
-    Ok(try_join_all(find(layers, name)?.into_iter().map(pause)).await?.join("\n"))
+    Ok(try_join_all(find(contexts, name)?.into_iter().map(pause)).await?.join("\n"))
 }
 
 /// Fails if the configuration pauses one of the subscriptions. The others are resumed all the same.
-pub async fn resume(layers: &Layers, name: &str) -> Result<String, CommandError> {
+pub async fn resume(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
     let resume = async |target: Target| {
         let (_, control, _) = target.parts();
-        control.update(&layers.replication.state, |requests| requests.paused = false).await.map_err(store_error)?;
+        control.update(&contexts.replication.state, |requests| requests.paused = false).await.map_err(store_error)?;
         Ok::<_, CommandError>(format!("{} is resumed", target.title()))
     };
     let refuse = |target: &Target| {
@@ -91,7 +91,7 @@ pub async fn resume(layers: &Layers, name: &str) -> Result<String, CommandError>
         format!("cannot resume {}: the configuration pauses it; remove subscribe.{list}[].paused", target.title())
     };
     let (refused, others): (Vec<_>, Vec<_>) =
-        find(layers, name)?.into_iter().partition(|target| target.parts().1.is_paused_by_config());
+        find(contexts, name)?.into_iter().partition(|target| target.parts().1.is_paused_by_config());
     let resumed = try_join_all(others.into_iter().map(resume)).await?;
     if refused.is_empty() {
         return Ok(resumed.join("\n"));

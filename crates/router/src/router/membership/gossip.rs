@@ -13,7 +13,7 @@ use rhio_net::discovery::{Discovery, mdns};
 use rhio_net::links::Links;
 
 use crate::replication::peer_records;
-use crate::router::reconcile::gate::Gate;
+use crate::router::reconcile::gate::RosterGate;
 use crate::router::tasks::Tasks;
 
 pub fn start(
@@ -23,19 +23,20 @@ pub fn start(
     state: &Arc<StateStore>,
     logs: Arc<dyn AdvertisedLogs>,
     tasks: &Tasks,
-    gate: &Gate,
+    gate: &RosterGate,
 ) -> Arc<Gossip> {
-    let place = Arc::new(OwnAddresses::new(links.clone(), settings.addresses.clone()));
-    let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&place)));
+    let own_addresses = Arc::new(OwnAddresses::new(links.clone(), settings.addresses.clone()));
+    let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&own_addresses)));
     let advertiser = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
-    let introducer = || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&place), Arc::clone(&logs)));
+    let introducer =
+        || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&own_addresses), Arc::clone(&logs)));
     let topics = Topics {
         discovery: settings.discovery.then(discovery),
         advertiser: settings.gossip.then(advertiser),
         // An introduction to a replica is useless without its advertisements.
         introducer: settings.gossip.then(introducer),
     };
-    let gossip = Arc::new(Gossip::new(links.clone(), place, topics.clone()));
+    let gossip = Arc::new(Gossip::new(links.clone(), own_addresses, topics.clone()));
     tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
     if let Some(discovery) = topics.discovery {
         let gate = gate.clone();

@@ -11,9 +11,9 @@ use crate::messages::subscription::Subscription;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::notices::format::{Notices, Scope, Skipped};
-use crate::replication::notices::store::Published;
+use crate::replication::notices::store::PublicationNotices;
 use crate::replication::server::readership::Readership;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::status::EntryStatus;
 
 /// What a subscription requests, in its author's names.
@@ -27,33 +27,33 @@ pub fn bucket_scope(subscription: &BucketSubscription) -> Scope {
 }
 
 /// The author and scope of every subscription.
-pub fn subscribed(layers: &Layers) -> Vec<(PublicKey, Scope)> {
-    let streams = layers.messages.registry.subscriptions().into_iter().map(|of| (of.author, stream_scope(&of)));
-    let buckets = layers.objects.registry.subscriptions().into_iter().map(|of| (of.author, bucket_scope(&of)));
+pub fn subscribed(contexts: &Contexts) -> Vec<(PublicKey, Scope)> {
+    let streams = contexts.messages.registry.subscriptions().into_iter().map(|of| (of.author, stream_scope(&of)));
+    let buckets = contexts.objects.registry.subscriptions().into_iter().map(|of| (of.author, bucket_scope(&of)));
     streams.chain(buckets).collect()
 }
 
 /// Updates the store, which wakes the streams if anything has changed.
-pub fn refresh(layers: &Layers) {
+pub fn refresh(contexts: &Contexts) {
     let mut published = Vec::new();
     let mut add = |status: &EntryStatus, readership: &Readership, mut notices: Notices| {
-        notices.skipped.retain(|skipped| skipped.author != layers.replication.me);
+        notices.skipped.retain(|skipped| skipped.author != contexts.replication.me);
         if !notices.is_empty() {
-            published.push(Published { id: status.id().to_owned(), readers: readership.allowed(), notices });
+            published.push(PublicationNotices { id: status.id().to_owned(), readers: readership.allowed(), notices });
         }
     };
-    let subscriptions = layers.messages.registry.subscriptions();
+    let subscriptions = contexts.messages.registry.subscriptions();
     let mut by_stream: HashMap<&str, Vec<&Subscription>> = HashMap::new();
     for subscription in &subscriptions {
         by_stream.entry(&subscription.stream).or_default().push(subscription);
     }
     // The members of a collection compare their deltas themselves.
-    for publication in layers.messages.registry.publications().iter().filter(|of| !of.status.is_repaired()) {
+    for publication in contexts.messages.registry.publications().iter().filter(|of| !of.status.is_repaired()) {
         let writers = by_stream.get(publication.stream.as_str()).map(Vec::as_slice).unwrap_or_default();
         add(&publication.status, &publication.readership, of_stream(publication, writers));
     }
-    let subscriptions = layers.objects.registry.subscriptions();
-    for publication in layers.objects.registry.publications() {
+    let subscriptions = contexts.objects.registry.subscriptions();
+    for publication in contexts.objects.registry.publications() {
         let writers = subscriptions.iter().filter(|of| of.bucket.name() == publication.bucket.name());
         let skipped = of_bucket(&publication, writers.map(|of| &**of));
         let scope =
@@ -61,7 +61,7 @@ pub fn refresh(layers: &Layers) {
         let waiting = publication.status.has_outage().then(scope).into_iter().collect();
         add(&publication.status, &publication.readership, Notices { skipped, waiting });
     }
-    layers.replication.notices.published.send_if_modified(|current| {
+    contexts.replication.notices.published.send_if_modified(|current| {
         let has_changed = *current != published;
         *current = published;
         has_changed

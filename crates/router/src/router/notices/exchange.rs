@@ -19,9 +19,9 @@ use tracing::debug;
 
 use super::collect;
 use crate::replication::notices::format::{NoticeReport, NoticeRequest, Notices, Scope, Skipped};
-use crate::replication::notices::store::Published;
+use crate::replication::notices::store::PublicationNotices;
 use crate::replication::session_error::SessionError;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::supervisor::backoff;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, PeerTimeout, RESPONSE_TIMEOUT, within};
 
@@ -32,18 +32,18 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 type Subscribed = Vec<(PublicKey, Scope)>;
 
 /// Keeps this node's notices current, and a stream open to each author.
-pub async fn run(layers: Layers) {
+pub async fn run(contexts: Contexts) {
     let subscribed = watch::Sender::new(Subscribed::new());
     let mut streams = BTreeMap::new();
     loop {
-        collect::refresh(&layers);
-        let current = collect::subscribed(&layers);
+        collect::refresh(&contexts);
+        let current = collect::subscribed(&contexts);
         if *subscribed.borrow() != current {
             let authors: BTreeSet<PublicKey> = current.iter().map(|(author, _)| *author).collect();
             subscribed.send_replace(current);
             streams.retain(|author, _| authors.contains(author));
             for author in authors {
-                let spawn = || tokio::spawn(keep_open(layers.clone(), author, subscribed.subscribe()));
+                let spawn = || tokio::spawn(keep_open(contexts.clone(), author, subscribed.subscribe()));
                 streams.entry(author).or_insert_with(|| AbortOnDropHandle::new(spawn()));
             }
         }
@@ -51,12 +51,12 @@ pub async fn run(layers: Layers) {
     }
 }
 
-async fn keep_open(layers: Layers, author: PublicKey, mut subscribed: watch::Receiver<Subscribed>) {
+async fn keep_open(contexts: Contexts, author: PublicKey, mut subscribed: watch::Receiver<Subscribed>) {
     let mut retries = backoff();
     loop {
-        let connection = layers.replication.links.wait(&author).await;
+        let connection = contexts.replication.links.wait(&author).await;
         if connection.supports(CAPABILITY).await {
-            let Err(error) = receive(&layers, author, &connection, &mut subscribed).await;
+            let Err(error) = receive(&contexts, author, &connection, &mut subscribed).await;
             debug!(peer = %author, %error, "notice stream ended");
         }
         if timeout(retries.next_delay(), connection.closed()).await.is_ok() {
@@ -67,7 +67,7 @@ async fn keep_open(layers: Layers, author: PublicKey, mut subscribed: watch::Rec
 
 /// The subscriber's end.
 async fn receive(
-    layers: &Layers,
+    contexts: &Contexts,
     author: PublicKey,
     connection: &Connection,
     subscribed: &mut watch::Receiver<Subscribed>,
@@ -77,12 +77,12 @@ async fn receive(
         rpc::send(&mut writer, &NoticeRequest).await.map(|()| (writer, reader))
     };
     let (mut writer, mut reader) = IdleTimeout::default().run(connection, open).await.ok_or(PeerTimeout)??;
-    let inbox = &layers.replication.notices.notices;
+    let inbox = &contexts.replication.notices.notices;
     let first =
         IdleTimeout::default().run(connection, rpc::receive::<Notices>(&mut reader)).await.ok_or(PeerTimeout)??;
     let mut latest = inbox.insert(author, first);
     loop {
-        let report = NoticeReport(lacking(&latest.notices.skipped, author, &subscribed.borrow_and_update()));
+        let report = NoticeReport(not_covered(&latest.notices.skipped, author, &subscribed.borrow_and_update()));
         within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &report)).await?;
         tokio::select! {
             notices = rpc::receive::<Notices>(&mut reader) => latest = inbox.insert(author, notices?),
@@ -92,7 +92,7 @@ async fn receive(
 }
 
 /// The skipped items that this node subscribes to at `publisher`, and not at their own author.
-pub fn lacking(skipped: &[Skipped], publisher: PublicKey, subscribed: &[(PublicKey, Scope)]) -> Vec<Skipped> {
+pub fn not_covered(skipped: &[Skipped], publisher: PublicKey, subscribed: &[(PublicKey, Scope)]) -> Vec<Skipped> {
     let is_lacking = |one: &&Skipped| {
         subscribed.iter().any(|(author, scope)| *author == publisher && scope.overlaps(&one.scope))
             && !subscribed.iter().any(|(author, scope)| one.is_covered_by(*author, scope))
@@ -101,8 +101,8 @@ pub fn lacking(skipped: &[Skipped], publisher: PublicKey, subscribed: &[(PublicK
 }
 
 /// Requests an author's current notices. An older release has none.
-pub async fn fetch(layers: &Layers, author: PublicKey) -> Result<Notices, SessionError> {
-    let connection = layers.replication.links.get(&author).ok_or(StreamError::Closed(CloseCode::Unavailable))?;
+pub async fn fetch(contexts: &Contexts, author: PublicKey) -> Result<Notices, SessionError> {
+    let connection = contexts.replication.links.get(&author).ok_or(StreamError::Closed(CloseCode::Unavailable))?;
     if !connection.supports(CAPABILITY).await {
         return Ok(Notices::default());
     }
@@ -110,15 +110,15 @@ pub async fn fetch(layers: &Layers, author: PublicKey) -> Result<Notices, Sessio
 }
 
 /// The author's end.
-pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionError> {
+pub async fn serve(contexts: &Contexts, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
-    let store = &layers.replication.notices;
+    let store = &contexts.replication.notices;
     let Some(_permit) = store.streams.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
     within::<_, SessionError>(RESPONSE_TIMEOUT, rpc::receive::<NoticeRequest>(&mut reader)).await?;
-    collect::refresh(layers);
+    collect::refresh(contexts);
     let mut published = store.published.subscribe();
     let mut sent = None;
     let mut _report;
@@ -140,9 +140,9 @@ pub async fn serve(layers: &Layers, incoming: Incoming) -> Result<(), SessionErr
 }
 
 /// The notices of the publications that a peer may read, except those about its own items.
-fn addressed_to(peer: PublicKey, published: &[Published]) -> Notices {
+fn addressed_to(peer: PublicKey, published: &[PublicationNotices]) -> Notices {
     let mut all = Notices::default();
-    for Published { notices, .. } in published.iter().filter(|of| of.readers.admit(&peer)) {
+    for PublicationNotices { notices, .. } in published.iter().filter(|of| of.readers.admit(&peer)) {
         all.skipped.extend(notices.skipped.iter().filter(|one| one.author != peer).cloned());
         all.waiting.extend(notices.waiting.iter().cloned());
     }

@@ -7,8 +7,8 @@
 
 mod collect;
 mod exchange;
-mod findings;
+mod warnings;
 
 pub use collect::{bucket_scope, refresh, stream_scope};
 pub use exchange::{run, serve};
-pub use findings::{Finding, Findings, annotate};
+pub use warnings::{NoticeSnapshot, SkipWarning, annotate};

@@ -235,7 +235,7 @@ impl Router {
         node: Option<&str>,
         bucket: Option<&str>,
     ) -> Result<Vec<(CatalogInfo, Vec<Source>)>, CommandError> {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         let author = node.map(|node| self.resolve_node(node)).transpose()?;
         let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for entry in cx.registry.publications() {

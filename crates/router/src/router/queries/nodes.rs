@@ -12,8 +12,8 @@ const MIN_KEY_PREFIX: usize = 8;
 impl Router {
     /// The node with this name or public key, or whose key starts with these 8 or more hex digits. `self` is this node.
     pub fn resolve_node(&self, node: &str) -> Result<PublicKey, CommandError> {
-        let cx = &self.layers.replication;
-        let objects = &self.layers.objects;
+        let cx = &self.contexts.replication;
+        let objects = &self.contexts.objects;
         let mut known = cx.links.known();
         if let Some(named) = known.iter().find(|peer| cx.links.name(peer).as_deref() == Some(node)) {
             return Ok(*named);
@@ -38,7 +38,7 @@ impl Router {
 
     /// The name of this node or a peer, or else its key.
     pub fn node_name(&self, node: PublicKey) -> String {
-        let cx = &self.layers.replication;
+        let cx = &self.contexts.replication;
         let own_name = || self.reconciler.with_configured(|configured| configured.name.clone());
         (node == cx.me).then(own_name).flatten().or_else(|| cx.links.name(&node)).unwrap_or_else(|| node.to_string())
     }

@@ -36,8 +36,8 @@ fn parse_cursor(cursor: &str) -> Option<(usize, usize)> {
 impl Router {
     /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
     pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<Obstacle>> {
-        let published = self.layers.objects.registry.publications();
-        let subscribed = self.layers.objects.registry.subscriptions();
+        let published = self.contexts.objects.registry.publications();
+        let subscribed = self.contexts.objects.registry.subscriptions();
         let published = published.iter().map(|entry| (&entry.status, &entry.failures));
         let mut all = published.chain(subscribed.iter().map(|entry| (&entry.status, &entry.failures)));
         all.find(|(status, _)| status.id() == id).map(|(_, failures)| obstacles(failures.list(after, max)))
@@ -46,7 +46,7 @@ impl Router {
     /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or if a subscription's
     /// worker times out.
     pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         let (mut entry, mut from) = cursor.map_or(Some((0, 0)), parse_cursor)?;
         let published = cx.registry.publications();
         let subscribed = cx.registry.subscriptions();

@@ -50,7 +50,7 @@ impl Router {
     /// an ambiguous name or a message that is not signed yet.
     pub async fn proof(&self, request: ProofRequest) -> Result<Proof, CommandError> {
         // Right after a start, the proof would lack signers.
-        let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.layers.replication.receipts.loaded()).await;
+        let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.contexts.replication.receipts.loaded()).await;
         loaded.map_err(|_| CommandError::unavailable("the stored receipts are not loaded yet; try again"))?;
         let timed_out = |_| CommandError::new(ErrorKind::Timeout, "timed out searching the log for the item");
         tokio::time::timeout(TIMEOUT, self.prove(request)).await.map_err(timed_out)?
@@ -61,7 +61,7 @@ impl Router {
         else {
             return Err(CommandError::invalid(format!("'{item}' is not BUCKET/KEY or STREAM/SEQUENCE")));
         };
-        let me = self.layers.replication.me;
+        let me = self.contexts.replication.me;
         let node = node.map(|node| self.resolve_node(&node)).transpose()?;
         let sequence = decimal(rest.as_bytes()).map(SourceSeq);
         let mut origins = self.origins(name);
@@ -94,9 +94,9 @@ impl Router {
 
     /// The authors that have a bucket or stream with this name.
     fn origins(&self, name: &str) -> Vec<(PublicKey, Kind)> {
-        let me = self.layers.replication.me;
-        let messages = &self.layers.messages.registry;
-        let objects = &self.layers.objects.registry;
+        let me = self.contexts.replication.me;
+        let messages = &self.contexts.messages.registry;
+        let objects = &self.contexts.objects.registry;
         let own_bucket = objects.publication(name).map(|_| me);
         let buckets = objects.subscriptions().into_iter().filter(|of| of.remote == name).map(|of| of.author);
         let own_stream = messages.publications().iter().any(|of| of.stream == name).then_some(me);
@@ -106,13 +106,13 @@ impl Router {
     }
 
     fn replicated_streams(&self, stream: &str) -> Vec<Log> {
-        let subscriptions = self.layers.messages.registry.subscriptions();
+        let subscriptions = self.contexts.messages.registry.subscriptions();
         let logs = subscriptions.iter().flat_map(|of| copies(&of.replicas));
         logs.filter(|log| log.descriptor.source().is_some_and(|source| source.stream == stream)).collect()
     }
 
     async fn prove_object(&self, author: PublicKey, bucket: &str, key: &ObjectKey) -> Result<Proof, CommandError> {
-        let state = &self.layers.replication.state;
+        let state = &self.contexts.replication.state;
         for log in self.catalogs_with(author, bucket, key)? {
             let Some(found) = search::entry(state, &log.subject, key).await.map_err(unavailable)? else { continue };
             return match found.operation.entries().get(found.index) {
@@ -126,7 +126,7 @@ impl Router {
 
     /// The catalogs that may list the key, newest first.
     fn catalogs_with(&self, author: PublicKey, bucket: &str, key: &ObjectKey) -> Result<Vec<Log>, CommandError> {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         if let Some(publication) = cx.registry.publication(bucket).filter(|_| author == cx.me) {
             if !publication.filter.admits(key.as_str()) {
                 let reason = format!("'{bucket}/{key}' is not published: 'prefix' or 'exclude' leaves it out");
@@ -154,7 +154,7 @@ impl Router {
     }
 
     async fn prove_message(&self, author: PublicKey, stream: &str, sequence: SourceSeq) -> Result<Proof, CommandError> {
-        let cx = &self.layers.messages;
+        let cx = &self.contexts.messages;
         let mut publications = cx.registry.publications();
         publications.retain(|of| author == cx.me && of.stream == stream);
         let mut logs = self.replicated_streams(stream);
@@ -222,7 +222,7 @@ impl Router {
         found: &Found,
         record: Option<&CanonicalRecord>,
     ) -> Result<Proof, CommandError> {
-        let cx = &self.layers.replication;
+        let cx = &self.contexts.replication;
         let receipts = cx.receipts.of(log.descriptor.id());
         let distances = receipts.iter().filter_map(|of| of.claim().head?.seq.0.checked_sub(found.operation.seq().0));
         let count = distances.filter(|distance| *distance <= MAX_CHAIN_LEN as u64).max().unwrap_or(0) as usize;

@@ -21,7 +21,7 @@ impl Router {
         object: &CatalogObject,
         range: Range<u64>,
     ) -> Result<BoxStream<'static, Result<Bytes, CommandError>>, CommandError> {
-        self.reads.open(&self.layers.objects, wanted(object, &range)?, range).await
+        self.reads.open(&self.contexts.objects, wanted(object, &range)?, range).await
     }
 
     /// Like [`read`](Self::read), with the block cache and readahead for objects that are not local.
@@ -35,12 +35,12 @@ impl Router {
         }
         let wanted = wanted(object, &range)?;
         self.read_ahead(&wanted, &range);
-        self.reads.open_cached(&self.layers.objects, wanted, range).await
+        self.reads.open_cached(&self.contexts.objects, wanted, range).await
     }
 
     /// Whether the object's author is this node or a connected peer.
     pub fn is_author_online(&self, object: &CatalogObject) -> bool {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         object.author == cx.me || cx.replication.links.get(&object.author).is_some()
     }
 
@@ -51,7 +51,7 @@ impl Router {
 
     /// Whether this node publishes the object, and a HEAD request confirms that the bucket still has this version.
     pub async fn is_in_bucket(&self, object: &CatalogObject) -> bool {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         let publication = cx.registry.publication(&object.bucket).filter(|_| object.author == cx.me);
         let Some(publication) = publication else { return false };
         let head = tokio::time::timeout(RESPONSE_TIMEOUT, publication.bucket.head(&object.key)).await;

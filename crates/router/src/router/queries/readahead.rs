@@ -120,7 +120,7 @@ impl Router {
         let hash = file.hash;
         let fetch = async {
             let _permit = self.readahead.fetches.acquire().await;
-            self.reads.prefetch(&self.layers.objects, file, range).await
+            self.reads.prefetch(&self.contexts.objects, file, range).await
         };
         match tokio::time::timeout(TIMEOUT, fetch).await {
             Ok(Ok(())) => {}

@@ -17,21 +17,21 @@ use crate::messages::publication::Publication;
 use crate::messages::receipts::wait::StreamWait;
 use crate::objects::receipts::wait;
 use crate::replication::server::readership::Readership;
-use crate::router::layers::Layers;
-use crate::router::notices::{self, Findings};
+use crate::router::contexts::Contexts;
+use crate::router::notices::{self, NoticeSnapshot};
 
 /// How long a report may take. Publications that are not compared by then are reported as unknown.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a peer is connected and runs a release without receipts.
-pub(super) fn is_unsupported(cx: &Layers, peer: &PublicKey) -> bool {
+pub(super) fn is_unsupported(cx: &Contexts, peer: &PublicKey) -> bool {
     cx.replication.links.get(peer).is_some_and(|connection| {
         connection.version() < Version::V2 || connection.capabilities().is_some_and(|has| !has.contains(CAPABILITY))
     })
 }
 
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
-fn readers(cx: &Layers, readership: &Readership, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
+fn readers(cx: &Contexts, readership: &Readership, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
     let listed = match readership.allowed() {
         Readers::Listed(listed) => listed,
         Readers::Anyone => BTreeSet::new(),
@@ -62,8 +62,8 @@ struct Source<'a> {
 
 /// One row for each reader. `lacking` refers to readers by their index in `readers`.
 fn rows(
-    cx: &Layers,
-    findings: &Findings,
+    cx: &Contexts,
+    snapshot: &NoticeSnapshot,
     source: &Source,
     readers: BTreeMap<PublicKey, Option<u64>>,
     lacking: &anyhow::Result<Tally>,
@@ -73,8 +73,8 @@ fn rows(
     for (index, (reader, signed_at)) in readers.into_iter().enumerate() {
         let node = cx.replication.links.name(&reader).unwrap_or_else(|| reader.to_string());
         let is_unsupported = is_unsupported(cx, &reader);
-        let is_subscriber = signed_at.is_some() || findings.has_reported(reader);
-        let skipped = findings.of_reader(source.id, reader).filter(|_| is_subscriber);
+        let is_subscriber = signed_at.is_some() || snapshot.has_reported(reader);
+        let skipped = snapshot.of_reader(source.id, reader).filter(|_| is_subscriber);
         let gaps = lacking.iter().filter(|_| !is_unsupported).flat_map(|tally| &tally.0);
         let gaps = gaps.filter(|gap| gap.node.is_none_or(|node| node == index));
         let missing: Vec<_> = gaps.map(|gap| describe_missing(gap, unit, |_| Some(node.clone()))).collect();
@@ -84,7 +84,7 @@ fn rows(
             (Some(error), _) => (ReceiptState::Unknown, error.as_str()),
             _ if signed_at.is_none() => (ReceiptState::NoReceipt, "no receipt"),
             _ if !missing.is_empty() => (ReceiptState::Behind, "behind"),
-            (_, Some(finding)) if finding.is_total => (ReceiptState::Unknown, "nothing to sign for"),
+            (_, Some(warning)) if warning.is_total => (ReceiptState::Unknown, "nothing to sign for"),
             (_, Some(_)) => (ReceiptState::Synced, "own items synced"),
             (_, None) => (ReceiptState::Synced, "fully synced"),
         };
@@ -98,7 +98,7 @@ fn rows(
             state,
             synced: state == ReceiptState::Synced,
             detail: detail.to_owned(),
-            notice: skipped.map(|finding| finding.diagnostic.to_string()),
+            notice: skipped.map(|warning| warning.diagnostic.to_string()),
             missing,
             signed_at: signed_at.map(|millis| rfc3339(UNIX_EPOCH + Duration::from_millis(millis))),
         });
@@ -124,13 +124,13 @@ pub(super) fn describe_missing(
 }
 
 /// One row for each publication and reader.
-pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
+pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     let mut all = Vec::new();
     let timed_out = |_| Err(anyhow!("timed out comparing the receipts"));
     let _ = timeout_at(deadline, cx.replication.receipts.loaded()).await;
     notices::refresh(cx);
-    let findings = Findings::new(cx);
+    let snapshot = NoticeSnapshot::new(cx);
     for publication in cx.objects.registry.publications() {
         let log = publication.view().borrow().as_ref().map(|view| view.log);
         let readers = readers(cx, &publication.readership, log.as_slice());
@@ -142,7 +142,7 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
             subject: None,
             bucket: Some(publication.bucket.name()),
         };
-        all.extend(rows(cx, &findings, &source, readers, &lacking.unwrap_or_else(timed_out)));
+        all.extend(rows(cx, &snapshot, &source, readers, &lacking.unwrap_or_else(timed_out)));
     }
     for publication in cx.messages.registry.publications() {
         let readers = readers(cx, &publication.readership, &log_ids(&publication));
@@ -158,7 +158,7 @@ pub(super) async fn report(cx: &Layers) -> Vec<ReaderReceipt> {
             subject: Some(publication.filter.to_string()),
             bucket: None,
         };
-        all.extend(rows(cx, &findings, &source, readers, &lacking));
+        all.extend(rows(cx, &snapshot, &source, readers, &lacking));
     }
     all
 }

@@ -26,20 +26,20 @@ pub struct CandidateCursor {
 impl Router {
     /// Sets where subscriptions with `require: valid` look up verdicts. Without a source they hold back everything.
     pub fn set_verdicts(&self, verdicts: Option<Arc<dyn Verdicts>>) {
-        self.layers.objects.validation.verdicts.send_replace(verdicts);
+        self.contexts.objects.validation.verdicts.send_replace(verdicts);
     }
 
     /// Objects as they are published, stored or held back; some repeat. After `None` or a lag, only
     /// [`Router::candidates`] has them all.
     pub fn candidate_changes(&self) -> broadcast::Receiver<Option<Arc<Candidate>>> {
-        self.layers.objects.validation.candidates.subscribe()
+        self.contexts.objects.validation.candidates.subscribe()
     }
 
     /// An object with this content that this node publishes, or else has stored, or else holds back.
     ///
     /// Fails if none is found while a subscription's catalog is still loading.
     pub async fn candidate(&self, hash: BlobHash) -> Result<Option<Candidate>, CommandError> {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         for publication in cx.registry.publications() {
             let put = publication.inventory().find(&hash).next().map(|(key, known)| known.put(key.clone()));
             if let Some(put) = put {
@@ -67,7 +67,7 @@ impl Router {
     /// At most `max` objects that this node publishes, has stored or holds back, and the next page's cursor. A page before the
     /// last may be empty.
     pub async fn candidates(&self, cursor: &CandidateCursor, max: usize) -> (Vec<Candidate>, Option<CandidateCursor>) {
-        let cx = &self.layers.objects;
+        let cx = &self.contexts.objects;
         let publications = cx.registry.publications();
         let subscriptions = cx.registry.subscriptions();
         let ids = publications.iter().map(|entry| entry.status.id());

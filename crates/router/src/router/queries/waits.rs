@@ -20,9 +20,9 @@ use super::receipts::{self, describe_missing, is_unsupported, log_ids};
 use crate::messages::publication::Publication;
 use crate::messages::receipts::wait::{Snapshot, StreamWait};
 use crate::objects::receipts::wait::{BucketWait, MAX_OBJECTS};
-use crate::replication::receipts::audit::{self, Auditor, Audits, Progress};
+use crate::replication::receipts::audit::{self, AuditProgress, Auditor, Audits};
 use crate::router::Router;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::clock::now_millis;
 
 const MAX_WAITS: usize = 256;
@@ -59,7 +59,7 @@ struct State {
     /// The stream's end when the wait started.
     snapshot: Option<Snapshot>,
     /// Why the wait cannot start. It is not retried.
-    refusal: Option<CommandError>,
+    fatal_error: Option<CommandError>,
     /// Whether every node has signed for everything; `None` while that may still happen.
     verdict: Option<bool>,
     /// One for the stream or bucket; two if a stream and a bucket have the target's name.
@@ -72,7 +72,7 @@ struct State {
 
 impl State {
     fn is_finished(&self) -> bool {
-        self.verdict.is_some() || self.refusal.is_some()
+        self.verdict.is_some() || self.fatal_error.is_some()
     }
 
     /// The response to a poll. `nodes` has the name, or else the key, of each node of the target.
@@ -143,13 +143,13 @@ impl Default for Waits {
 impl Router {
     /// The items that each reader of each publication has not signed for.
     pub async fn receipts(&self) -> Vec<ReaderReceipt> {
-        let _turn = self.waits.report.lock().await;
-        receipts::report(&self.layers).await
+        let _guard = self.waits.report.lock().await;
+        receipts::report(&self.contexts).await
     }
 
     /// Starts or polls a wait.
     pub async fn wait(&self, request: WaitRequest) -> Result<Wait, CommandError> {
-        let is_starting = now_millis().saturating_sub(self.layers.objects.started) < STARTUP_MILLIS;
+        let is_starting = now_millis().saturating_sub(self.contexts.objects.started) < STARTUP_MILLIS;
         let target = self.wait_target(&request).map_err(|error| match error.kind {
             ErrorKind::NotFound if is_starting && request.token.is_some() => CommandError::unavailable(error.reason),
             _ => error,
@@ -161,18 +161,18 @@ impl Router {
             }
             None => (fastrand::u64(..), None),
         };
-        let mut state = self.attach(id, &target, snapshot)?;
+        let mut state = self.join_or_start(id, &target, snapshot)?;
         let _ = timeout(request.timeout, state.wait_for(State::is_finished)).await;
         let progress = state.borrow().clone();
-        if let Some(error) = progress.refusal {
+        if let Some(error) = progress.fatal_error {
             return Err(error);
         }
-        let name = |node: &PublicKey| self.layers.replication.links.name(node).unwrap_or_else(|| node.to_string());
+        let name = |node: &PublicKey| self.contexts.replication.links.name(node).unwrap_or_else(|| node.to_string());
         let token = hex::encode(serde_json::to_vec(&(id, progress.snapshot)).unwrap_or_default());
         Ok(progress.into_response(request.target, target.nodes.iter().map(name).collect(), token))
     }
 
-    fn attach(
+    fn join_or_start(
         &self,
         id: u64,
         target: &Target,
@@ -188,7 +188,7 @@ impl Router {
         }
         let (sender, state) = watch::channel(State { snapshot, ..State::default() });
         running.insert(id, (target.clone(), sender.clone()));
-        let cx = self.layers.clone();
+        let cx = self.contexts.clone();
         let target = target.clone();
         let budget = Arc::clone(&self.waits.objects);
         let running = Arc::clone(&self.waits.running);
@@ -203,7 +203,7 @@ impl Router {
     }
 
     fn wait_target(&self, request: &WaitRequest) -> Result<Target, CommandError> {
-        let Layers { replication, messages, objects } = &self.layers;
+        let Contexts { replication, messages, objects } = &self.contexts;
         let (name, prefix) = request.target.split_once('/').unwrap_or((&request.target, ""));
         let mut streams = messages.registry.publications();
         streams.retain(|publication| publication.stream == request.target);
@@ -240,7 +240,7 @@ impl Router {
             {
                 return refuse(ErrorKind::NotFound, "is not allowed to read this target");
             }
-            if is_unsupported(&self.layers, &node) {
+            if is_unsupported(&self.contexts, &node) {
                 return refuse(ErrorKind::Conflict, "runs an older release: receipts not supported");
             }
             if !nodes.contains(&node) {
@@ -274,7 +274,7 @@ async fn abandoned(state: &watch::Sender<State>) {
 }
 
 /// Evaluates until a poll receives the verdict. Without a waiting poll it evaluates again, so a verdict is never stale.
-async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
+async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
     let mut stream = None;
     let mut bucket = None;
     let mut receipts = cx.replication.receipts.changes();
@@ -293,7 +293,7 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
             if let Some((name, prefix)) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
                 match BucketWait::begin(&cx.objects, name, prefix, budget).await? {
                     Ok(wait) => bucket = Some(wait),
-                    Err(refusal) => return Ok(Err(refusal)),
+                    Err(fatal_error) => return Ok(Err(fatal_error)),
                 }
             }
             audits = auditor.audits.borrow_and_update().clone();
@@ -322,7 +322,7 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
                 }
                 (progress.parts, progress.error) = (parts, None);
             }
-            Ok(Err(error)) => progress.refusal = Some(error),
+            Ok(Err(error)) => progress.fatal_error = Some(error),
             Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
         });
         if state.borrow().is_finished() && state.receiver_count() > 0 {
@@ -337,13 +337,13 @@ async fn run(cx: &Layers, target: &Target, budget: &Arc<Semaphore>, state: &watc
     }
 }
 
-fn stream_publications(cx: &Layers, target: &Target) -> Vec<Arc<Publication>> {
+fn stream_publications(cx: &Contexts, target: &Target) -> Vec<Arc<Publication>> {
     let mut publications = cx.messages.registry.publications();
     publications.retain(|publication| Some(&publication.stream) == target.stream.as_ref());
     publications
 }
 
-fn start_audits(cx: &Layers, target: &Target) -> Auditor {
+fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
     let (bucket, prefix) = target.bucket.clone().unzip();
     let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
     let identify = target.nodes.len() > 1;
@@ -354,7 +354,7 @@ fn start_audits(cx: &Layers, target: &Target) -> Auditor {
     Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + grace)
 }
 
-fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -> Audit {
+fn node_audit(cx: &Contexts, target: &Target, node: &PublicKey, audits: &Audits) -> Audit {
     let pending = Audit {
         node: String::new(),
         state: AuditState::Pending,
@@ -364,13 +364,15 @@ fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -
         receipt_age_seconds: None,
     };
     match audits.0.get(node) {
-        None | Some(Progress::Pending) => pending,
-        Some(Progress::Failed(reason)) => Audit { state: AuditState::Failed, error: Some(reason.clone()), ..pending },
-        Some(Progress::Offline) => {
+        None | Some(AuditProgress::Pending) => pending,
+        Some(AuditProgress::Failed(reason)) => {
+            Audit { state: AuditState::Failed, error: Some(reason.clone()), ..pending }
+        }
+        Some(AuditProgress::Offline) => {
             let receipt_age_seconds = receipt_age(cx, target, node).map(|age| age.as_secs());
             Audit { state: AuditState::Offline, receipt_age_seconds, ..pending }
         }
-        Some(Progress::Audited(found, _)) => Audit {
+        Some(AuditProgress::Audited(found, _)) => Audit {
             state: AuditState::Audited,
             lost: found.lost,
             follows_deletes: Some(found.follows_deletes),
@@ -379,7 +381,7 @@ fn node_audit(cx: &Layers, target: &Target, node: &PublicKey, audits: &Audits) -
     }
 }
 
-fn receipt_age(cx: &Layers, target: &Target, node: &PublicKey) -> Option<Duration> {
+fn receipt_age(cx: &Contexts, target: &Target, node: &PublicKey) -> Option<Duration> {
     let bucket = target.bucket.as_ref().and_then(|(name, _)| cx.objects.registry.publication(name));
     let mut logs = Vec::from_iter(bucket.and_then(|of| of.view().borrow().as_ref().map(|view| view.log)));
     logs.extend(stream_publications(cx, target).iter().flat_map(|publication| log_ids(publication)));
@@ -389,7 +391,7 @@ fn receipt_age(cx: &Layers, target: &Target, node: &PublicKey) -> Option<Duratio
 }
 
 async fn evaluate(
-    cx: &Layers,
+    cx: &Contexts,
     Target { nodes, copies, .. }: &Target,
     audits: &Audits,
     stream: Option<&mut StreamWait>,

@@ -8,7 +8,7 @@ use crate::status::diagnostic::Diagnostic;
 
 /// The state of loading the joined peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Load {
+pub enum RosterLoad {
     #[default]
     Pending,
     /// The last attempt failed, and is retried.
@@ -16,23 +16,23 @@ pub enum Load {
     Done,
 }
 
-/// Broadcasts the [`Load`] state. Cheap to clone.
+/// Broadcasts the [`RosterLoad`] state. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Gate(watch::Sender<Load>);
+pub struct RosterGate(watch::Sender<RosterLoad>);
 
-impl Gate {
-    pub fn load(&self) -> Load {
+impl RosterGate {
+    pub fn load(&self) -> RosterLoad {
         self.0.borrow().clone()
     }
 
-    pub fn set(&self, load: Load) {
+    pub fn set(&self, load: RosterLoad) {
         self.0.send_replace(load);
     }
 
     /// Waits until the first attempt has ended.
     pub async fn attempted(&self) {
         // It cannot fail while `self` holds the sender.
-        let _ = self.0.subscribe().wait_for(|load| *load != Load::Pending).await;
+        let _ = self.0.subscribe().wait_for(|load| *load != RosterLoad::Pending).await;
     }
 
     /// Waits until the peers are loaded. Failures become the state of `status`.
@@ -41,8 +41,8 @@ impl Gate {
         loop {
             let load = changes.borrow_and_update().clone();
             match (load, status) {
-                (Load::Done, _) => return,
-                (Load::Failed(failure), Some(status)) => status.set_waiting(failure),
+                (RosterLoad::Done, _) => return,
+                (RosterLoad::Failed(failure), Some(status)) => status.set_waiting(failure),
                 _ => {}
             }
             let _ = changes.changed().await;

@@ -8,7 +8,7 @@ use rhio_core::settings::router::{Desired, Node, Settings};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::layers::Layers;
+use super::contexts::Contexts;
 use super::roster::Roster;
 use super::tasks::Tasks;
 use crate::status::diagnostic::Diagnostic;
@@ -18,15 +18,15 @@ pub mod names;
 pub mod placeholder;
 mod workers;
 
-use gate::{Gate, Load};
+use gate::{RosterGate, RosterLoad};
 use names::Resolved;
 use placeholder::Placeholder;
 
 pub struct Reconciler {
-    layers: Layers,
+    contexts: Contexts,
     settings: Settings,
     tasks: Tasks,
-    gate: Gate,
+    gate: RosterGate,
     /// Held during a whole reconciliation, so that a reload and a join cannot interleave.
     state: Mutex<State>,
     /// The configured and the joined peers.
@@ -37,12 +37,12 @@ pub struct Reconciler {
 struct State {
     configured: Desired,
     roster: Roster,
-    view: View,
+    reconciled: Reconciled,
 }
 
 /// The results of the last reconciliation that the status reports.
 #[derive(Clone, Default)]
-pub struct View {
+pub struct Reconciled {
     /// The peers that `nodes` does not list.
     pub joined: BTreeSet<PublicKey>,
     pub placeholders: Vec<Placeholder>,
@@ -50,8 +50,8 @@ pub struct View {
 }
 
 impl Reconciler {
-    pub fn new(layers: Layers, settings: Settings, tasks: Tasks, gate: Gate) -> Self {
-        Self { layers, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
+    pub fn new(contexts: Contexts, settings: Settings, tasks: Tasks, gate: RosterGate) -> Self {
+        Self { contexts, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
     }
 
     /// Reads the configuration.
@@ -65,8 +65,8 @@ impl Reconciler {
     }
 
     /// Runs `read` while no reconciliation does, so that an entry is seen either as a placeholder or as a worker.
-    pub fn with_view<T>(&self, read: impl FnOnce(&View) -> T) -> T {
-        read(&self.state.lock().view)
+    pub fn with_reconciled<T>(&self, read: impl FnOnce(&Reconciled) -> T) -> T {
+        read(&self.state.lock().reconciled)
     }
 
     pub fn set_configured(&self, configured: &Desired) {
@@ -78,46 +78,47 @@ impl Reconciler {
     /// Puts a stored roster into effect, and lets publishers start.
     pub fn set_roster(&self, roster: Roster) {
         let mut state = self.state.lock();
-        if state.roster != roster || self.gate.load() != Load::Done {
+        if state.roster != roster || self.gate.load() != RosterLoad::Done {
             state.roster = roster;
-            self.apply(&mut state, &Load::Done);
+            self.apply(&mut state, &RosterLoad::Done);
         }
     }
 
     /// Reports why the roster cannot be loaded, unless one is already in effect.
     pub fn set_load_failure(&self, failure: Diagnostic) {
         let mut state = self.state.lock();
-        let failed = Load::Failed(failure);
-        if ![&Load::Done, &failed].contains(&&self.gate.load()) {
+        let failed = RosterLoad::Failed(failure);
+        if ![&RosterLoad::Done, &failed].contains(&&self.gate.load()) {
             self.apply(&mut state, &failed);
         }
     }
 
-    fn apply(&self, state: &mut State, load: &Load) {
+    fn apply(&self, state: &mut State, load: &RosterLoad) {
         let Resolved { desired, blocked, mut conditions } =
-            names::resolve(&state.configured, &state.roster, self.layers.replication.me);
+            names::resolve(&state.configured, &state.roster, self.contexts.replication.me);
         self.nodes.send_if_modified(|nodes| std::mem::replace(nodes, desired.nodes.clone()) != *nodes);
         workers::apply(self, &desired, &state.configured);
         self.gate.set(load.clone());
 
-        if *load != Load::Done {
+        if *load != RosterLoad::Done {
             conditions.clear();
         }
-        for (what, condition) in conditions.iter().filter(|condition| !state.view.conditions.contains(condition)) {
+        for (what, condition) in conditions.iter().filter(|condition| !state.reconciled.conditions.contains(condition))
+        {
             warn!(code = condition.code(), remedy = condition.remedy(), "{what}: {condition}");
         }
         let placeholder = |(entry, reason)| {
-            let before = state.view.placeholders.iter().find(|before| before.entry == entry).cloned();
+            let before = state.reconciled.placeholders.iter().find(|before| before.entry == entry).cloned();
             let placeholder = before.unwrap_or_else(|| Placeholder::new(entry));
             match load {
-                Load::Pending => {}
-                Load::Failed(failure) => placeholder.status.set_waiting(failure.clone()),
-                Load::Done => placeholder.status.set_waiting(reason),
+                RosterLoad::Pending => {}
+                RosterLoad::Failed(failure) => placeholder.status.set_waiting(failure.clone()),
+                RosterLoad::Done => placeholder.status.set_waiting(reason),
             }
             placeholder
         };
         let placeholders = blocked.into_iter().map(placeholder).collect();
         let joined = desired.nodes.iter().skip(state.configured.nodes.len()).map(|node| node.public_key).collect();
-        state.view = View { joined, placeholders, conditions };
+        state.reconciled = Reconciled { joined, placeholders, conditions };
     }
 }

@@ -12,14 +12,14 @@ pub struct Resolved {
     /// With joined peers in `nodes`, and only the subscriptions that can start.
     pub desired: Desired,
     /// The other subscriptions, each with the reason.
-    pub blocked: Vec<(Blocked, Diagnostic)>,
+    pub blocked: Vec<(BlockedSubscription, Diagnostic)>,
     /// Further errors that degrade health, each with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
 }
 
 /// A subscription that has no worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Blocked {
+pub enum BlockedSubscription {
     Subject(SubscribeSubject),
     Bucket(SubscribeBucket),
 }
@@ -60,7 +60,7 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
             None => not_joined(&entry.author),
         };
         let reason = reason.of_collection(configured.repaired_streams.contains(&entry.stream));
-        blocked.push((Blocked::Subject(entry.clone()), reason));
+        blocked.push((BlockedSubscription::Subject(entry.clone()), reason));
         false
     });
     desired.subscribe.s3_buckets.retain_mut(|entry| {
@@ -73,7 +73,7 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
         // Without all of its members, a shard would assign other owners than they do.
         let unknown =
             [&entry.author].into_iter().chain(entry.fetch.members()).find(|peer| peer.resolve(nodes).is_none());
-        blocked.extend(unknown.map(|peer| (Blocked::Bucket(entry.clone()), not_joined(peer))));
+        blocked.extend(unknown.map(|peer| (BlockedSubscription::Bucket(entry.clone()), not_joined(peer))));
         unknown.is_none()
     });
 

@@ -3,22 +3,22 @@
 
 use tracing::error_span;
 
-use super::names::Blocked;
+use super::names::BlockedSubscription;
 use crate::objects::subscription::{keys::KeyMap, title};
 use crate::status::EntryStatus;
 
 /// Stands in for a subscription until it can start.
 #[derive(Clone, Debug)]
 pub struct Placeholder {
-    pub entry: Blocked,
+    pub entry: BlockedSubscription,
     pub status: EntryStatus,
 }
 
 impl Placeholder {
     /// The id ends with the author's name, whereas that of a running subscription ends with its key.
-    pub fn new(entry: Blocked) -> Self {
+    pub fn new(entry: BlockedSubscription) -> Self {
         let (status, label, is_paused) = match &entry {
-            Blocked::Subject(entry) => {
+            BlockedSubscription::Subject(entry) => {
                 let subject = &entry.subject;
                 let stream = &entry.stream;
                 let author = &entry.author;
@@ -27,7 +27,7 @@ impl Placeholder {
                 let name = format!("subscription to '{subject}' from {author} into stream '{stream}'");
                 (EntryStatus::new(id, name, span), &entry.name, entry.paused)
             }
-            Blocked::Bucket(entry) => {
+            BlockedSubscription::Bucket(entry) => {
                 let bucket = entry.local_bucket.as_deref().unwrap_or_default();
                 let author = &entry.author;
                 let (remote, local) = KeyMap::of(entry).ends(&entry.remote_bucket, bucket);

@@ -13,14 +13,14 @@ use rhio_core::settings::router::{
 use rhio_net::links::Directory;
 
 use super::Reconciler;
-use super::gate::Gate;
+use super::gate::RosterGate;
 use crate::messages::publication::Publication;
 use crate::messages::subscription::Subscription;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::no_bucket::NoBucket;
 use crate::replication::forwarding::grant_issuer;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::router::tasks::Tasks;
 use crate::runtime::supervisor::{BoxedTask, Supervised, reconcile};
 use crate::status::EntryStatus;
@@ -28,18 +28,18 @@ use crate::{messages, objects};
 
 /// `desired` is `configured` with its names resolved.
 pub fn apply(reconciler: &Reconciler, desired: &Desired, configured: &Desired) {
-    let Reconciler { layers, settings, tasks, gate, .. } = reconciler;
-    layers.replication.links.set_directory(directory(desired, settings, layers.replication.me));
-    reconcile_messages(&layers.messages, tasks, gate, desired);
+    let Reconciler { contexts, settings, tasks, gate, .. } = reconciler;
+    contexts.replication.links.set_directory(directory(desired, settings, contexts.replication.me));
+    reconcile_messages(&contexts.messages, tasks, gate, desired);
     // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not mistaken for
     // local ones.
     let destinations = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
-    layers.objects.store.set_destinations(destinations.collect());
+    contexts.objects.store.set_destinations(destinations.collect());
     let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
-    layers.objects.store.set_backups(backups.collect());
-    reconcile_objects(&layers.objects, tasks, gate, desired);
-    withdraw_receipts(layers);
-    tasks.spawn_cancellable(revoke_grants(layers.clone()));
+    contexts.objects.store.set_backups(backups.collect());
+    reconcile_objects(&contexts.objects, tasks, gate, desired);
+    withdraw_receipts(contexts);
+    tasks.spawn_cancellable(revoke_grants(contexts.clone()));
 }
 
 /// The peers to accept and to dial.
@@ -66,7 +66,13 @@ fn directory(desired: &Desired, settings: &Settings, me: PublicKey) -> Directory
 }
 
 /// Starts a publication's worker and grant issuer once the joined peers are loaded.
-fn spawn_publisher(tasks: &Tasks, gate: &Gate, publication: &impl Supervised, worker: BoxedTask, issuer: BoxedTask) {
+fn spawn_publisher(
+    tasks: &Tasks,
+    gate: &RosterGate,
+    publication: &impl Supervised,
+    worker: BoxedTask,
+    issuer: BoxedTask,
+) {
     let gate = gate.clone();
     let tracker = tasks.tracker.clone();
     let status = publication.status().clone();
@@ -107,14 +113,14 @@ fn with_scopes(desired: &Desired) -> Vec<(&SubscribeSubject, PublicKey, Scope)> 
     all.into_values().collect()
 }
 
-fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
+fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &RosterGate, desired: &Desired) {
     cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));
         running.set_signatures(entry.signatures);
         running.set_consumers(entry.consumers.clone());
-        running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
+        running.status.set_collection(desired.repaired_streams.contains(&entry.stream));
         running.status.set_label(entry.name.clone());
     };
     cx.registry.set_publications(reconcile(
@@ -141,12 +147,12 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
         |running, (entry, author, scope)| running.author == *author && running.matches_config(entry, scope),
         |running, (entry, ..)| {
             running.update(entry);
-            running.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
+            running.status.set_collection(desired.repaired_streams.contains(&entry.stream));
             record_author_name(&running.status, desired, running.author);
         },
         |&(entry, author, ref scope)| {
             let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
-            subscription.status.set_repaired(desired.repaired_streams.contains(&entry.stream));
+            subscription.status.set_collection(desired.repaired_streams.contains(&entry.stream));
             record_author_name(&subscription.status, desired, author);
             tasks.tracker.spawn(messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
             tasks.tracker.spawn(messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));
@@ -157,7 +163,7 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
     ));
 }
 
-fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &Gate, desired: &Desired) {
+fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &RosterGate, desired: &Desired) {
     let published = &desired.publish.s3_buckets;
     let subscribed = &desired.subscribe.s3_buckets;
     let update = |running: &BucketPublication, entry: &PublishBucket| {
@@ -214,15 +220,15 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
 }
 
 /// Withdraws the receipts of subscriptions that were removed.
-fn withdraw_receipts(layers: &Layers) {
-    let streams = layers.messages.registry.subscriptions();
-    let buckets = layers.objects.registry.subscriptions();
+fn withdraw_receipts(contexts: &Contexts) {
+    let streams = contexts.messages.registry.subscriptions();
+    let buckets = contexts.objects.registry.subscriptions();
     let ids = streams.iter().map(|of| of.status.id()).chain(buckets.iter().map(|of| of.status.id()));
-    layers.replication.receipts.board.retain(ids);
+    contexts.replication.receipts.board.retain(ids);
 }
 
 /// Revokes the forwarding grants of publications that were removed.
-async fn revoke_grants(Layers { replication, messages, objects }: Layers) {
+async fn revoke_grants(Contexts { replication, messages, objects }: Contexts) {
     replication.grants.loaded().await;
     let subjects = messages.registry.publications().into_iter();
     let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });

@@ -11,12 +11,12 @@ use rhio_net::rpc;
 use tokio::time::timeout;
 
 use super::destination_probes;
-use crate::replication::receipts::audit::{AUDIT_TIMEOUT, Findings, Request, Response};
+use crate::replication::receipts::audit::{AUDIT_TIMEOUT, AuditResult, Request, Response};
 use crate::replication::session_error::SessionError;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 
-pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), SessionError> {
+pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
     let is_author = cx.replication.receipts.board.providers().contains_key(&peer);
     let Some(_permit) = cx.replication.receipts.audits.try_acquire(peer) else {
@@ -44,7 +44,7 @@ pub(super) async fn serve(cx: &Layers, incoming: Incoming) -> Result<(), Session
 
 const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
 
-async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Findings, String> {
+async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<AuditResult, String> {
     let filters: Vec<_> = request.subjects.iter().filter_map(|filter| Filter::parse(filter).ok()).collect();
     let mut outcomes = Vec::new();
     let mut follows_deletes = false;
@@ -81,5 +81,5 @@ async fn audit(cx: &Layers, author: PublicKey, request: &Request) -> Result<Find
         lost +=
             stop.run_until_cancelled(outcome).await.and_then(Result::ok).ok_or("its subscription has stopped")??;
     }
-    Ok(Findings::sign(&cx.replication, author, lost, follows_deletes, destinations))
+    Ok(AuditResult::sign(&cx.replication, author, lost, follows_deletes, destinations))
 }

@@ -9,11 +9,11 @@ use tokio::time::timeout;
 
 use crate::messages::omissions;
 use crate::replication::forwarding::upstream::{QUERY_TIMEOUT, Upstream};
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::clock::now_millis;
 
 /// Serves one query. A refusal looks like any other failure, so it does not reveal which logs this node has.
-pub async fn serve(cx: &Layers, peer: PublicKey, body: Bytes) -> Option<Bytes> {
+pub async fn serve(cx: &Contexts, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let query = Query::decode(body).ok()?;
     if cx.replication.grants.admits_to(&peer, &cx.replication.me, query.log, now_millis()) {
         timeout(QUERY_TIMEOUT, Box::pin(respond(cx, peer, query))).await.ok()?
@@ -22,7 +22,7 @@ pub async fn serve(cx: &Layers, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     }
 }
 
-async fn respond(cx: &Layers, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
+async fn respond(cx: &Contexts, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
     let publication = cx.messages.registry.publisher_of(log).filter(|found| found.readership.admits(&peer));
     match (kind, publication) {
         (QueryKind::Heartbeat(nonce), Some(publication)) if !publication.status.is_waiting() => {
@@ -46,12 +46,12 @@ async fn respond(cx: &Layers, peer: PublicKey, Query { log, kind, .. }: Query) -
     }
 }
 
-fn heartbeat(cx: &Layers, log: LogId, nonce: [u8; 32], head: Option<Head>) -> Bytes {
+fn heartbeat(cx: &Contexts, log: LogId, nonce: [u8; 32], head: Option<Head>) -> Bytes {
     let next = head.map_or(OpSeq(0), |head| head.seq.next());
     SignedHeartbeat::sign(&cx.replication.key, Heartbeat { log, nonce, next }).raw().clone()
 }
 
-async fn relay(cx: &Layers, peer: PublicKey, query: Query) -> Option<Bytes> {
+async fn relay(cx: &Contexts, peer: PublicKey, query: Query) -> Option<Bytes> {
     let replication = &cx.replication;
     let upstream = route(cx, query.log, peer)?;
     if !replication.forwarding.enabled
@@ -64,7 +64,7 @@ async fn relay(cx: &Layers, peer: PublicKey, query: Query) -> Option<Bytes> {
 }
 
 /// The route to a log's author that does not lead back to `peer`.
-fn route(cx: &Layers, log: LogId, peer: PublicKey) -> Option<Upstream> {
+fn route(cx: &Contexts, log: LogId, peer: PublicKey) -> Option<Upstream> {
     let streams = cx.messages.registry.replicas_of(log).into_iter().map(|(of, _)| (of.author, of.provider()));
     let bucket = cx.objects.registry.replica_of(log).map(|(of, _)| (of.author, of.provider()));
     streams

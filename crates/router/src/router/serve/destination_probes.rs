@@ -20,10 +20,10 @@ use crate::objects::bucket::probe::{is_probe, marker_name};
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::receipts::destinations::{Destination, Marker, PROBE_TIMEOUT, Probe, ProbeResponse};
 use crate::replication::session_error::SessionError;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 
-pub(super) async fn describe_stream(cx: &Layers, subscription: &Subscription) -> Result<Destination, String> {
+pub(super) async fn describe_stream(cx: &Contexts, subscription: &Subscription) -> Result<Destination, String> {
     let opened = SourceStream::open(&cx.messages.client, &subscription.stream, &subscription.local_filter).await;
     Ok(Destination {
         subscription: subscription.status.id().to_owned(),
@@ -33,7 +33,7 @@ pub(super) async fn describe_stream(cx: &Layers, subscription: &Subscription) ->
     })
 }
 
-pub(super) async fn describe_bucket(cx: &Layers, subscription: &BucketSubscription) -> Destination {
+pub(super) async fn describe_bucket(cx: &Contexts, subscription: &BucketSubscription) -> Destination {
     let name = subscription.bucket.name();
     let is_folder = cx.objects.store.buckets().folder(name).is_some();
     Destination {
@@ -67,7 +67,7 @@ impl Requester {
 
 /// Responds to one probe of `author`.
 pub(super) async fn serve(
-    cx: &Layers,
+    cx: &Contexts,
     author: PublicKey,
     probe: Probe,
     reader: FrameReader,
@@ -81,7 +81,7 @@ pub(super) async fn serve(
     Ok(())
 }
 
-async fn respond(cx: &Layers, author: PublicKey, probe: Probe, requester: &mut Requester) -> Result<ProbeResponse> {
+async fn respond(cx: &Contexts, author: PublicKey, probe: Probe, requester: &mut Requester) -> Result<ProbeResponse> {
     let id = probe.subscription;
     let is_stream = cx.messages.registry.subscriptions().iter().any(|of| of.author == author && of.status.id() == id);
     let bucket = cx.objects.registry.subscriptions().into_iter().find(|of| of.author == author && of.status.id() == id);
@@ -101,7 +101,7 @@ fn record_subject(token: u64) -> StateSubject {
     StateSubject::Coverage(format!("{token:032x}"))
 }
 
-async fn mark_state(cx: &Layers, requester: &mut Requester) -> Result<ProbeResponse> {
+async fn mark_state(cx: &Contexts, requester: &mut Requester) -> Result<ProbeResponse> {
     let state = &cx.replication.state;
     let token = fastrand::u64(..);
     let subject = record_subject(token);
@@ -113,7 +113,7 @@ async fn mark_state(cx: &Layers, requester: &mut Requester) -> Result<ProbeRespo
     outcome
 }
 
-async fn find_record(cx: &Layers, stream: &str, token: u64) -> Result<bool> {
+async fn find_record(cx: &Contexts, stream: &str, token: u64) -> Result<bool> {
     let filter = Filter::parse(&record_subject(token).of("*"))?;
     match SourceStream::open(&cx.messages.client, stream, &filter).await {
         Err(SourceError::Missing(_) | SourceError::NotCaptured { .. }) => Ok(false),
@@ -122,12 +122,12 @@ async fn find_record(cx: &Layers, stream: &str, token: u64) -> Result<bool> {
 }
 
 async fn mark_bucket(
-    cx: &Layers,
+    cx: &Contexts,
     subscription: &BucketSubscription,
     requester: &mut Requester,
 ) -> Result<ProbeResponse> {
     let BucketSubscription { bucket, keys, .. } = subscription;
-    let _turn = subscription.marker.lock().await;
+    let _guard = subscription.marker.lock().await;
     let _permit = subscription.control.permit().context("a probe object needs a subscription that is not paused")?;
     let separator = if keys.prefix.is_empty() || keys.prefix.ends_with('/') { "" } else { "/" };
     let name = marker_name(&cx.replication.me, &subscription.id());

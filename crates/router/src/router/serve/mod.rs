@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use super::layers::Layers;
+use super::contexts::Contexts;
 use crate::messages::publisher::watch;
 use crate::objects::publisher::content_server::{self, BlobError, RequestOptions};
 use crate::objects::publisher::{exists_server, hash_server, redirect, watch as bucket_watch};
@@ -40,7 +40,7 @@ const MAX_STREAMS_PER_PEER: usize = 2048;
 
 /// Serves each incoming stream in a task of its own, until stopped.
 pub fn run(
-    cx: Layers,
+    cx: Contexts,
     services: PeerRequests,
     mut incoming: mpsc::Receiver<Incoming>,
     stop: CancellationToken,
@@ -69,7 +69,7 @@ pub fn run(
 }
 
 /// Refuses a stream that exceeds the limits.
-fn refuse(cx: &Layers, mut incoming: Incoming) {
+fn refuse(cx: &Contexts, mut incoming: Incoming) {
     let peer = incoming.peer;
     if cx.replication.log_throttle.should_log(peer, "streams") {
         warn!(
@@ -86,7 +86,7 @@ fn refuse(cx: &Layers, mut incoming: Incoming) {
     incoming.writer.reset(CloseCode::Unavailable);
 }
 
-async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incoming) {
+async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Incoming) {
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
     let deadline = Instant::now() + FIRST_FRAME_TIMEOUT;
@@ -132,7 +132,7 @@ async fn serve_stream(cx: &Layers, services: &PeerRequests, mut incoming: Incomi
     }
 }
 
-async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
+async fn serve_request(cx: &Contexts, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
     let request = timeout_at(deadline, incoming.request()).await.map_err(|_| StreamError::Timeout)??;
     let Some(request) = request else { return Ok(()) };
     match request {
@@ -153,7 +153,7 @@ async fn serve_request(cx: &Layers, mut incoming: Incoming, deadline: Instant) -
     }
 }
 
-async fn serve_content(cx: &Layers, incoming: Incoming, options: RequestOptions) -> Result<(), SessionError> {
+async fn serve_content(cx: &Contexts, incoming: Incoming, options: RequestOptions) -> Result<(), SessionError> {
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
     match content_server::serve(&cx.objects, incoming, options).await {

@@ -19,7 +19,7 @@ use crate::messages::{consumers, describe, verify};
 use crate::objects::writer::omitted;
 use crate::replication::services::{self, PeerRequestError};
 use crate::replication::session_error::SessionError;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::quotas::Quotas;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, within};
 use crate::status::Report;
@@ -34,37 +34,41 @@ const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
 /// `None` means that the service is unavailable.
 pub type PeerHandler = Arc<dyn Fn(PublicKey, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
-type Builtin = for<'a> fn(&'a Layers, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
+type Builtin = for<'a> fn(&'a Contexts, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
 
 /// Sends requests to peers' services and serves this node's. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerRequests {
-    layers: Layers,
+    contexts: Contexts,
     handlers: Arc<Mutex<HashMap<&'static str, PeerHandler>>>,
     quotas: Arc<Quotas>,
 }
 
 impl PeerRequests {
     /// Starts with the router's own services.
-    pub(crate) fn new(layers: Layers) -> Self {
+    pub(crate) fn new(contexts: Contexts) -> Self {
         let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
-        let requests = Self { layers, handlers: Arc::default(), quotas };
+        let requests = Self { contexts, handlers: Arc::default(), quotas };
         let services: [(&'static str, Builtin); 7] = [
-            (service::DESCRIBE, |layers, peer, body| Box::pin(describe::serve(&layers.messages, peer, body))),
-            (service::INSTANCE, |layers, _, _| {
-                Box::pin(async move { Some(Bytes::copy_from_slice(&layers.replication.instances.own)) })
+            (service::DESCRIBE, |contexts, peer, body| Box::pin(describe::serve(&contexts.messages, peer, body))),
+            (service::INSTANCE, |contexts, _, _| {
+                Box::pin(async move { Some(Bytes::copy_from_slice(&contexts.replication.instances.own)) })
             }),
-            (service::LOCATE, |layers, peer, body| Box::pin(consumers::locate::serve(&layers.messages, peer, body))),
-            (service::BACKLOG, |layers, peer, body| Box::pin(consumers::backlog::serve(&layers.messages, peer, body))),
-            (service::DIGESTS, |layers, peer, body| Box::pin(verify::server::serve(&layers.messages, peer, body))),
-            (service::CONFIRM_DELETE, |layers, peer, body| Box::pin(omitted::serve(&layers.objects, peer, body))),
-            (service::OMISSIONS, |layers, peer, body| Box::pin(author_queries::serve(layers, peer, body))),
+            (service::LOCATE, |contexts, peer, body| {
+                Box::pin(consumers::locate::serve(&contexts.messages, peer, body))
+            }),
+            (service::BACKLOG, |contexts, peer, body| {
+                Box::pin(consumers::backlog::serve(&contexts.messages, peer, body))
+            }),
+            (service::DIGESTS, |contexts, peer, body| Box::pin(verify::server::serve(&contexts.messages, peer, body))),
+            (service::CONFIRM_DELETE, |contexts, peer, body| Box::pin(omitted::serve(&contexts.objects, peer, body))),
+            (service::OMISSIONS, |contexts, peer, body| Box::pin(author_queries::serve(contexts, peer, body))),
         ];
         for (name, serve) in services {
-            let layers = requests.layers.clone();
+            let contexts = requests.contexts.clone();
             let handler: PeerHandler = Arc::new(move |peer, body| {
-                let layers = layers.clone();
-                Box::pin(async move { serve(&layers, peer, body).await })
+                let contexts = contexts.clone();
+                Box::pin(async move { serve(&contexts, peer, body).await })
             });
             requests.register(name, handler);
         }
@@ -78,18 +82,18 @@ impl PeerRequests {
 
     /// Whether there is a connection with a peer.
     pub fn is_connected(&self, peer: &PublicKey) -> bool {
-        self.layers.replication.links.get(peer).is_some()
+        self.contexts.replication.links.get(peer).is_some()
     }
 
     /// The report of the subscription that replicates an author's messages into a stream.
     pub fn subscription(&self, stream: &str, author: &PublicKey) -> Option<Report> {
-        let subscriptions = self.layers.messages.registry.subscriptions();
+        let subscriptions = self.contexts.messages.registry.subscriptions();
         subscriptions.iter().find(|one| one.stream == stream && one.author == *author).map(|one| one.status.report())
     }
 
     /// Sends one request to a connected peer. It does not dial.
     pub async fn request(&self, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
-        let connection = self.layers.replication.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
+        let connection = self.contexts.replication.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
         services::send_on(&connection, CAPABILITY, service, body).await
     }
 

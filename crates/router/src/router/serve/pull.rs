@@ -11,10 +11,10 @@ use crate::objects::publisher::served_log::ServedCatalog;
 use crate::replication::recovery;
 use crate::replication::server::{self, LogRequest};
 use crate::replication::session_error::SessionError;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 
 /// Serves a pull until everything is sent or the peer closes the stream.
-pub async fn serve(cx: &Layers, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
+pub async fn serve(cx: &Contexts, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
     let started = Instant::now();
     // An author that recovers its log must query all peers before any of them stores or forwards more of it.
     let barrier = match pull.want {
@@ -39,17 +39,17 @@ pub async fn serve(cx: &Layers, mut incoming: Incoming, pull: Pull) -> Result<()
     outcome
 }
 
-async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Result<(), SessionError> {
+async fn find_and_serve(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Result<(), SessionError> {
     let Pull { log, next, held, want } = pull;
     let peer = incoming.peer;
-    let asked = LogRequest { log, next, held };
+    let request = LogRequest { log, next, held };
     if want == Want::Settle {
         // A recovering author requests its own log. It gets every stored replica, including those of removed
         // subscriptions.
         let copies = cx.replication.state.copies(peer, log).await?;
         return recovery::serve(&cx.replication, incoming, &copies, next).await;
     }
-    let Layers { replication, messages, objects } = cx;
+    let Contexts { replication, messages, objects } = cx;
     let forwards = replication.forwarding.enabled;
     let unavailable = SessionError::Refused(CloseCode::Unavailable);
     if let Want::Messages { filter, floors } = want {
@@ -57,20 +57,20 @@ async fn find_and_serve(cx: &Layers, incoming: &mut Incoming, pull: Pull) -> Res
             Some(publication) if publication.readership.admits(&peer) => {
                 let pull = MessagePull { peer, connection: &incoming.connection, log, next, filter, floors };
                 let source = ServedMessages::open(messages, publication, pull).await?;
-                server::serve(replication, incoming, &asked, &source).await
+                server::serve(replication, incoming, &request, &source).await
             }
             None if forwards => {
-                forwarder::serve(messages, incoming, &asked, messages.registry.replicas_of(log), filter, floors).await
+                forwarder::serve(messages, incoming, &request, messages.registry.replicas_of(log), filter, floors).await
             }
             _ => Err(unavailable),
         };
     }
     match (objects.registry.publisher_of(log), objects.registry.replica_of(log)) {
         (Some(publication), _) if publication.readership.admits(&peer) => {
-            server::serve(replication, incoming, &asked, &ServedCatalog::of(objects, publication, log)).await
+            server::serve(replication, incoming, &request, &ServedCatalog::of(objects, publication, log)).await
         }
         (None, Some((subscription, replica))) if forwards => {
-            catalog::serve(objects, incoming, &asked, subscription, replica).await
+            catalog::serve(objects, incoming, &request, subscription, replica).await
         }
         _ => Err(unavailable),
     }

@@ -14,7 +14,7 @@ use rhio_net::stream::StreamError;
 
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::session_error::SessionError;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
 /// The minimum interval between updates.
@@ -27,7 +27,7 @@ const PRIORITY: i32 = 2;
 
 /// Sends updates until the author's grants no longer allow it, or the peer closes the stream.
 pub async fn serve(
-    cx: &Layers,
+    cx: &Contexts,
     mut incoming: Incoming,
     author: PublicKey,
     interest: &Interest,
@@ -80,7 +80,7 @@ pub async fn serve(
 }
 
 /// The replicas of an author's message logs, for the author itself, which may have lost them.
-fn logs_for_author(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<LogState> {
+fn logs_for_author(cx: &Contexts, author: PublicKey, interest: &Interest) -> Vec<LogState> {
     let Interest::Messages(filter) = interest else { return Vec::new() };
     let subscriptions = cx.messages.registry.subscriptions();
     let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.replicas.all());
@@ -89,7 +89,7 @@ fn logs_for_author(cx: &Layers, author: PublicKey, interest: &Interest) -> Vec<L
 }
 
 /// The logs that these grants cover, with their positions here.
-fn granted_logs(cx: &Layers, author: PublicKey, grants: &[Arc<SignedGrant>]) -> Vec<LogState> {
+fn granted_logs(cx: &Contexts, author: PublicKey, grants: &[Arc<SignedGrant>]) -> Vec<LogState> {
     let logs = grants.iter().flat_map(|grant| grant.statement().logs.iter().map(move |terms| (grant, terms)));
     let state = |(grant, terms): (&Arc<SignedGrant>, &_)| {
         let log = grant.statement().descriptor(author, terms).id();

@@ -28,12 +28,12 @@ impl Diagnostic {
 
     /// Why a publication of this stream cannot have `consumers`; `None` if it can.
     pub fn consumers_on_queue(stream: &StreamFacts) -> Option<Self> {
-        let cause = match stream.retention {
+        let reason = match stream.retention {
             Retention::Limits => return None,
             Retention::WorkQueue => "is a work queue; it is not published, because that would take its workers' jobs",
             Retention::Interest => "has interest retention; its messages are replicated, but no consumer can follow",
         };
-        let message = format!("'consumers' needs limits retention, and stream '{}' {cause}", stream.name);
+        let message = format!("'consumers' needs limits retention, and stream '{}' {reason}", stream.name);
         Some(Self::new(ErrorCode::ConsumersOnQueue, message))
     }
 }
@@ -72,7 +72,7 @@ fn of_state_fault(fault: ServerFault) -> ErrorCode {
         _ => {}
     }
     match of_fault(fault, ErrorCode::StateFailed) {
-        cause @ (ErrorCode::JetStreamDisabled
+        error_code @ (ErrorCode::JetStreamDisabled
         | ErrorCode::AccountFullStreams
         | ErrorCode::StreamFullConsumers
         | ErrorCode::NatsOverrun
@@ -80,7 +80,7 @@ fn of_state_fault(fault: ServerFault) -> ErrorCode {
         | ErrorCode::NatsSilent
         | ErrorCode::NatsPermission
         | ErrorCode::NatsCredentials
-        | ErrorCode::NatsLost) => cause,
+        | ErrorCode::NatsLost) => error_code,
         _ => ErrorCode::StateFailed,
     }
 }
@@ -204,13 +204,13 @@ mod tests {
 
     #[test]
     fn state_stream_limits_have_their_own_codes() {
-        for (limit, cause) in [
+        for (limit, error_code) in [
             (Limit::MessageSize, ErrorCode::StateMessageSize),
             (Limit::Consumers, ErrorCode::StreamFullConsumers),
             (Limit::Storage, ErrorCode::NatsStorageFull),
             (Limit::Bytes, ErrorCode::StateFull),
         ] {
-            assert_eq!(of_state_fault(ServerFault::Full(limit)), cause);
+            assert_eq!(of_state_fault(ServerFault::Full(limit)), error_code);
         }
     }
 }

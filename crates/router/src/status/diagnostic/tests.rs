@@ -11,22 +11,26 @@ use super::*;
 #[test]
 fn codes_are_unique_and_have_a_remedy() {
     let mut codes = BTreeSet::new();
-    for cause in ErrorCode::ALL {
-        let code = cause.code();
+    for error_code in ErrorCode::ALL {
+        let code = error_code.code();
         assert!(codes.insert(code), "{code} twice");
         assert!(code.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'), "{code}");
         assert!(!code.starts_with('-') && !code.ends_with('-') && !code.contains("--"), "{code}");
-        assert!(cause.remedy().len() > 10 && !cause.remedy().ends_with('.'), "{code}: {}", cause.remedy());
-        assert_eq!(ErrorCode::find(code), Some(*cause));
+        assert!(
+            error_code.remedy().len() > 10 && !error_code.remedy().ends_with('.'),
+            "{code}: {}",
+            error_code.remedy()
+        );
+        assert_eq!(ErrorCode::find(code), Some(*error_code));
     }
     assert_eq!(ErrorCode::find("no such code"), None);
 }
 
 #[test]
 fn every_meaning_is_a_sentence() {
-    for cause in ErrorCode::ALL {
-        let meaning = cause.meaning();
-        assert!(meaning.starts_with(char::is_uppercase) && meaning.ends_with('.'), "{}: {meaning}", cause.code());
+    for error_code in ErrorCode::ALL {
+        let meaning = error_code.meaning();
+        assert!(meaning.starts_with(char::is_uppercase) && meaning.ends_with('.'), "{}: {meaning}", error_code.code());
     }
 }
 

@@ -76,7 +76,7 @@ impl JobKind {
 }
 
 /// A job's work on one subscription.
-pub struct Part {
+pub struct JobPart {
     pub id: String,
     /// The subscription's name, else its id.
     pub title: String,
@@ -85,17 +85,17 @@ pub struct Part {
 }
 
 /// A running or finished job.
-pub struct Entry {
+pub struct JobEntry {
     pub id: String,
     pub kind: JobKind,
-    pub parts: Vec<Part>,
+    pub parts: Vec<JobPart>,
     polled: Mutex<Instant>,
     superseded: CancellationToken,
     finished: CancellationToken,
     result: Mutex<Option<(Instant, Job)>>,
 }
 
-impl Entry {
+impl JobEntry {
     pub fn finish(&self, job: Job) {
         *self.result.lock() = Some((Instant::now(), Job { id: self.id.clone(), ..job }));
         self.finished.cancel();
@@ -125,7 +125,7 @@ impl Entry {
         !self.finished.is_cancelled() && !self.superseded.is_cancelled()
     }
 
-    fn includes(&self, part: &Part) -> bool {
+    fn includes(&self, part: &JobPart) -> bool {
         self.parts.iter().any(|own| own.id == part.id)
     }
 
@@ -144,20 +144,20 @@ impl Entry {
 
 pub enum Admission {
     /// The caller has to run it.
-    New(Arc<Entry>),
+    New(Arc<JobEntry>),
     /// The id of an identical job that is running.
     Joined(String),
 }
 
 #[derive(Default)]
 pub struct Jobs {
-    entries: Mutex<Vec<Arc<Entry>>>,
+    entries: Mutex<Vec<Arc<JobEntry>>>,
     /// Lets one scan run at a time, which bounds memory.
     scan_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Jobs {
-    pub fn admit(&self, kind: JobKind, parts: Vec<Part>) -> Result<Admission, CommandError> {
+    pub fn admit(&self, kind: JobKind, parts: Vec<JobPart>) -> Result<Admission, CommandError> {
         let mut entries = self.entries.lock();
         expire(&mut entries);
         let mut unfinished = 0;
@@ -177,7 +177,7 @@ impl Jobs {
                 "{MAX_UNFINISHED} such jobs are already running; try again later"
             )));
         }
-        let entry = Arc::new(Entry {
+        let entry = Arc::new(JobEntry {
             id: format!("{:016x}", fastrand::u64(..)),
             kind,
             parts,
@@ -199,7 +199,7 @@ impl Jobs {
         Ok(entry.snapshot())
     }
 
-    fn find(&self, id: &str) -> Option<Arc<Entry>> {
+    fn find(&self, id: &str) -> Option<Arc<JobEntry>> {
         let mut entries = self.entries.lock();
         expire(&mut entries);
         entries.iter().find(|entry| entry.id == id).cloned()
@@ -207,7 +207,7 @@ impl Jobs {
 }
 
 /// Drops expired results, and the oldest beyond the limit.
-fn expire(entries: &mut Vec<Arc<Entry>>) {
+fn expire(entries: &mut Vec<Arc<JobEntry>>) {
     entries.sort_by_cached_key(|entry| entry.finished_at().map(std::cmp::Reverse));
     let mut results = 0;
     entries.retain(|entry| {
@@ -236,10 +236,10 @@ mod tests {
     }
 
     fn admit(jobs: &Jobs, kind: JobKind, id: usize) -> Result<Admission, CommandError> {
-        jobs.admit(kind, vec![Part { id: id.to_string(), title: id.to_string(), progress: Progress::default() }])
+        jobs.admit(kind, vec![JobPart { id: id.to_string(), title: id.to_string(), progress: Progress::default() }])
     }
 
-    fn start(jobs: &Jobs, kind: JobKind, id: usize) -> Arc<Entry> {
+    fn start(jobs: &Jobs, kind: JobKind, id: usize) -> Arc<JobEntry> {
         let Ok(Admission::New(entry)) = admit(jobs, kind, id) else { panic!("expected a new job") };
         entry
     }

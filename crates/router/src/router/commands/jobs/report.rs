@@ -37,7 +37,7 @@ fn notes(notes: &[String]) -> impl Iterator<Item = String> {
     notes.iter().map(|note| format!("  note: {note}"))
 }
 
-fn unlisted(total: u64, listed: usize) -> Option<String> {
+fn omitted_line(total: u64, listed: usize) -> Option<String> {
     let more = total.saturating_sub(listed as u64);
     (more > 0).then(|| format!("  and {more} more"))
 }
@@ -111,7 +111,7 @@ fn verification_lines(found: &Verification) -> Vec<String> {
         }
     }];
     lines.extend(found.differences.iter().map(difference_line));
-    lines.extend(unlisted(found.difference_count(), found.differences.len()));
+    lines.extend(omitted_line(found.difference_count(), found.differences.len()));
     if let (Comparison::Different, Some(reason)) = (found.result, reason) {
         lines.push(format!("  note: the comparison is incomplete: {reason}"));
     }
@@ -141,7 +141,7 @@ fn prune_lines(pruned: &Pruned) -> Vec<String> {
     let kept = if pruned.kept > 0 { format!("; kept {}", pruned.kept) } else { String::new() };
     let mut lines = vec![format!("{}: removed {removed} that the source no longer has{kept}", pruned.subscription)];
     lines.extend(pruned.keys.iter().map(|key| format!("  {key}")));
-    lines.extend(unlisted(pruned.removed, pruned.keys.len()));
+    lines.extend(omitted_line(pruned.removed, pruned.keys.len()));
     lines.extend(notes(&pruned.notes));
     lines
 }

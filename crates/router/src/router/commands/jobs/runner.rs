@@ -11,12 +11,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::report::conclude;
-use super::{Admission, Entry, JobKind, Jobs, Part};
+use super::{Admission, JobEntry, JobKind, JobPart, Jobs};
 use crate::messages::consumers::{self, PromoteOptions};
 use crate::messages::subscription::{ResyncReport, Subscription};
-use crate::router::commands::resync::{left_out, request_resync, resync_result};
+use crate::router::commands::resync::{describe_unrestored, request_resync, resync_result};
 use crate::router::commands::subscriptions::{Target, find};
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::router::notices;
 use crate::router::reply::counted;
 use crate::router::tasks::Tasks;
@@ -30,25 +30,31 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts or joins a job, and returns its id.
-pub fn start(layers: &Layers, tasks: &Tasks, jobs: &Jobs, name: &str, kind: JobKind) -> Result<String, CommandError> {
-    let targets = targets(layers, name, &kind)?;
+pub fn start(
+    contexts: &Contexts,
+    tasks: &Tasks,
+    jobs: &Jobs,
+    name: &str,
+    kind: JobKind,
+) -> Result<String, CommandError> {
+    let targets = targets(contexts, name, &kind)?;
     let entry = match jobs.admit(kind, targets.iter().map(part).collect())? {
         Admission::New(entry) => entry,
         Admission::Joined(id) => return Ok(id),
     };
     let id = entry.id.clone();
     tasks.spawn(|stop| {
-        Runner { layers: layers.clone(), scan_lock: Arc::clone(&jobs.scan_lock), entry, stop }.run(targets)
+        Runner { contexts: contexts.clone(), scan_lock: Arc::clone(&jobs.scan_lock), entry, stop }.run(targets)
     });
     Ok(id)
 }
 
 /// The subscriptions that `name` selects and to which the job applies.
-fn targets(layers: &Layers, name: &str, kind: &JobKind) -> Result<Vec<Target>, CommandError> {
+fn targets(contexts: &Contexts, name: &str, kind: &JobKind) -> Result<Vec<Target>, CommandError> {
     let mut targets: Vec<Target> = if name == "*" && !kind.is_scan() {
-        layers.messages.registry.subscriptions().into_iter().map(Target::Stream).collect()
+        contexts.messages.registry.subscriptions().into_iter().map(Target::Stream).collect()
     } else {
-        find(layers, name)?
+        find(contexts, name)?
     };
     targets.retain(|target| match (kind, target) {
         (JobKind::Verify { .. }, _) => true,
@@ -78,10 +84,10 @@ fn inapplicable(kind: &JobKind) -> CommandError {
     }
 }
 
-fn part(target: &Target) -> Part {
+fn part(target: &Target) -> JobPart {
     let (status, ..) = target.parts();
     let id = status.id().to_owned();
-    Part { title: status.label().unwrap_or_else(|| id.clone()), id, progress: Progress::default() }
+    JobPart { title: status.label().unwrap_or_else(|| id.clone()), id, progress: Progress::default() }
 }
 
 /// The result for one subscription.
@@ -92,9 +98,9 @@ enum Output {
 }
 
 struct Runner {
-    layers: Layers,
+    contexts: Contexts,
     scan_lock: Arc<Mutex<()>>,
-    entry: Arc<Entry>,
+    entry: Arc<JobEntry>,
     stop: CancellationToken,
 }
 
@@ -116,7 +122,7 @@ impl Runner {
         self.entry.finish(conclude(&self.entry.kind, job));
     }
 
-    async fn run_part(&self, target: &Target, part: &Part) -> Result<Output, String> {
+    async fn run_part(&self, target: &Target, part: &JobPart) -> Result<Output, String> {
         let result = tokio::select! {
             biased;
             () = self.stop.cancelled() => Err("the node is stopping or failing over; repeat the command".to_owned()),
@@ -128,7 +134,7 @@ impl Runner {
     }
 
     async fn execute(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
-        let cx = &*self.layers.messages;
+        let cx = &*self.contexts.messages;
         match (&self.entry.kind, target) {
             (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {
                 let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout };
@@ -142,23 +148,27 @@ impl Runner {
                 let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
                 let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
                 let scope = notices::stream_scope(entry);
-                Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, entry.author, scope, verification)).await))
+                Ok(Output::Verified(
+                    Box::pin(notices::annotate(&self.contexts, entry.author, scope, verification)).await,
+                ))
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification = Box::pin(objects::verify::run(&self.layers.objects, entry, deep, progress)).await;
+                let verification = Box::pin(objects::verify::run(&self.contexts.objects, entry, deep, progress)).await;
                 let scope = notices::bucket_scope(entry);
-                Ok(Output::Verified(Box::pin(notices::annotate(&self.layers, entry.author, scope, verification)).await))
+                Ok(Output::Verified(
+                    Box::pin(notices::annotate(&self.contexts, entry.author, scope, verification)).await,
+                ))
             }
             (JobKind::Prune, Target::Stream(entry)) => {
                 progress.phase("restoring missing messages", None);
-                let report = resync(&self.layers, entry).await?;
+                let report = resync(&self.contexts, entry).await?;
                 let _guard = self.lock_scans(progress).await;
                 let mut pruned = Box::pin(messages::verify::prune(cx, entry, progress)).await?;
                 if report.restored > 0 {
                     pruned.notes.push(format!("restored {}", counted(report.restored, "missing message")));
                 }
-                pruned.notes.extend(left_out(report));
+                pruned.notes.extend(describe_unrestored(report));
                 Ok(Output::Pruned(pruned))
             }
             (kind, Target::Bucket(_)) => Err(inapplicable(kind)),
@@ -174,17 +184,17 @@ impl Runner {
 }
 
 /// Runs a resync to its end.
-async fn resync(layers: &Layers, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
+async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
     let refuse = |reason: &str| CommandError::conflict(format!("nothing was pruned: {reason}"));
     if subscription.control.is_paused() {
         return Err(refuse("the subscription is paused"));
     }
-    let require_author = || match layers.replication.links.get(&subscription.author) {
+    let require_author = || match contexts.replication.links.get(&subscription.author) {
         Some(_) => Ok(()),
         None => Err(refuse("pruning needs a direct connection to the author, which is not connected")),
     };
     require_author()?;
-    let id = request_resync(layers, subscription).await?;
+    let id = request_resync(contexts, subscription).await?;
     let started = Instant::now();
     let mut unblocked = Instant::now();
     while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {
@@ -193,8 +203,8 @@ async fn resync(layers: &Layers, subscription: &Subscription) -> Result<ResyncRe
         }
         require_author()?;
         match subscription.status.report().state {
-            State::Waiting(cause) if unblocked.elapsed() >= BLOCKED_TIMEOUT => {
-                return Err(refuse(&format!("the resync is queued but blocked: {cause}")));
+            State::Waiting(diagnostic) if unblocked.elapsed() >= BLOCKED_TIMEOUT => {
+                return Err(refuse(&format!("the resync is queued but blocked: {diagnostic}")));
             }
             State::Waiting(_) => {}
             _ => unblocked = Instant::now(),

@@ -98,7 +98,7 @@ impl Source {
         }
     }
 
-    async fn get_certain(&self, key: ObjectKey) -> Result<Option<Entry>, &'static str> {
+    async fn get_or_confirm_absent(&self, key: ObjectKey) -> Result<Option<Entry>, &'static str> {
         match self {
             Self::Own(publication) => {
                 let inventory = publication.inventory();
@@ -182,7 +182,7 @@ impl Router {
         let Ok(key) = ObjectKey::new(key) else { return Ok(None) };
         let mut absent = Ok(None);
         for source in &sources {
-            match source.get_certain(key.clone()).await {
+            match source.get_or_confirm_absent(key.clone()).await {
                 Ok(Some(entry)) => {
                     let attributes = entry.known.as_ref().map(ObjectVersion::attributes).unwrap_or_default();
                     return Ok(Some((info.object(entry), attributes)));

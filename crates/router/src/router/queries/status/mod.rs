@@ -13,9 +13,9 @@ use crate::objects::store::transfers::{Direction, Transfer};
 use crate::replication::duplicate_keys;
 use crate::replication::server::readership::Readership;
 use crate::router::Router;
-use crate::router::layers::Layers;
-use crate::router::notices::{Finding, Findings};
-use crate::router::reconcile::View;
+use crate::router::contexts::Contexts;
+use crate::router::notices::{NoticeSnapshot, SkipWarning};
+use crate::router::reconcile::Reconciled;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::{EntryStatus, api, summarize};
@@ -75,12 +75,12 @@ enum Detail {
 impl Router {
     /// The part of [`status`](Self::status) that is cheap enough to sample: the counters and lag of every entry.
     pub fn progress(&self) -> Status {
-        self.reconciler.with_view(|view| build(&self.layers, view, Detail::Progress))
+        self.reconciler.with_reconciled(|reconciled| build(&self.contexts, reconciled, Detail::Progress))
     }
 
     /// The state of every entry and peer.
     pub fn status(&self) -> Status {
-        let mut status = self.reconciler.with_view(|view| build(&self.layers, view, Detail::Full));
+        let mut status = self.reconciler.with_reconciled(|reconciled| build(&self.contexts, reconciled, Detail::Full));
         let invite = |(name, expires): (&str, u64)| OpenInvite {
             name: name.to_owned(),
             expires: rfc3339(UNIX_EPOCH + Duration::from_millis(expires)),
@@ -92,17 +92,17 @@ impl Router {
 }
 
 /// Builds everything but the invites.
-fn build(layers: &Layers, view: &View, detail: Detail) -> Status {
-    let Layers { replication, messages, objects } = layers;
+fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status {
+    let Contexts { replication, messages, objects } = contexts;
     let status = Status {
-        peers: if detail == Detail::Full { peers::list(replication, &view.joined) } else { Vec::new() },
-        conditions: view.conditions.clone(),
-        transfers: objects.store.transfers.list().into_iter().map(|one| transfer(layers, one)).collect(),
+        peers: if detail == Detail::Full { peers::list(replication, &reconciled.joined) } else { Vec::new() },
+        conditions: reconciled.conditions.clone(),
+        transfers: objects.store.transfers.list().into_iter().map(|one| transfer(contexts, one)).collect(),
         forks: replication.forks.list(),
         recent_forks: replication.forks.recent(&replication.links.known()),
         ..Status::default()
     };
-    let mut builder = Builder { layers, findings: Findings::new(layers), detail, status };
+    let mut builder = Builder { contexts, snapshot: NoticeSnapshot::new(contexts), detail, status };
     for entry in messages.registry.publications() {
         publications::add_stream(&mut builder, &entry);
     }
@@ -119,14 +119,14 @@ fn build(layers: &Layers, view: &View, detail: Detail) -> Status {
     let blobs = objects.blob_requests.conditions().into_iter();
     status.conditions.extend(blobs.map(|condition| ("blobs referenced by messages".to_owned(), condition)));
     status.conditions.extend(duplicate_keys::conditions(replication));
-    status.subscriptions.extend(view.placeholders.iter().map(subscriptions::blocked));
+    status.subscriptions.extend(reconciled.placeholders.iter().map(subscriptions::blocked));
     status
 }
 
 /// A [`Status`] under construction, with its inputs.
 struct Builder<'a> {
-    layers: &'a Layers,
-    findings: Findings<'a>,
+    contexts: &'a Contexts,
+    snapshot: NoticeSnapshot<'a>,
     detail: Detail,
     status: Status,
 }
@@ -138,16 +138,16 @@ impl Builder<'_> {
     }
 
     /// Turns findings about skipped items into notices. A subscriber that gets nothing at all also degrades health.
-    fn skip_notices(&mut self, entry: &EntryStatus, findings: &[Finding]) -> Vec<Obstacle> {
-        let total = findings.iter().filter(|finding| finding.is_total);
-        self.degrade(entry, summarize(total.map(|finding| &finding.diagnostic)));
-        findings.iter().map(|finding| api::obstacle("subscribe", &finding.diagnostic, finding.since)).collect()
+    fn add_skip_warnings(&mut self, entry: &EntryStatus, snapshot: &[SkipWarning]) -> Vec<Obstacle> {
+        let total = snapshot.iter().filter(|warning| warning.is_total);
+        self.degrade(entry, summarize(total.map(|warning| &warning.diagnostic)));
+        snapshot.iter().map(|warning| api::obstacle("subscribe", &warning.diagnostic, warning.since)).collect()
     }
 
     fn readers(&self, readership: &Readership) -> Vec<model::Reader> {
         let readers = readership.list().into_iter().map(|reader| model::Reader {
             public_key: reader.peer.to_string(),
-            name: self.layers.replication.links.name(&reader.peer),
+            name: self.contexts.replication.links.name(&reader.peer),
             since: rfc3339(reader.since),
             applied_operation: reader.applied.map(|seq| seq.0),
         });
@@ -174,7 +174,7 @@ fn non_empty(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }
 
-fn transfer(layers: &Layers, transfer: Transfer) -> model::Transfer {
+fn transfer(contexts: &Contexts, transfer: Transfer) -> model::Transfer {
     let remaining = transfer.size.saturating_sub(transfer.done);
     model::Transfer {
         direction: match transfer.direction {
@@ -189,7 +189,7 @@ fn transfer(layers: &Layers, transfer: Transfer) -> model::Transfer {
         bytes_per_second: transfer.rate,
         seconds_left: (transfer.rate > 0.0).then(|| remaining as f64 / transfer.rate),
         peer: transfer.peer.map(|peer| peer.to_string()),
-        peer_name: transfer.peer.and_then(|peer| layers.replication.links.name(&peer)),
+        peer_name: transfer.peer.and_then(|peer| contexts.replication.links.name(&peer)),
         begun: rfc3339(transfer.begun),
     }
 }

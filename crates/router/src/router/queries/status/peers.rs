@@ -29,12 +29,12 @@ fn peer(cx: &Context, report: PeerReport, is_joined: bool, holds: Vec<model::Hel
     let live = report.live;
     let record = report.record;
     let last_error = record.last_error.filter(|_| live.is_none());
-    let cause = match &last_error {
+    let error_code = match &last_error {
         Some(error) => error.into(),
         None if report.addresses.is_empty() && report.discovered.is_empty() => ErrorCode::NoAddress,
         None => ErrorCode::NotConnected,
     };
-    let code = live.is_none().then(|| cause.code().to_owned());
+    let code = live.is_none().then(|| error_code.code().to_owned());
     let capabilities = live.as_ref().and_then(|live| live.capabilities.as_ref());
     model::Peer {
         public_key: report.peer.to_string(),

@@ -14,8 +14,8 @@ use crate::status::{LogEnd, api};
 pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
     let Publication { status, readership, .. } = publication;
     builder.degrade(status, status.conditions());
-    let skipped = builder.findings.of_publication(status.id(), readership);
-    let notices = builder.skip_notices(status, &skipped);
+    let skipped = builder.snapshot.of_publication(status.id(), readership);
+    let notices = builder.add_skip_warnings(status, &skipped);
     let live = publication.logs().borrow().live.clone();
     builder.degrade(status, live.as_ref().and_then(|live| publication.consumers_conflict(&live.source)));
 
@@ -42,11 +42,11 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
 pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
     let BucketPublication { status, readership, failures, filter, .. } = publication;
     builder.degrade(status, [status.conditions(), failures.conditions()].concat());
-    let skipped = builder.findings.of_publication(status.id(), readership);
-    let mut notices = builder.skip_notices(status, &skipped);
+    let skipped = builder.snapshot.of_publication(status.id(), readership);
+    let mut notices = builder.add_skip_warnings(status, &skipped);
     notices.extend(unmatched_prefix(publication));
 
-    let cx = &builder.layers.replication;
+    let cx = &builder.contexts.replication;
     let bucket = publication.bucket.name();
     let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
     let view = publication.view().borrow().clone();

@@ -12,24 +12,24 @@ use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
 use crate::router::notices::{bucket_scope, stream_scope};
-use crate::router::reconcile::names::Blocked;
+use crate::router::reconcile::names::BlockedSubscription;
 use crate::router::reconcile::placeholder::Placeholder;
 use crate::status::{Lag, Report, State, api};
 
 pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
     let status = &subscription.status;
-    let layers = builder.layers;
-    let consumers = &layers.messages.consumers;
+    let contexts = builder.contexts;
+    let consumers = &contexts.messages.consumers;
     builder.degrade(status, status.conditions());
     builder.degrade(status, consumers.condition(status.id()));
     let discards = subscription.discards().filter(|discards| discards.degrades_health);
     builder.degrade(status, discards.map(|discards| discards.diagnostic));
 
     let mut notices = stream_notices(subscription, consumers);
-    let skipped = builder.findings.of_subscription(subscription.author, &stream_scope(subscription));
-    notices.extend(builder.skip_notices(status, skipped.as_slice()));
+    let skipped = builder.snapshot.of_subscription(subscription.author, &stream_scope(subscription));
+    notices.extend(builder.add_skip_warnings(status, skipped.as_slice()));
     let mut report = status.report();
-    if let Some(waiting) = builder.findings.waiting_publication(subscription) {
+    if let Some(waiting) = builder.snapshot.waiting_publication(subscription) {
         builder.degrade(status, [waiting]);
         clear_lag(&mut report);
     }
@@ -53,10 +53,10 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
     builder.degrade(status, [subscription.handover.status().conditions(), subscription.notices.conditions()].concat());
 
     let mut notices = obstacles(subscription.notices.list(None, MAX_FAILURES));
-    let skipped = builder.findings.of_subscription(subscription.author, &bucket_scope(subscription));
-    notices.extend(builder.skip_notices(status, skipped.as_slice()));
+    let skipped = builder.snapshot.of_subscription(subscription.author, &bucket_scope(subscription));
+    notices.extend(builder.add_skip_warnings(status, skipped.as_slice()));
     let mut report = status.report();
-    if let Some(waiting) = builder.findings.waiting_bucket(subscription).filter(|_| report.state == State::Active) {
+    if let Some(waiting) = builder.snapshot.waiting_bucket(subscription).filter(|_| report.state == State::Active) {
         report.state = State::Waiting(waiting);
         clear_lag(&mut report);
     }
@@ -90,12 +90,12 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
 pub(super) fn blocked(Placeholder { entry, status }: &Placeholder) -> model::Subscription {
     let report = status.report();
     match entry {
-        Blocked::Subject(entry) => model::Subscription {
+        BlockedSubscription::Subject(entry) => model::Subscription {
             stream: Some(entry.stream.clone()),
             author_name: Some(entry.author.to_string()),
             ..api::subscription(status, &report, Kind::Subject, entry.subject.as_str().to_owned())
         },
-        Blocked::Bucket(entry) => model::Subscription {
+        BlockedSubscription::Bucket(entry) => model::Subscription {
             bucket: entry.local_bucket.as_deref().and_then(non_empty),
             prefix: non_empty(&entry.prefix),
             local_prefix: non_empty(&entry.local_prefix),
@@ -107,7 +107,7 @@ pub(super) fn blocked(Placeholder { entry, status }: &Placeholder) -> model::Sub
 }
 
 fn set_peers(builder: &Builder, entry: &mut model::Subscription, author: PublicKey, provider: Option<PublicKey>) {
-    let links = &builder.layers.replication.links;
+    let links = &builder.contexts.replication.links;
     entry.author = author.to_string();
     entry.author_name = links.name(&author);
     entry.provider = provider.map(|provider| provider.to_string());
@@ -116,7 +116,7 @@ fn set_peers(builder: &Builder, entry: &mut model::Subscription, author: PublicK
 
 fn grant_expiry(builder: &Builder, author: PublicKey, interest: &Interest) -> Option<String> {
     match builder.detail {
-        Detail::Full => expiry(builder.layers.replication.grants.until(author, interest)?),
+        Detail::Full => expiry(builder.contexts.replication.grants.until(author, interest)?),
         Detail::Progress => None,
     }
 }

@@ -14,13 +14,13 @@ use crate::{messages, objects, replication};
 
 /// Only the router sees all three. A worker receives the context of its own layer.
 #[derive(Clone)]
-pub struct Layers {
+pub struct Contexts {
     pub replication: Arc<replication::context::Context>,
     pub messages: Arc<messages::context::Context>,
     pub objects: Arc<objects::context::Context>,
 }
 
-impl Layers {
+impl Contexts {
     /// Whether `reader` may read an author's log from this node, which publishes or forwards it.
     pub fn may_read(&self, reader: &PublicKey, author: &PublicKey, log: LogId) -> bool {
         let Self { replication, messages, objects } = self;

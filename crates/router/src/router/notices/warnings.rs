@@ -9,13 +9,13 @@ use rhio_core::id::PublicKey;
 use rhio_net::protocol::notices::CAPABILITY;
 
 use super::collect::{self, bucket_scope};
-use super::exchange::{fetch, lacking};
+use super::exchange::{fetch, not_covered};
 use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::notices::format::{self, Scope, Skipped};
-use crate::replication::notices::store::{Published, Received};
+use crate::replication::notices::store::{PublicationNotices, ReceivedNotices};
 use crate::replication::server::readership::Readership;
-use crate::router::layers::Layers;
+use crate::router::contexts::Contexts;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Subscribers that a publication's status names.
@@ -23,7 +23,7 @@ const MAX_SUBSCRIBERS: usize = 10;
 
 /// A subscriber does not get the items that a publication skips.
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub struct SkipWarning {
     pub diagnostic: Diagnostic,
     /// It gets nothing at all, which degrades health. Otherwise it may want only the publishing node's own items.
     pub is_total: bool,
@@ -31,29 +31,29 @@ pub struct Finding {
 }
 
 /// The notices and reports at one moment.
-pub struct Findings<'a> {
-    layers: &'a Layers,
-    published: Vec<Published>,
-    notices: Vec<Arc<Received>>,
-    reports: Vec<Arc<Received>>,
+pub struct NoticeSnapshot<'a> {
+    contexts: &'a Contexts,
+    published: Vec<PublicationNotices>,
+    notices: Vec<Arc<ReceivedNotices>>,
+    reports: Vec<Arc<ReceivedNotices>>,
     subscribed: Vec<(PublicKey, Scope)>,
 }
 
-impl<'a> Findings<'a> {
-    pub fn new(layers: &'a Layers) -> Self {
-        let store = &layers.replication.notices;
+impl<'a> NoticeSnapshot<'a> {
+    pub fn new(contexts: &'a Contexts) -> Self {
+        let store = &contexts.replication.notices;
         let mut notices = store.notices.all();
         notices.retain(|received| !received.notices.is_empty());
-        let subscribed = if notices.is_empty() { Vec::new() } else { collect::subscribed(layers) };
+        let subscribed = if notices.is_empty() { Vec::new() } else { collect::subscribed(contexts) };
         let published = store.published.borrow().clone();
-        Self { layers, published, notices, reports: store.reports.all(), subscribed }
+        Self { contexts, published, notices, reports: store.reports.all(), subscribed }
     }
 
     /// What a subscription of this node lacks, according to its author's notices.
-    pub fn of_subscription(&self, author: PublicKey, scope: &Scope) -> Option<Finding> {
+    pub fn of_subscription(&self, author: PublicKey, scope: &Scope) -> Option<SkipWarning> {
         let received = self.notices.iter().find(|received| received.peer == author)?;
-        let skipped = within(scope, lacking(&received.notices.skipped, author, &self.subscribed));
-        finding(self.layers, &skipped, "this node", received.at)
+        let skipped = overlapping(scope, not_covered(&received.notices.skipped, author, &self.subscribed));
+        warning(self.contexts, &skipped, "this node", received.at)
     }
 
     /// A waiting publication that the subscription's own state does not show, because other publications or a replica keep
@@ -82,21 +82,21 @@ impl<'a> Findings<'a> {
     }
 
     /// One finding for each of the first subscribers that lack a publication's skipped items.
-    pub fn of_publication(&self, id: &str, readership: &Readership) -> Vec<Finding> {
+    pub fn of_publication(&self, id: &str, readership: &Readership) -> Vec<SkipWarning> {
         if self.skipped(id).is_empty() {
             return Vec::new();
         }
         let mut since: BTreeMap<_, _> = self.reports.iter().map(|report| (report.peer, report.at)).collect();
         let is_older_release = |peer: &PublicKey| {
-            let connection = self.layers.replication.links.get(peer);
+            let connection = self.contexts.replication.links.get(peer);
             connection.is_some_and(|connection| connection.capabilities().is_some_and(|has| !has.contains(CAPABILITY)))
         };
         let older = readership.list().into_iter().filter(|reader| is_older_release(&reader.peer));
         since.extend(older.map(|reader| (reader.peer, reader.since)));
         let of_reader = |(peer, since): (PublicKey, SystemTime)| {
-            let finding = self.of_reader(id, peer)?;
+            let warning = self.of_reader(id, peer)?;
             // An older release does not report whether it subscribes to their author too.
-            Some(Finding { is_total: finding.is_total && !is_older_release(&peer), since, ..finding })
+            Some(SkipWarning { is_total: warning.is_total && !is_older_release(&peer), since, ..warning })
         };
         since
             .into_iter()
@@ -107,13 +107,13 @@ impl<'a> Findings<'a> {
     }
 
     /// What a reader lacks of a publication's skipped items: those that it has reported, or else all but its own.
-    pub fn of_reader(&self, id: &str, reader: PublicKey) -> Option<Finding> {
+    pub fn of_reader(&self, id: &str, reader: PublicKey) -> Option<SkipWarning> {
         let report = self.reports.iter().find(|report| report.peer == reader);
         let is_lacking =
             |one: &&Skipped| one.author != reader && report.is_none_or(|report| report.notices.skipped.contains(one));
         let skipped: Vec<_> = self.skipped(id).iter().filter(is_lacking).cloned().collect();
-        let name = self.layers.replication.short_name(&reader);
-        finding(self.layers, &skipped, &format!("node {name}"), SystemTime::now())
+        let name = self.contexts.replication.short_name(&reader);
+        warning(self.contexts, &skipped, &format!("node {name}"), SystemTime::now())
     }
 
     /// Whether a peer has a notice stream open, as only a subscriber does.
@@ -126,45 +126,45 @@ impl<'a> Findings<'a> {
     }
 
     /// Why this node's subscribers do not get what a subscription replicates.
-    fn downstream(&self, author: PublicKey, scope: &Scope) -> Vec<Finding> {
-        let of_report = |report: &Arc<Received>| {
+    fn downstream(&self, author: PublicKey, scope: &Scope) -> Vec<SkipWarning> {
+        let of_report = |report: &Arc<ReceivedNotices>| {
             let is_from_here = |one: &&Skipped| one.author == author && one.source.as_ref() == Some(scope);
             let skipped: Vec<_> = report.notices.skipped.iter().filter(is_from_here).cloned().collect();
-            let name = self.layers.replication.short_name(&report.peer);
-            finding(self.layers, &skipped, &format!("node {name}"), report.at)
+            let name = self.contexts.replication.short_name(&report.peer);
+            warning(self.contexts, &skipped, &format!("node {name}"), report.at)
         };
         self.reports.iter().filter_map(of_report).take(MAX_SUBSCRIBERS).collect()
     }
 }
 
-fn within(scope: &Scope, mut skipped: Vec<Skipped>) -> Vec<Skipped> {
+fn overlapping(scope: &Scope, mut skipped: Vec<Skipped>) -> Vec<Skipped> {
     skipped.retain(|one| one.scope.overlaps(scope));
     skipped
 }
 
-fn finding(layers: &Layers, skipped: &[Skipped], subscriber: &str, since: SystemTime) -> Option<Finding> {
-    let diagnostic = format::diagnose(skipped, subscriber, |node| layers.replication.links.name(node))?;
-    Some(Finding { diagnostic, is_total: format::is_total(skipped), since })
+fn warning(contexts: &Contexts, skipped: &[Skipped], subscriber: &str, since: SystemTime) -> Option<SkipWarning> {
+    let diagnostic = format::diagnose(skipped, subscriber, |node| contexts.replication.links.name(node))?;
+    Some(SkipWarning { diagnostic, is_total: format::is_total(skipped), since })
 }
 
 /// Adds the notices about a subscription to its verification, which compares only what the author publishes.
 pub async fn annotate(
-    layers: &Layers,
+    contexts: &Contexts,
     author: PublicKey,
     scope: Scope,
     mut verification: Verification,
 ) -> Verification {
-    let mut findings = Findings::new(layers).downstream(author, &scope);
-    match fetch(layers, author).await {
+    let mut warnings = NoticeSnapshot::new(contexts).downstream(author, &scope);
+    match fetch(contexts, author).await {
         Ok(notices) => {
-            let skipped = within(&scope, lacking(&notices.skipped, author, &collect::subscribed(layers)));
-            findings.extend(finding(layers, &skipped, "this node", SystemTime::now()));
+            let skipped = overlapping(&scope, not_covered(&notices.skipped, author, &collect::subscribed(contexts)));
+            warnings.extend(warning(contexts, &skipped, "this node", SystemTime::now()));
         }
         Err(error) if verification.result == Comparison::Equal => {
             verification.notes.push(format!("failed to ask whether the author's source has replicated items: {error}"));
         }
         Err(_) => {}
     }
-    verification.notes.extend(findings.iter().map(|finding| finding.diagnostic.to_string()));
+    verification.notes.extend(warnings.iter().map(|warning| warning.diagnostic.to_string()));
     verification
 }
