@@ -124,9 +124,8 @@ async fn run(options: Run) -> anyhow::Result<()> {
     let _ = rustls::crypto::ring::default_provider().install_default();
 
     let client = controller::connect().await.context("found no cluster; run in a pod or set KUBECONFIG")?;
-    let mut settings = Settings::default();
-    settings.namespace = options.watch_namespace.filter(|namespace| !namespace.is_empty());
-    settings.daemon_image = options.daemon_image.filter(|image| !image.is_empty());
+    let namespace = options.watch_namespace.filter(|namespace| !namespace.is_empty());
+    let settings = Settings { namespace, daemon_image: options.daemon_image.filter(|image| !image.is_empty()) };
     let readiness = Readiness::default();
     tokio::select! {
         Err(error) = controller::run(client, settings, readiness.clone()) => Err(error),

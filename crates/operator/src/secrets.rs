@@ -9,18 +9,12 @@ use serde_json::json;
 use crate::plan::credentials::PRIVATE_KEY_ENTRY;
 
 /// A Secret with a new private key. It is immutable, because the key is the node's identity.
-///
-/// # Errors
-/// If it cannot be serialised.
 pub fn private_key(name: &str) -> anyhow::Result<String> {
     let key = SigningKey::generate();
     manifest(name, &[(PRIVATE_KEY_ENTRY, &key.to_hex()), ("publicKey", &key.verifying_key().to_hex())], true)
 }
 
 /// A Secret with these entries.
-///
-/// # Errors
-/// If it cannot be serialised.
 pub fn credentials(name: &str, entries: &[(&str, &str)]) -> anyhow::Result<String> {
     manifest(name, entries, false)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::cluster::ObjectKind;
@@ -37,26 +37,22 @@ struct State {
 }
 
 impl Cache {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     pub fn resources(&self) -> Vec<Arc<Resource>> {
-        self.lock().resources.values().cloned().collect()
+        self.state.lock().resources.values().cloned().collect()
     }
 
     pub fn has_resources(&self) -> bool {
-        !self.lock().resources.is_empty()
+        !self.state.lock().resources.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.resources.is_empty() && state.pods.is_empty()
     }
 
     /// The pods of a StatefulSet.
     pub fn pods(&self, owner: &str) -> Vec<Pod> {
-        self.lock().pods.values().filter(|pod| pod.owner == owner).cloned().collect()
+        self.state.lock().pods.values().filter(|pod| pod.owner == owner).cloned().collect()
     }
 
     /// A change of the status alone wakes no worker.
@@ -66,8 +62,8 @@ impl Cache {
         };
         let after = resource.as_ref().map(identity);
         let before = match resource {
-            Some(resource) => self.lock().resources.insert((kind, name), Arc::new(resource)),
-            None => self.lock().resources.remove(&(kind, name)),
+            Some(resource) => self.state.lock().resources.insert((kind, name), Arc::new(resource)),
+            None => self.state.lock().resources.remove(&(kind, name)),
         };
         if before.as_deref().map(identity) != after {
             self.changed.notify_one();
@@ -76,7 +72,7 @@ impl Cache {
 
     /// Replaces all resources of a kind at once, so that no worker sees a part of them.
     pub fn replace_resources(&self, kind: Kind, resources: Vec<Resource>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.resources.retain(|(other, _), _| *other != kind);
         state
             .resources
@@ -86,8 +82,8 @@ impl Cache {
 
     pub fn set_pod(&self, name: String, pod: Option<Pod>) {
         let before = match pod.clone() {
-            Some(pod) => self.lock().pods.insert(name, pod),
-            None => self.lock().pods.remove(&name),
+            Some(pod) => self.state.lock().pods.insert(name, pod),
+            None => self.state.lock().pods.remove(&name),
         };
         if before != pod {
             self.changed.notify_one();
@@ -95,13 +91,13 @@ impl Cache {
     }
 
     pub fn replace_pods(&self, pods: Vec<Pod>) {
-        self.lock().pods = pods.into_iter().map(|pod| (pod.name.clone(), pod)).collect();
+        self.state.lock().pods = pods.into_iter().map(|pod| (pod.name.clone(), pod)).collect();
         self.changed.notify_one();
     }
 
     /// Records a change of the named object, or of all of the kind, if it is tracked.
     pub fn record(&self, kind: ObjectKind, name: Option<&str>, change: &Change) {
-        for (key, slot) in &mut self.lock().tracked {
+        for (key, slot) in &mut self.state.lock().tracked {
             if key.0 == kind && name.is_none_or(|name| name == key.1) {
                 *slot = Some(change.clone());
                 self.changed.notify_one();
@@ -111,10 +107,10 @@ impl Cache {
 
     /// The object's change since the last call. The first call starts the tracking, so it must precede the read.
     pub fn take_change(&self, key: &ObjectKey) -> Option<Change> {
-        self.lock().tracked.insert(key.clone(), None).flatten()
+        self.state.lock().tracked.insert(key.clone(), None).flatten()
     }
 
     pub fn retain_tracked(&self, keep: impl Fn(&ObjectKey) -> bool) {
-        self.lock().tracked.retain(|key, _| keep(key));
+        self.state.lock().tracked.retain(|key, _| keep(key));
     }
 }

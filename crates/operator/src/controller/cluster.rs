@@ -19,9 +19,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const MAX_IN_FLIGHT: usize = 16;
 
 /// Creates a client from the kubeconfig or the pod's service account.
-///
-/// # Errors
-/// If neither is usable.
 pub async fn connect() -> anyhow::Result<Client> {
     let mut config = Config::infer().await?;
     config.connect_timeout = Some(CONNECT_TIMEOUT);

@@ -17,8 +17,7 @@ use super::readiness::Readiness;
 use super::watch::{self, Caches};
 
 /// The operator's settings.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
+#[derive(Clone, Debug)]
 pub struct Settings {
     /// The only namespace to watch.
     pub namespace: Option<String>,
@@ -26,10 +25,7 @@ pub struct Settings {
     pub daemon_image: Option<String>,
 }
 
-/// Runs the operator, and keeps `readiness` up to date.
-///
-/// # Errors
-/// If a worker panics. Failed requests are retried.
+/// Runs the operator, and keeps `readiness` up to date. Fails only if a worker panics; failed requests are retried.
 pub async fn run(client: Client, settings: Settings, readiness: Readiness) -> anyhow::Result<Infallible> {
     let mut updates = watch::updates(&client, settings.namespace.as_deref(), &readiness);
     let cluster = Arc::new(Cluster::new(client));
@@ -44,7 +40,7 @@ pub async fn run(client: Client, settings: Settings, readiness: Readiness) -> an
     let mut running = HashSet::new();
     loop {
         caches.prune();
-        for (name, cache) in caches.iter() {
+        for (name, cache) in &caches.namespaces {
             if !running.contains(name) && cache.has_resources() {
                 running.insert(name.clone());
                 let image = settings.daemon_image.clone();

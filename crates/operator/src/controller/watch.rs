@@ -68,7 +68,7 @@ where
 /// The cache of each namespace with custom resources or pods.
 #[derive(Default)]
 pub struct Caches {
-    namespaces: HashMap<String, Arc<Cache>>,
+    pub namespaces: HashMap<String, Arc<Cache>>,
     /// Listings in progress, by namespace.
     listed_resources: HashMap<Kind, HashMap<String, Vec<Resource>>>,
     listed_pods: HashMap<String, Vec<Pod>>,
@@ -86,10 +86,6 @@ impl Caches {
     /// Whether every kind has been listed. Reconciling any earlier would remove entries from running configurations.
     pub fn is_synced(&self) -> bool {
         self.synced.len() == Kind::ALL.len() + ObjectKind::ALL.len() + 1
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (&String, &Arc<Cache>)> {
-        self.namespaces.iter()
     }
 
     /// Drops the empty caches that no worker holds.

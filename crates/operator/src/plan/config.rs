@@ -68,10 +68,7 @@ fn node(index: usize, node: &Node) -> (Value, Result<Vec<String>, Problem>) {
 }
 
 /// Checks the service's own settings and credentials with the daemon's rules. Returns a digest of the keys in `extraConfig`
-/// that a reload cannot apply, if it has any.
-///
-/// # Errors
-/// What the daemon would refuse, and what would expose a secret.
+/// that a reload cannot apply, if it has any. Fails on what the daemon would refuse, and on what would expose a secret.
 pub fn check(service: &Configuration, credentials: &Credentials, volumes: &Volumes) -> Result<Option<String>, Problem> {
     check_logins(service, credentials)?;
     let Extra { settings, folders, refusal, .. } = Extra::of(service);

@@ -88,10 +88,8 @@ pub fn references(service: &Configuration) -> Vec<(Purpose, &str)> {
 pub struct Credentials(BTreeMap<&'static str, Vec<u8>>);
 
 impl Credentials {
-    /// Adds the entries of the Secret `name`. Empty entries count as absent.
-    ///
-    /// # Errors
-    /// If it has none of the entries for that purpose, or one that the daemon could not parse.
+    /// Adds the entries of the Secret `name`. Empty entries count as absent. Fails if it has none for that purpose, or one
+    /// that the daemon could not parse.
     pub fn add(&mut self, purpose: Purpose, name: &str, secret: &SecretData) -> Result<(), Problem> {
         let get = |entry: &str| secret.get(entry).filter(|content| !content.trim_ascii().is_empty());
         let has_client_cert = purpose == Purpose::NatsTls && (get("tls.crt").is_some() || get("tls.key").is_some());
@@ -115,19 +113,13 @@ impl Credentials {
         Err(Problem::new("InvalidSecret", format!("Secret \"{name}\" has none of the entries {}", expected.join(", "))))
     }
 
-    /// Adds the file for a key in `extraConfig` from the Secret `name`.
-    ///
-    /// # Errors
-    /// If the Secret has no usable entry that is named like the key.
+    /// Adds the file for a key in `extraConfig` from the Secret `name`, whose entry must be named like the key.
     pub fn add_from_secret(&mut self, key: &'static str, name: &str, secret: &SecretData) -> Result<(), Problem> {
         let content = secret.get(key).ok_or("is missing");
         content.and_then(|content| self.insert(key, content)).map_err(|why| invalid_entry(name, key, why))
     }
 
-    /// Adds the file for a key in `extraConfig` from a volume.
-    ///
-    /// # Errors
-    /// If the daemon could not parse it.
+    /// Adds the file for a key in `extraConfig` from a volume. Fails if the daemon could not parse it.
     pub fn add_from_volume(&mut self, key: &'static str, content: &[u8]) -> Result<(), Problem> {
         self.insert(key, content).map_err(|why| Problem::new("InvalidVolume", format!("the file in {key} {why}")))
     }
@@ -182,9 +174,6 @@ fn key_pair(secret: &SecretData) -> Option<CertifiedKey> {
 }
 
 /// The public key of the private key in the Secret `name`.
-///
-/// # Errors
-/// If the Secret holds no valid key.
 pub fn public_key(name: &str, secret: &SecretData) -> Result<String, Problem> {
     let mut key = [0; 32];
     match secret.get(PRIVATE_KEY_ENTRY).map(|text| hex::decode_to_slice(text.trim_ascii(), &mut key)) {

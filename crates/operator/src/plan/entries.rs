@@ -80,10 +80,7 @@ pub(super) const LISTS: [List; 4] = [
     List { kind: Kind::StoreSubscription, section: "subscribe", key: "s3_buckets", field: "buckets" },
 ];
 
-/// The entries of a resource under a service's configuration.
-///
-/// # Errors
-/// If the spec is malformed, or needs something that the service lacks.
+/// The entries of a resource. Fails if its spec is malformed, or needs something that the service lacks.
 pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry>, Problem> {
     let entries = match resource.kind {
         Kind::Service => Vec::new(),

@@ -5,9 +5,6 @@ use crate::api::{Resource, SERVICE_ANNOTATION};
 
 /// The service of a resource whose status names `previous`. A restored resource waits for the service that it had, so the
 /// order of a restore cannot move it to another node.
-///
-/// # Errors
-/// If there is no such service, or the choice is ambiguous.
 pub fn assign<'a>(resource: &Resource, previous: Option<&str>, services: &[&'a str]) -> Result<&'a str, Problem> {
     if let (None, Some(name)) = (resource.service_name(), resource.restored_service()) {
         let remedy = format!("restore it, set spec.serviceName, or remove the annotation {SERVICE_ANNOTATION}");
@@ -29,9 +26,6 @@ pub fn binding_annotation(resource: &Resource, service: Option<&str>, services: 
 
 /// Picks among `services`: the one that is `named`, else the `previous` one, else the only one. A second service in the
 /// namespace therefore takes nothing from the first.
-///
-/// # Errors
-/// If there is no such service, or the choice is ambiguous.
 pub fn service_of<'a>(named: Option<&str>, previous: Option<&str>, services: &[&'a str]) -> Result<&'a str, Problem> {
     let find = |name: &str| services.iter().copied().find(|service| *service == name);
     if let Some(name) = named {

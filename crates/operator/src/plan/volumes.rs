@@ -140,9 +140,6 @@ impl Volumes {
     }
 
     /// Checks that `replicas` pods could mount every volume.
-    ///
-    /// # Errors
-    /// If an object is missing or unusable.
     pub fn check_sources(&self, sources: &Sources, replicas: i32) -> Result<(), Problem> {
         for volume in &self.volumes {
             let is_optional = volume.config_map.as_ref().is_some_and(|it| it.optional == Some(true));
@@ -162,10 +159,7 @@ impl Volumes {
         Ok(())
     }
 
-    /// The content of the file that `key` names.
-    ///
-    /// # Errors
-    /// If no ConfigMap volume has a file at `path`.
+    /// The content of the file that `key` names. `path` has to be in a ConfigMap volume.
     pub fn file(&self, key: &str, path: &str, sources: &Sources) -> Result<Vec<u8>, Problem> {
         let field = format!("{}.{key}", extra::FIELD);
         let Some((Volume { config_map: Some(config_map), .. }, mount, rest)) = self.locate(Path::new(path)) else {

@@ -41,9 +41,6 @@ pub struct Workload<'a> {
 
 impl<'a> Workload<'a> {
     /// `default_image` runs unless the spec names an image of this daemon.
-    ///
-    /// # Errors
-    /// If the image, the grace period or a volume cannot be used.
     pub fn new(resource: &'a Resource, spec: &'a ServiceSpec, default_image: Option<&str>) -> Result<Self, Problem> {
         let grace = spec.cluster_config.graceful_shutdown_timeout.as_deref();
         let grace_seconds = grace.map_or(Ok(DEFAULT_GRACE_SECONDS), grace_seconds)?;
