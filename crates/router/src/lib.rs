@@ -1,12 +1,13 @@
 //! The data path of rhio, behind [`Router`]. It knows no HTTP, configuration file or command line.
 //!
-//! Imports point down this list, and `messages` and `objects` do not import each other:
+//! An author lists its messages or objects in a log of signed operations, which subscribers pull, verify and may
+//! forward. Imports point down this list, and `messages` and `objects` do not import each other:
 //!
 //! | module | job |
 //! | --- | --- |
 //! | `router` | the facade: reconciles workers, dispatches peers' requests, runs commands, reports status |
 //! | `messages`, `objects` | publisher, subscriber and forwarder of each kind |
-//! | `replication` | log server and client, source selection, forwarding grants |
+//! | `replication` | log server and client, the choice of a peer to pull from, permission to forward |
 //! | `runtime` | supervisor, timeouts, memory budgets |
 //! | `status` | entry status, diagnostics, metrics, traces |
 

@@ -88,8 +88,8 @@ pub fn references(service: &Configuration) -> Vec<(Purpose, &str)> {
 pub struct Credentials(BTreeMap<&'static str, Vec<u8>>);
 
 impl Credentials {
-    /// Adds the entries of the Secret `name`. Empty entries count as absent. Fails if it has none for that purpose, or one
-    /// that the daemon could not parse.
+    /// Adds the entries of the Secret `name`. Empty entries count as absent. Fails if it has none for that purpose, or
+    /// one that the daemon could not parse.
     pub fn add(&mut self, purpose: Purpose, name: &str, secret: &SecretData) -> Result<(), Problem> {
         let get = |entry: &str| secret.get(entry).filter(|content| !content.trim_ascii().is_empty());
         let has_client_cert = purpose == Purpose::NatsTls && (get("tls.crt").is_some() || get("tls.key").is_some());

@@ -1,5 +1,9 @@
-//! The subscriber's side of log replication, for any kind of log. It recovers local state, selects a provider
-//! ([`source_selection`]), watches its logs ([`log_watch`]), and retries. A [`LogConsumer`] applies the logs.
+//! The worker of a subscription, for both streams and buckets. It pulls an author's logs: chains of signed operations,
+//! each of which lists messages or objects. A log's head is its last operation.
+//!
+//! Each attempt recovers local state and selects a provider, which is the author or a replica: a node that stores and
+//! forwards the author's logs. A [`LogConsumer`] then applies the logs until it fails, and the failure decides the
+//! retry.
 
 pub mod log_watch;
 pub mod source_selection;
@@ -50,7 +54,7 @@ pub enum Fault<'a> {
     Stalled,
     /// The provider is connected and does not respond. Its NATS may have been down since it started.
     PeerTimeout,
-    /// A replica lacks the next operation.
+    /// The replica that serves the subscription lacks the next operation.
     Gap(Gap),
     /// The provider has nothing now; another may.
     Unavailable,
@@ -68,16 +72,14 @@ pub trait LogConsumer: Send + Sync {
     /// The recovered local state.
     type Recovered: Send;
 
-    /// The subscription.
     fn entry(&self) -> &dyn Supervised;
-    /// The logs' author.
     fn author(&self) -> PublicKey;
     /// The subjects or bucket to request.
     fn interest(&self) -> Interest;
-    /// The operator's requests.
+    /// The operator's pause and resync requests.
     fn control(&self) -> &Control;
 
-    /// The local replicas of the author's logs.
+    /// This node's stored copies of the author's logs.
     fn held(&self) -> &LogReplicas;
 
     /// Opens the destination and recovers local state, before any provider is contacted.
@@ -131,8 +133,8 @@ pub async fn acknowledge<E: PeerError>(writer: &mut FrameWriter, head: Head) -> 
 // rename: LastCompared
 pub type Compared = HashMap<LogId, Instant>;
 
-/// Compares the provider's heads with the local replicas. Nothing is pulled from a provider that is not ahead, so a fork
-/// there would otherwise go unnoticed.
+/// Compares the provider's heads with this node's copies. Nothing is pulled from a provider that is not ahead, so a
+/// fork there, that is, a second signed version of the log, would otherwise go unnoticed.
 // rename: compare_heads
 pub async fn compare(
     cx: &Context,
@@ -214,8 +216,9 @@ impl<F: LogConsumer> Subscriber<F> {
             Fault::Gap(gap) => self.is_stuck = !self.providers.lacks(peer, gap, now),
             Fault::Violation(..) if provider.is_replica() => self.providers.ban(peer, now),
             Fault::Stream(error) if provider.is_replica() && error.is_violation() => self.providers.ban(peer, now),
-            // A better provider is available.
+            // A better provider is available, so this one is not at fault.
             Fault::Stream(StreamError::Closed(CloseCode::Done)) => {}
+            // The author is at its limit of direct subscribers, and redirects this one to replicas.
             Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) if !provider.is_replica() => {
                 self.providers.crowded(now);
             }
@@ -232,7 +235,7 @@ impl<F: LogConsumer> Subscriber<F> {
         }
     }
 
-    /// Whether the provider's log does not continue the local replica, which may be a fork.
+    /// Whether the provider's log does not continue this node's copy, which may be a fork.
     fn may_be_fork(failure: &F::Failure) -> bool {
         matches!(
             F::fault(failure),

@@ -1,4 +1,7 @@
-//! Coalesces acknowledgements and log lists on metered links, where each costs as much as a small message.
+//! Delays two kinds of progress report on links that are metered by the byte, where each costs as much as a small
+//! message: a subscriber's acknowledgements, and the lists in which its provider reports how far each log has grown.
+//!
+//! A log is a chain of signed operations, each a batch of messages. Its head is the last one.
 
 use std::future::pending;
 use std::time::Duration;
@@ -20,11 +23,12 @@ const LIST_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_UNLISTED_MESSAGES: u64 = 1000;
 const MAX_UNLISTED_BYTES: u64 = 1024 * 1024;
 
-/// Decides when a subscriber sends `Applied`.
+/// Decides when a subscriber acknowledges what it has committed.
 #[derive(Debug, Default)]
 pub struct DelayedAck {
     /// The last acknowledgement: when, its operation, and the log's bytes up to there.
     sent: Option<(Instant, u64, u64)>,
+    /// The head that is not acknowledged yet, and the log's bytes up to there.
     delayed: Option<(Head, u64)>,
 }
 
@@ -52,8 +56,8 @@ impl DelayedAck {
     }
 }
 
-/// Whether a watch may hold back `current`, `age` after it sent `sent`: the logs have only grown a little, which the
-/// subscriber learns from the batches.
+/// Whether a provider may delay the list `current`, `age` after it sent the list `sent`. It may if the logs have only
+/// grown a little, which the subscriber learns from the batches anyway.
 pub fn may_delay_list(sent: &[LogState], current: &[LogState], age: Duration) -> bool {
     let is_minor = |(old, new): (&LogState, &LogState)| {
         let LogState { head, through, total, pending, .. } = *old;

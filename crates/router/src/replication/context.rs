@@ -1,4 +1,5 @@
-//! The state that the log server, the log client and their background tasks share.
+//! The state that all replication tasks of one node share. They replicate logs: an author's chains of signed
+//! operations.
 
 use std::sync::Arc;
 
@@ -19,22 +20,28 @@ use crate::runtime::log_throttle::LogThrottle;
 use crate::runtime::quotas::Quotas;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// This node's identity, its peers, and what it knows of their logs.
 pub struct Context {
     pub me: PublicKey,
     pub key: SigningKey,
+    /// The JetStream stream in which this node stores logs and checkpoints.
     pub state: Arc<StateStore>,
+    /// The QUIC connections to peers.
     pub links: Links,
     pub gossip: Arc<Gossip>,
+    /// Authors' signed statements of who may read their logs from other nodes.
     pub grants: Arc<Grants>,
+    /// Proofs that an author has signed two versions of a log.
     pub forks: Forks,
+    /// Detects several processes that use one peer's key.
     pub instances: Instances,
+    /// Warnings about what publications do not deliver.
     pub notices: NoticeStore,
+    /// Subscribers' signed statements of what they store.
     pub receipts: Receipts,
     pub forwarding: Forwarding,
-    /// Limits the sessions that re-read a log.
+    /// Limits the sessions that serve old operations from the state stream.
     pub catch_ups: Quotas,
-    /// Stops an author's subscriptions while it recovers its log from this node.
+    /// Stops the subscriptions to an author while it recovers its own log from this node.
     pub recovery: Barrier,
     /// Limits log lines about rejected requests.
     pub log_throttle: LogThrottle,

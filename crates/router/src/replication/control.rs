@@ -1,4 +1,6 @@
-//! An operator's durable requests to a subscription, pause and resync, combined with the configuration's `paused`.
+//! Passes an operator's `rhio pause`, `resume` and `resync` to a subscription's worker. The requests are stored in
+//! rhio's JetStream state stream, so they survive a restart. The configuration's `paused` key pauses a subscription
+//! too.
 
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ struct State {
     /// `None` until the record has been read.
     stored: Option<Requests>,
     is_paused_by_config: bool,
-    /// Permits that are held.
+    /// How many [`Permit`]s are held.
     writers: usize,
 }
 
@@ -79,7 +81,7 @@ impl Control {
         self.modify(|state| state.is_paused_by_config = is_paused);
     }
 
-    /// When queued work starts, as the end of a sentence. Empty unless it is paused.
+    /// The end of a reply that says when queued work starts. Empty unless the subscription is paused.
     pub fn starts_when(&self) -> &'static str {
         match (self.is_paused_by_config(), self.is_paused()) {
             (true, _) => " once 'paused' is removed from the subscription's configuration",
@@ -113,7 +115,7 @@ impl Control {
         };
         let mut requests = current;
         change(&mut requests);
-        // An inherited record has to be shadowed by one under this key, even by the default.
+        // A record inherited from the node's previous key has to be overridden under this key, even by the default.
         if requests != current || requests != stored.unwrap_or_default() {
             record.write(&requests).await?;
         }

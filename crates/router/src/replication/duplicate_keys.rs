@@ -1,6 +1,8 @@
-//! Requests the [instance id](super::instances) on each connection, and reports a peer's key that several nodes use.
+//! A background task that detects several running nodes with one peer's private key, such as clones of a disk image.
 //!
-//! The request is repeated only after another instance has responded, so a healthy connection carries just one.
+//! Each process has a random instance id, which is requested on every connection. Ids that keep alternating are
+//! reported. The request is repeated only after another instance has responded, so a healthy connection carries just
+//! one.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
-//! The newest forwarding grant of each publication: this node's own, and those of the authors that it reads. They are
-//! persisted, so that a restarted replica can forward while the author is unreachable.
+//! Holds the newest forwarding grant of each publication: this node's own, and those of the authors that it reads.
+//!
+//! A grant is an author's signed statement of who may read a publication's logs, and until when replicas (other nodes
+//! that store them) may serve them. Its offer is what is published; a reader's interest is what it requests. Grants are
+//! persisted in JetStream, so that a restarted replica can forward while the author is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -25,7 +28,7 @@ const MAX_SUPERSEDED: usize = 64;
 /// The maximum number of queued refresh requests. A replica repeats one that is dropped.
 const MAX_REFRESHES: usize = 64;
 
-/// Grants by author and publication.
+/// Grants by author and by the name of their offer.
 pub type KnownGrants = BTreeMap<(PublicKey, String), Arc<SignedGrant>>;
 
 #[derive(Debug)]
@@ -243,7 +246,7 @@ fn logs_of(grant: &SignedGrant) -> impl Iterator<Item = LogId> {
     grant.statement().logs.iter().map(|terms| grant.statement().descriptor(grant.by(), terms).id())
 }
 
-/// Admits the readers of other authors' data that this node forwards. The directory decides about its own readers.
+/// Admits the readers of other authors' data that this node forwards. Its own readers come from the configuration.
 impl Guests for Grants {
     fn admits(&self, peer: &PublicKey) -> bool {
         let now = now_millis();

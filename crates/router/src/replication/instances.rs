@@ -1,6 +1,6 @@
 //! Decides whether several running nodes use one peer's key. No IO.
 //!
-//! Each start of a router has a random instance id. After a restart, a failover or a restore, a new id responds and the
+//! Each start of a node has a random instance id. After a restart, a failover or a restore, a new id responds and the
 //! old one never does again, except once when a frozen leader resumes. Ids that keep alternating belong to nodes that
 //! run concurrently.
 

@@ -1,13 +1,13 @@
-//! Replicates signed logs of any kind between nodes.
+//! Replicates logs between nodes. A log is an author's chain of signed operations, which list messages or objects.
 //!
 //! | module | job |
 //! | --- | --- |
 //! | [`client`], [`server`] | receive and send a log; [`coalescing`] delays their progress reports |
-//! | [`forwarding`], [`grants`] | let replicas serve an author's logs |
-//! | [`logs`] | the stored logs: local replicas, search, forks |
+//! | [`forwarding`], [`grants`] | let subscribers serve an author's logs to others, with its signed permission |
+//! | [`logs`] | the stored logs: local copies, search, proofs of conflicting versions |
 //! | [`recovery`] | returns a log to an author that has lost its end |
 //! | [`receipts`], [`receipt_store`] | subscribers' signed statements of what they store |
-//! | [`notices`] | what a publication does not deliver |
+//! | [`notices`] | warnings about what a publication does not deliver |
 //! | [`control`] | pause and resync |
 //! | [`services`] | requests to a peer's named services |
 //! | [`duplicate_keys`], [`instances`] | detect several nodes with one key |

@@ -1,4 +1,5 @@
-//! Persists signed peer records, so that a restarted node finds its peers.
+//! A background task that stores peer records, the signed addresses that nodes gossip, in rhio's JetStream state
+//! stream. A restarted node loads them to find its peers again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! The latest receipt per signer, log and subscription: of this node's logs, of logs that it forwards, and its own.
+//! Holds receipts: a subscriber's signed statements of which items of an author's log it stores.
+//!
+//! Only the latest one per signer, log and subscription is kept. This node has those for its own logs, those for logs
+//! that it forwards, and those that it has signed. A background task persists other signers' receipts in JetStream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +24,8 @@ pub mod board;
 /// Limits on the count and the bytes of receipts: in total, and per signer.
 const MAX_TOTAL: (usize, usize) = (65_536, 32 << 20);
 const MAX_PER_SIGNER: (usize, usize) = (4096, 4 << 20);
-/// Limits on open receipt streams, and separately on audits: in total, and per peer.
+/// Limits on open receipt streams, and separately on audits (an author's requests to check a destination): in total,
+/// and per peer.
 const MAX_STREAMS: (usize, usize) = (4096, 256);
 /// The pause after a round of writes to the state stream is this multiple of its duration, within the two bounds below.
 const WRITE_PAUSE_FACTOR: u32 = 20;
@@ -32,12 +36,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(300);
 /// How long a receipt is kept once its log is gone or its signer is not admitted.
 const RETENTION: Duration = Duration::from_secs(3600);
 
-/// Signer, log and subscription.
+/// The signer, the log, and the number of the signer's subscription.
 pub type ReceiptKey = (PublicKey, LogId, u64);
-/// Orders the receipts of one key. The hash breaks a tie, which a signer that has lost its state can cause.
+/// A receipt's version and hash, which order the receipts of one key. The hash breaks a tie, which a signer that has
+/// lost its state can cause.
 pub type Rank = (u64, [u8; 32]);
 
-/// A verified receipt.
 #[derive(Clone, Debug)]
 pub struct RankedReceipt {
     pub receipt: Receipt,
@@ -55,7 +59,7 @@ struct Inner {
     receipts: BTreeMap<ReceiptKey, RankedReceipt>,
     /// The count and bytes of each other signer's receipts.
     usage: BTreeMap<PublicKey, (usize, usize)>,
-    /// The keys whose stored version is outdated.
+    /// The keys whose version in the state stream is outdated.
     dirty: BTreeSet<ReceiptKey>,
     evictions: u64,
 }
@@ -77,17 +81,17 @@ impl Inner {
     }
 }
 
-/// The receipts that this node knows. Those of other signers are kept in the state stream too.
 pub struct Receipts {
     me: PublicKey,
     inner: Mutex<Inner>,
     changes: watch::Sender<()>,
     loaded: watch::Sender<bool>,
+    /// What this node's subscriptions store. Its own receipts are signed from that.
     pub board: Board,
     pub(super) streams: Quotas,
     /// The audits that peers are waiting for.
     pub audits: Quotas,
-    /// Held from reading the board to storing its receipts, so that versions follow the order of posts.
+    /// Held from reading the board to storing its receipts, so that versions follow the order of its updates.
     pub(super) signing: Mutex<()>,
     /// When this node last completed an audit, which means that an author waits for receipts.
     pub(super) audited: Mutex<Option<Instant>>,

@@ -1,5 +1,8 @@
-//! Both ends of log recovery, in which subscribers return a log to its author, whose JetStream may have lost the end. A
-//! subscriber pauses its subscriptions to that author until the author has queried all of them.
+//! Both ends of log recovery. A log is an author's chain of numbered, signed operations. If the author's JetStream has
+//! lost the last ones, it must not sign their numbers again, so it pulls them back from its subscribers
+//! (`Want::Settle`).
+//!
+//! Each subscriber pauses its subscriptions to that author until the author has queried all of them.
 
 use std::time::Duration;
 
@@ -31,7 +34,7 @@ pub async fn serve(
     replicas: &[LogSubject],
     mut next: OpSeq,
 ) -> Result<(), SessionError> {
-    // Each subscription's replica may be the longest.
+    // Each subscription has its own copy of the log, and any may be the longest.
     for subject in replicas {
         next = serve_replica(cx, incoming, subject, next).await?;
     }
@@ -69,13 +72,14 @@ async fn serve_replica(
     Ok(next)
 }
 
-/// Requests an operation of an own log that a reader claims to have: see [`signer::shown`].
+/// Requests an operation of this node's log that a subscriber claims to have. Returns it only if this node has signed
+/// it.
 pub async fn request_proof(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
     let mut reader = RecoverySource { connection: connection.clone(), stream: None, timeout: FRAME_TIMEOUT };
     signer::shown(cx.me, log, seq, &mut reader).await
 }
 
-/// Requests the first operation of an own log. `None` when the reader does not return it.
+/// Requests the first operation of an own log. `None` when the subscriber does not return it.
 pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -> Option<Operation> {
     let mut reader = RecoverySource::new(connection);
     if !reader.ask(Pull { log, next: OpSeq(0), held: None, want: Want::Settle }).await {
@@ -85,11 +89,11 @@ pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -
     Operation::verify(raw).ok().filter(|first| (first.author(), first.log(), first.seq()) == (cx.me, log, OpSeq(0)))
 }
 
-/// A reader that the author recovers from.
+/// The author's connection to a subscriber that it recovers from.
 pub struct RecoverySource {
     connection: Connection,
     stream: Option<(FrameWriter, FrameReader)>,
-    /// Per response.
+    /// The timeout for each response.
     timeout: Duration,
 }
 

@@ -1,5 +1,9 @@
-//! Serves a log of any kind to a subscriber: checks that its replica is a prefix, sends the missing operations from the
-//! state stream and then new ones from memory, and receives acknowledgements. A [`ServedLog`] supplies the payloads.
+//! Serves one log to one subscriber, on a QUIC stream. A log is an author's chain of signed operations, each of which
+//! lists messages or objects; its head is the last one. This node is the author, or forwards a copy of the log.
+//!
+//! A session checks that the subscriber's replica of the log is a prefix. It then catches up from rhio's JetStream
+//! state stream, where a commit holds one or more operations, and sends new ones from memory. A [`ServedLog`] adds the
+//! payloads.
 
 mod flow_control;
 pub mod readership;
@@ -72,7 +76,7 @@ pub struct EncodedBatch {
     pub selected: Vec<Selected>,
 }
 
-/// An operation and its batch.
+/// An operation and the frame that carries it.
 // rename: PreparedBatch
 pub type Prepared = (Arc<Operation>, EncodedBatch);
 
@@ -145,7 +149,8 @@ pub trait ServedLog: LogAccess {
     ) -> impl Future<Output = Result<(), SessionError>> + Send {
         async { Ok(()) }
     }
-    /// Reads an operation's payloads and verifies them. A replica passes the author's signed `omission`.
+    /// Reads an operation's payloads and verifies them. In a forwarded log, `omission` is the author's signed list of
+    /// the operation's messages that its source no longer has.
     fn load(
         &self,
         payloads: &mut Self::PayloadReader,
@@ -181,7 +186,7 @@ pub trait ServedLog: LogAccess {
     fn applied(&self, _head: Head, _skipped: Position) {}
 }
 
-/// An operation without payloads.
+/// Encodes an operation without payloads.
 // rename: without_payloads
 pub fn bare(operation: &Operation, count: Count) -> EncodedBatch {
     EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
@@ -224,7 +229,7 @@ pub async fn serve(
     }
 }
 
-/// Opens a session, if a replica that ends before `next` with operation `held` is a prefix of the log.
+/// Opens a session if the subscriber's replica is a prefix of the log. It ends before `next`, with the hash `held`.
 async fn open_session(
     cx: &Context,
     source: &impl ServedLog,
@@ -287,7 +292,6 @@ async fn hash_before(
     Ok(cx.state.hash_of(source.subject(), wanted).await?)
 }
 
-/// One subscriber's session.
 struct ServerSession<'a, S> {
     cx: &'a Context,
     peer: PublicKey,
@@ -309,8 +313,8 @@ struct CatchUp<A> {
 }
 
 impl<S: ServedLog> ServerSession<'_, S> {
-    /// Runs [`send`](Self::send). An altered message resets the stream on every attempt, which discards the data in
-    /// flight, so the subscriber first gets time to apply that.
+    /// Runs [`send`](Self::send). If a source message has changed since it was signed, every attempt fails there and
+    /// resets the stream. That discards the data in flight, so the subscriber first gets time to apply it.
     async fn send_or_linger(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
         let outcome = self.send(writer).await;
         if matches!(outcome, Err(SessionError::Altered { .. })) {
@@ -345,6 +349,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             let cached = self.source.cached(next, connected);
             let step = self.session.lock().step(head, cached.is_some().then_some(next));
             match step {
+                // The operation is in the ring buffer of recent batches.
                 Step::Ring(_) => {
                     let mut group = Vec::from_iter(cached);
                     while let Some(next) = self.next_in_group(group.iter().map(|(operation, _)| &**operation), head)

@@ -1,4 +1,5 @@
-//! The client for peers' named services, such as `stream-describe`. It checks the capability and classifies failures.
+//! Sends a request to a named service of a peer, such as `stream-describe`, and classifies its failure. Peers announce
+//! capabilities when they connect, so a request that an older release would not understand is never sent.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;

@@ -1,4 +1,5 @@
-//! The error that ends a served session or request, with its close code and its error code.
+//! Why this node stopped serving a peer's QUIC stream. Each error has a close code for the peer, and an error code for
+//! the operator.
 
 use rhio_core::log::record::Position;
 use rhio_core::wire::CloseCode;

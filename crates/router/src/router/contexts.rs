@@ -1,4 +1,4 @@
-//! Bundles the shared contexts of the replication, message and object layers.
+//! Bundles the shared state of the data path's three layers: signed logs of any kind, streams, and buckets.
 
 use std::sync::Arc;
 
@@ -32,6 +32,7 @@ impl Contexts {
     }
 }
 
+/// Lets the message layer request the objects that messages refer to, without importing the object layer.
 impl BlobQueue for BlobRequests {
     fn enqueue<'a>(&'a self, author: PublicKey, records: &'a [Outgoing]) -> BoxFuture<'a, Result<(), StateError>> {
         Box::pin(BlobRequests::enqueue(self, author, records, now_millis()))

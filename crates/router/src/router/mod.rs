@@ -3,11 +3,11 @@
 //! | module | job |
 //! | --- | --- |
 //! | `commands` | runs operators' commands and uploads |
-//! | `queries` | reports status, and reads catalogs, objects, proofs and receipts |
+//! | `queries` | reports status, and reads object lists, content, and signed proofs of authorship and storage |
 //! | `serve` | serves the streams that peers open |
 //! | `membership` | invites, joins and gossip |
-//! | `reconcile` | starts and stops workers to match the configuration and the `roster` of joined peers |
-//! | `notices` | exchanges warnings about publications with peers |
+//! | `reconcile` | starts and stops workers to match the configuration and the `roster` of peers that joined by invite |
+//! | `notices` | exchanges warnings about blocked or incomplete publications with peers |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,8 +82,9 @@ const REMIND_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Resources {
     pub key: SigningKey,
     pub client: Client,
+    /// The JetStream stream that holds rhio's signed logs and checkpoints.
     pub state: Arc<StateStore>,
-    /// The term in which this router may write.
+    /// With several instances of a node, the leader's lease. This router may write only while it lasts.
     pub lease: Lease,
     pub store: ObjectStore,
     pub network: Network,

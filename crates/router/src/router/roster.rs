@@ -1,6 +1,7 @@
 //! The roster: the peers that joined by invite, the open invites, and the rules for changing them. No IO.
 //!
-//! Methods take `configured`, the `nodes` list of the configuration file, which has precedence over the roster.
+//! An invite is a single-use token, of which only a digest is kept. The node that created it is the inviter. Methods
+//! take `configured`, the `nodes` list of the configuration file, which has precedence over the roster.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of unused invites.
 const MAX_OPEN_INVITES: usize = 64;
 
-/// One record in the state stream, so that using an invite and adding its peer are one atomic write.
+/// Stored as one JetStream message, so that using an invite and adding its peer are one atomic write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Roster {
@@ -160,7 +161,7 @@ impl Roster {
         Ok(name)
     }
 
-    /// Whether this node may join the inviter under this name.
+    /// Checks that this node may join the inviter under this name.
     pub fn check_join(
         &self,
         configured: &[Node],
@@ -184,7 +185,7 @@ impl Roster {
         self.peers.push(Peer { endpoints, joined_with: Some(digest), ..Peer::new(name, inviter) });
     }
 
-    /// Neither the name nor the key is in use, except for each other.
+    /// Checks that the name belongs to no other key, and the key has no other name.
     fn check_unused(&self, configured: &[Node], name: &str, key: PublicKey) -> Result<(), CommandError> {
         for node in self.nodes(configured) {
             match (node.name.as_deref(), node.public_key == key) {

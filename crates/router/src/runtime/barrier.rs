@@ -1,7 +1,8 @@
-//! A read-write lock by key whose writer preempts the readers.
+//! A read-write lock by key whose writer cancels the readers, instead of waiting for them to finish.
 //!
-//! An author that recovers its log from this node must first stop its subscriptions here. Otherwise an operation in flight
-//! could be stored after the author has read the log's end, and the author would fork the log by signing that number again.
+//! For example, subscriptions hold shared access to their author's key. An author that recovers the end of its signed
+//! log from this node takes exclusive access. Otherwise an operation in flight could be stored after the author has
+//! read the log's end, and the author would sign a second operation with that number.
 
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use rhio_core::budget::Budget;
 
-/// Bytes of records that wait to be signed.
+/// Bytes of messages that wait to be signed.
 const UNSIGNED: usize = 8 << 20;
-/// Bytes of the rings of recent batches.
+/// Bytes of the ring buffers from which recently signed batches are sent.
 const RINGS: usize = 12 << 20;
-/// Bytes of records in flight to destination streams.
+/// Bytes of messages in flight to destination streams.
 const STAGED: usize = 8 << 20;
 
-/// One node's budgets.
 #[derive(Debug)]
 pub struct Budgets {
     pub(crate) unsigned: Arc<Budget>,

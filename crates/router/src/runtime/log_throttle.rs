@@ -1,4 +1,4 @@
-//! Logs a peer's repeated, denied request once a minute.
+//! Limits log lines about a peer's denied requests, which it may repeat indefinitely, to one a minute for each kind.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,6 @@
-//! The timer of a worker's periodic checks. On a node with many streams, it backs off while the worker is idle.
+//! The timer with which a stream's worker polls JetStream. On a node with many streams, it backs off while the worker
+//! is idle, so that the polls do not load NATS. [`Client::idle_interval`] is the limit of that backoff, and zero with
+//! few streams.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

@@ -1,11 +1,11 @@
-//! The progress of a job: its phase, and how many items of that phase are done.
+//! The progress of a long command such as `rhio verify`: its phase, and how many items of that phase are done.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rhio_api::model::JobProgress;
 
-/// Written by the job and read by polls. Clones share one value.
+/// Written by the command and read when its client polls. Clones share one value.
 #[derive(Clone, Debug, Default)]
 pub struct Progress(Arc<Mutex<JobProgress>>);
 

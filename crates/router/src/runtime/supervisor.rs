@@ -1,4 +1,5 @@
-//! Starts and stops workers to match the configuration, and retries each with backoff after any failure.
+//! Runs the worker of each entry, that is, of each publication and subscription. Retries it with backoff after any
+//! failure, shows the failure in its status, and starts and stops workers to match the configuration.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -79,12 +80,12 @@ pub enum RetryAction {
     Transient(Diagnostic),
     /// Report the error and retry with backoff.
     Backoff(Diagnostic),
-    /// Another process with this key is writing: report it, and pause.
+    /// Another process with this node's private key is writing: report it, and pause.
     Yield(Diagnostic),
 }
 
-/// Failed compare-and-set appends to the state stream. A single one is normal: an append whose acknowledgement was lost may
-/// have been stored, or the stream may have been re-created.
+/// Failed compare-and-set appends to rhio's JetStream state stream. A single one is normal: an append whose
+/// acknowledgement was lost may have been stored, or the stream may have been re-created.
 #[derive(Debug, Default)]
 pub struct WriteConflicts(Option<Instant>);
 

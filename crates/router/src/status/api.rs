@@ -1,6 +1,7 @@
-//! Builds the API's description of a publication or subscription from its [`Report`].
+//! Builds the API's description of an entry, a publication or a subscription, from the counters in its [`Report`].
 //!
-//! Fields that depend on the kind of entry are left empty, for the caller to fill in.
+//! Fields that depend on whether it is a stream or a bucket are left empty, for the caller to fill in. The JSON keeps
+//! some older names: `sealed` is signed, `troubles` are error counts, and `refused` counts rejected data from peers.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -43,7 +44,7 @@ pub fn publication(status: &EntryStatus, kind: Kind, name: String) -> model::Pub
     }
 }
 
-/// `name` is the author's subject filter or bucket. The caller may have adjusted `report` to the author's notices.
+/// `name` is the author's subject filter or bucket. The caller may have marked `report` as waiting for the author.
 pub fn subscription(status: &EntryStatus, report: &Report, kind: Kind, name: String) -> model::Subscription {
     let losses = losses(report);
     model::Subscription {
@@ -107,7 +108,7 @@ pub fn position(end: LogEnd) -> LogPosition {
     }
 }
 
-/// A failed object, named by its key, or a notice, named after the setting that it concerns.
+/// A failed object, named by its key, or a warning, named after the setting that it concerns.
 pub fn obstacle(name: impl Into<String>, diagnostic: &Diagnostic, since: SystemTime) -> Obstacle {
     Obstacle {
         name: name.into(),

@@ -1,4 +1,4 @@
-//! Helpers for conditions: errors that degrade health while an entry keeps running.
+//! Helpers for conditions: errors that degrade the node's health while their publication or subscription keeps running.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

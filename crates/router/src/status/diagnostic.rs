@@ -23,7 +23,7 @@ pub use codes::ErrorCode;
 pub struct Diagnostic {
     error_code: ErrorCode,
     message: String,
-    /// Whether it is about an entry that rhio derives from a collection.
+    /// Whether it is about the replication of a collection, a document store whose streams rhio manages itself.
     is_of_collection: bool,
 }
 

@@ -1,5 +1,9 @@
 //! The in-memory status of an entry, that is, a publication or a subscription. Its workers record state, counters and
 //! errors here, and state changes and errors are logged with rate limits.
+//!
+//! An entry is waiting while an error blocks it. A condition is an error that degrades health while it keeps running.
+//! Lost messages left the source before the author signed them (`unsealed`) or before the subscriber fetched them
+//! (`unfetched`).
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -35,7 +39,7 @@ pub struct EntryStatus {
     name: Arc<str>,
     span: Span,
     inner: Arc<Mutex<Inner>>,
-    /// Whether the last provider that responded refused this node. `None` until that is known.
+    /// Whether the last peer that responded to a subscription refused it. `None` until that is known.
     denied: watch::Sender<Option<bool>>,
 }
 
@@ -57,7 +61,8 @@ struct Inner {
     /// When the current failure was last logged.
     logged_at: Option<Instant>,
     losses: Losses,
-    /// Whether it belongs to a collection, which recovers lost messages from other members.
+    /// Whether it belongs to a collection: a replicated document store, which recovers lost messages from other
+    /// members.
     is_collection: bool,
     /// Why obsolete messages stay in the destination stream.
     cleanup_failure: Option<Diagnostic>,
@@ -254,7 +259,6 @@ impl EntryStatus {
         }
     }
 
-    /// Whether its state is [`State::Waiting`].
     pub(crate) fn is_waiting(&self) -> bool {
         self.with(|inner| matches!(inner.report.state, State::Waiting(_)))
     }
@@ -282,7 +286,7 @@ impl EntryStatus {
         self.denied.send_if_modified(|denied| denied.replace(is_denied) != Some(is_denied));
     }
 
-    /// Applies a stored value, unless a provider has responded since the start.
+    /// Applies a stored value, unless a peer has responded since the start.
     pub(crate) fn restore_denied(&self, is_denied: bool) {
         self.denied.send_modify(|denied| _ = denied.get_or_insert(is_denied));
     }
@@ -291,7 +295,7 @@ impl EntryStatus {
         self.denied.subscribe()
     }
 
-    /// Whether it waits because the state stream is full.
+    /// Whether it waits because rhio's own JetStream stream of logs and checkpoints is full.
     pub fn is_state_full(&self) -> bool {
         let full =
             |diagnostic: &Diagnostic| matches!(diagnostic.cause(), ErrorCode::StateFull | ErrorCode::NatsStorageFull);
@@ -430,7 +434,7 @@ impl EntryStatus {
         });
     }
 
-    /// Counts object versions in received catalog entries.
+    /// Counts object versions that the author has announced.
     pub fn count_announced(&self, objects: u64) {
         self.with(|inner| inner.report.announced += objects);
     }
@@ -440,29 +444,27 @@ impl EntryStatus {
         self.with(|inner| if is_written { inner.report.writes += 1 } else { inner.report.failed_writes += 1 });
     }
 
-    /// Counts a signed operation.
+    /// Counts a signed batch of items.
     pub fn count_operation(&self) {
         self.with(|inner| inner.report.operations += 1);
     }
 
-    /// Counts verified items.
     pub fn count_verified(&self, count: Count) {
         self.with(|inner| inner.report.verified += count);
     }
 
-    /// Counts items sent to a peer.
     pub fn count_sent(&self, count: Count) {
         self.with(|inner| inner.report.sent += count);
     }
 
-    /// Counts messages that do not arrive. Those that `absence` does not explain are lost: they are logged as a warning,
-    /// and degrade health for a while.
+    /// Counts messages that do not arrive. Those that `absence` does not explain are lost: they are logged as a
+    /// warning, and degrade health for a while.
     pub fn count_absent(&self, lost: Lost, absence: Absence) {
         if lost.items() == 0 {
             return;
         }
         self.with(|inner| {
-            // A collection erases deltas by design, and detects a real loss of them itself.
+            // A collection erases messages by design, and detects a real loss of them itself.
             let counted = if inner.is_collection { Lost { unsealed: 0, unfetched: 0, ..lost } } else { lost };
             inner.report.lost = inner.report.lost.plus(counted);
             inner.losses.add(lost, absence, Instant::now());

@@ -1,4 +1,7 @@
 //! Distinguishes lost messages from those that are absent by design, and rate-limits the log lines about both.
+//!
+//! An author signs its stream's messages in batches, the operations of its log. A message can leave the stream before
+//! it is signed (`unsealed`), or after that but before a subscriber has fetched it (`unfetched`).
 
 use std::time::Duration;
 
@@ -35,7 +38,7 @@ impl Absence {
 /// Classifies the absent messages in one subscriber's pull of one log.
 #[derive(Clone, Copy, Debug)]
 pub struct AbsenceRule {
-    /// The last operation that is history to the subscriber.
+    /// The last operation that was signed before the subscriber began.
     pub history_through: Option<OpSeq>,
     removes_by_design: bool,
 }

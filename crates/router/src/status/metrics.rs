@@ -13,9 +13,9 @@ use rhio_net::links::{Counters, Refused};
 #[derive(Debug)]
 pub struct Metrics {
     pub registry: Registry,
-    /// From an operation's signature to the state stream's acknowledgement.
+    /// From signing a batch until JetStream has stored the signature.
     pub sign_seconds: Histogram,
-    /// From a batch's arrival to its commit.
+    /// From a batch's arrival until its checkpoint is stored.
     pub apply_seconds: Histogram,
     /// From a message's timestamp in the author's stream to its commit here.
     pub replication_seconds: Histogram,
@@ -25,7 +25,7 @@ pub struct Metrics {
     pub transfer_bytes: IntCounterVec,
     /// The duration of successful transfers, by direction.
     pub transfer_seconds: HistogramVec,
-    /// Objects that were repaired after a delayed request had changed them.
+    /// Objects that were repaired after a delayed S3 request of an earlier leader had changed them.
     pub object_repairs: IntCounter,
     /// Refused connections, by the side that refused.
     pub connections_refused: IntCounterVec,

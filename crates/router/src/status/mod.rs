@@ -1,4 +1,5 @@
-//! What operators see: the state of each entry, diagnostics with error codes, metrics and traces.
+//! What operators see: the state of each publication and subscription, diagnostics with error codes, metrics and
+//! traces.
 
 pub mod api;
 mod conditions;

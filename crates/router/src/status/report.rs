@@ -1,4 +1,7 @@
 //! The state and counters that a publication or subscription records, before they are formatted for the API.
+//!
+//! A publication signs messages or objects in batches, the operations of its log. A subscription verifies and applies
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -16,7 +19,6 @@ pub enum State {
     /// The first attempt is in progress.
     #[default]
     Starting,
-    /// Replicating.
     Active,
     /// Blocked by this error, and retrying.
     Waiting(Diagnostic),
@@ -27,9 +29,9 @@ pub enum State {
 /// A subscription's lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
-    /// Records, or a catalog's entries, that the author has and this node has not applied; `None` while unknown.
+    /// Messages, or changes of objects, that the author has and this node has not applied; `None` while unknown.
     pub messages: Option<u64>,
-    /// The size of the signed part of those, in canonical or object bytes; `None` while none of them is signed.
+    /// The size of the signed part of those, in bytes of messages or objects; `None` while none of them is signed.
     pub bytes: Option<u64>,
 }
 
@@ -101,7 +103,7 @@ pub struct LogEnd {
     pub head: Option<Head>,
     /// The totals up to that operation.
     pub total: Count,
-    /// Sequence number of its last message in the author's stream; `None` for catalogs.
+    /// Sequence number of its last message in the author's stream; `None` for a bucket.
     pub source: Option<u64>,
 }
 
@@ -115,7 +117,7 @@ pub struct LastError {
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub state: State,
-    /// Signed, or applied.
+    /// Items that a publication has signed, or a subscription has applied.
     pub done: Count,
     /// Signed operations.
     pub operations: u64,
@@ -141,7 +143,7 @@ pub struct Report {
     pub rejections: [u64; Rejection::ALL.len()],
     /// Restarts after a stall.
     pub restarts: u64,
-    /// Object versions in the catalog entries that a subscription has received.
+    /// Object versions that the author has announced to a subscription.
     pub announced: u64,
     /// Objects that it has written.
     pub writes: u64,

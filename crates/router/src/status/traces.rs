@@ -1,8 +1,9 @@
-//! OpenTelemetry tracing: the path of a batch through the author and its subscribers is one trace.
+//! OpenTelemetry tracing: the path of one batch of messages through the author and its subscribers is one trace.
 //!
-//! The trace id derives from the operation's hash ([`ids`]), so no context is sent between nodes. The author emits the
-//! root span, and other nodes use it as their spans' parent. There is no span per message. While tracing is off, each
-//! call here costs one branch. `docs/operations/tracing.md` describes the spans.
+//! The author signs a batch as an operation, and both sides commit that to rhio's JetStream state stream. The trace id
+//! derives from the operation's hash, so no context is sent between nodes. The author emits the root span, and other
+//! nodes use it as their spans' parent. While tracing is off, each call here costs one branch. See
+//! `docs/operations/tracing.md`.
 
 mod ids;
 

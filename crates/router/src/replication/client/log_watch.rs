@@ -1,5 +1,9 @@
-//! Watches the list of an author's logs, at the author or at a replica. The same stream carries forwarding grants and
-//! redirects.
+//! The subscriber's end of a watch: a QUIC stream on which a peer lists an author's logs and how far each has grown,
+//! and repeats the list on every change. The peer is the author, or a replica that stores and forwards the author's
+//! logs.
+//!
+//! The stream also carries forwarding grants (`Frame::Charter`), the author's signed statements of who may read which
+//! logs from replicas. A replica's list counts only as far as a grant covers it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,18 +23,19 @@ use crate::replication::context::Context;
 use crate::replication::grants::Grants;
 use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
 
-/// Completes when a watch on a replica should end.
+/// Completes when a better provider is available, which ends a watch on a replica.
 pub type Preemption = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// An open watch.
 pub struct LogWatch {
     // Dropping it ends the watch.
     _writer: FrameWriter,
     reader: FrameReader,
+    /// The first list, until [`Self::next`] returns it.
     first: Option<Vec<LogState>>,
     author: PublicKey,
     grants: Arc<Grants>,
     gossip: Arc<Gossip>,
+    /// `None` if the peer is the author.
     replica: Option<Replica>,
     referred: Vec<PublicKey>,
 }
@@ -40,7 +45,6 @@ struct Replica {
     me: PublicKey,
     interest: Interest,
     logs: Vec<LogState>,
-    /// Completes when a better provider is available.
     preempted: Fuse<Preemption>,
 }
 
@@ -128,7 +132,8 @@ impl LogWatch {
                         return self.listed();
                     }
                 }
-                // A redirect comes with the replicas' advertisements and addresses.
+                // An author that redirects this node to replicas sends their signed statements of how much of each log
+                // they hold (`Claim`), and their signed addresses (`Invitation`).
                 Some(Frame::Claim(raw)) if self.replica.is_none() => {
                     if let Some(advertiser) = self.gossip.advertiser() {
                         advertiser.receive(self.author, raw)?;
@@ -147,7 +152,7 @@ impl LogWatch {
         }
     }
 
-    /// The replicas to which the author has referred this node for objects.
+    /// The replicas from which the author wants this node to fetch small objects.
     pub fn referred(&self) -> &[PublicKey] {
         &self.referred
     }

@@ -1,4 +1,8 @@
-//! Selects the provider of an author's logs: the author, or else a replica. [`Providers`] ranks them.
+//! Selects the provider of a subscription, at the start of each attempt: the peer from which it pulls an author's logs.
+//!
+//! The author is preferred. Replicas, which store and forward its logs, are tried while it is unreachable, or has
+//! redirected this node because it has too many direct subscribers (`is_crowded`). [`Providers`] ranks them. Replicas
+//! advertise their logs by gossip, and an author introduces replicas by passing on their addresses.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -33,10 +37,11 @@ use crate::status::{EntryStatus, Rejection};
 const AUTHOR_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for dialling a replica.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay between a redirected reader's concurrent dials.
+/// The delay between a redirected subscriber's concurrent dials.
 const DIAL_STAGGER: Duration = Duration::from_millis(250);
 /// How long replicas are tried in turn before a connected author is asked again.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a replica may deliver nothing if there is no other provider to try.
 const SOLE_REPLICA_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The peer that serves a subscription.
@@ -49,13 +54,14 @@ pub struct Provider {
     replica: Option<Replica>,
 }
 
-/// The limits of the trust in a replica.
+/// What limits a replica's claims that data is gone.
 #[derive(Clone)]
 struct Replica {
+    /// The authors' signed forwarding grants, which state what each still retains.
     grants: Arc<Grants>,
-    /// The gap that every reachable replica has.
+    /// The operations that every reachable replica lacks.
     agreed: Option<Gap>,
-    /// The author is available, and has redirected this reader.
+    /// The author is available, and has redirected this node.
     is_redirect_target: bool,
 }
 
@@ -85,14 +91,14 @@ impl Provider {
     }
 }
 
-/// The logs that a subscription needs.
+/// What a subscription needs a provider for.
 pub struct ProviderQuery<'a> {
     pub author: PublicKey,
     pub interest: Interest,
     pub status: &'a EntryStatus,
     /// The last provider was a replica, so the author is not waited for.
     pub was_on_replica: bool,
-    /// The connection on which the author had nothing to serve. Its backoff ends with the next one.
+    /// The connection on which the author had nothing to serve. Its backoff ends when it reconnects.
     pub unavailable_on: Option<Connection>,
 }
 
@@ -112,7 +118,7 @@ pub async fn find<E: PeerError + Send>(
         () = reconnected => {}
         found = search(cx, query, providers) => return found,
     }
-    // Probably another process, such as a new leader. Dialling an unreachable replica must not delay it.
+    // The author has reconnected, probably as a new process. Dialling an unreachable replica must not delay it.
     if !providers.is_crowded(now_millis()) {
         providers.served(query.author);
     }
@@ -167,7 +173,7 @@ async fn search<E: PeerError + Send>(
     }
 }
 
-/// Whether the author is connected, and has redirected this reader.
+/// Whether the author is connected, and has redirected this node.
 fn is_redirected(cx: &Context, author: PublicKey, providers: &Providers) -> bool {
     providers.is_crowded(now_millis()) && cx.links.get(&author).is_some()
 }

@@ -1,5 +1,8 @@
-//! Signs a publication's forwarding grant when its terms change, and renews it early, so that replicas can keep serving
-//! if this node fails.
+//! Signs the forwarding grant of one publication. A grant states who may read the publication's logs, which part of
+//! them the author retains, and until when replicas (other nodes that store the logs) may serve them.
+//!
+//! A new grant is signed when these terms change, and long before the last one expires, so that replicas can keep
+//! serving if this node fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,9 +31,10 @@ pub struct Terms {
     pub logs: Vec<LogTerms>,
 }
 
-/// Signs the grants of one publication.
 pub struct GrantIssuer {
+    /// What is published: a subject filter of a stream, or a bucket.
     offer: Offer,
+    /// The age at which an unchanged grant is renewed.
     renew: Duration,
     last: Option<Issued>,
     /// The last version signed, stored or not.
@@ -42,7 +46,7 @@ pub struct GrantIssuer {
 struct Issued {
     terms: Terms,
     at: Instant,
-    /// Its expiry, by the clock at that time.
+    /// Its expiry, in Unix milliseconds by the clock at that time.
     until: u64,
 }
 
@@ -169,7 +173,7 @@ pub fn revoke_unpublished(cx: &Context, offered: &BTreeSet<String>) {
     }
 }
 
-/// The expiry of a grant signed `now`. It does not derive from the version, which stays ahead after the clock was.
+/// The expiry of a grant signed `now`. The version is a timestamp too, but stays ahead after the clock is set back.
 fn expiry(now: u64, valid_for: Duration) -> u64 {
     let valid_for = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
     if valid_for == 0 { 0 } else { now.saturating_add(valid_for) }
@@ -180,7 +184,7 @@ fn has_clock_jumped(last: u64, now: u64, renew: Duration) -> bool {
     u128::from(last.abs_diff(now)) > renew.as_millis()
 }
 
-/// Whether the change has to be issued immediately. Trimming can wait.
+/// Whether the change has to be issued immediately. A change of only the retained range can wait.
 fn is_urgent(last: &Terms, now: &Terms) -> bool {
     let logs = |terms: &Terms| terms.logs.iter().map(|log| (log.epoch, log.created, log.closed)).collect::<Vec<_>>();
     last.readers != now.readers || logs(last) != logs(now)

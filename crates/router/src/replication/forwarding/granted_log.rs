@@ -1,4 +1,7 @@
-//! A replica of another author's log, served for as long as a grant admits the reader.
+//! The access check with which this node forwards another author's log from its own stored copy, the replica.
+//!
+//! A reader is served only while a forwarding grant admits it: the author's signed, expiring statement of who may read
+//! which logs. The forwarders of streams and of buckets both get their [`LogAccess`] from here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +29,7 @@ pub struct GrantedLogWatch {
     grants: watch::Receiver<KnownGrants>,
 }
 
-/// The part of a served log that forwarders of messages and of catalogs share.
+/// A stored copy of a log, with the grants that decide who may read it.
 pub struct GrantedLog {
     pub replica: Arc<LogReplica>,
     interest: Interest,
@@ -57,7 +60,7 @@ impl GrantedLog {
     }
 }
 
-/// Serves a replica. Its [`LogAccess`] follows from the replica and the grants.
+/// Serves a replica to one reader. Its [`LogAccess`] follows from the replica and the grants.
 pub trait Forwarder: Send + Sync {
     fn parts(&self) -> ForwarderParts<'_>;
 }

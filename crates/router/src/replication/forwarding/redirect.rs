@@ -1,5 +1,8 @@
-//! Gathers the inputs of the author's [redirect policy](rhio_core::sources::redirect), and sends redirected subscribers
-//! the addresses of replicas.
+//! The IO around an author's redirects. A publication with too many direct subscribers (readers) sends further ones to
+//! replicas: readers that store its log and serve it to others, under the author's signed forwarding grant.
+//!
+//! [`Redirects`] decides. This file gathers its inputs from gossip, where replicas advertise how much of a log they
+//! hold, and sends a redirected reader their introductions: each replica's own signed addresses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! Sends queries to a log's author, directly or through the replicas in between: heartbeats, and requests for a new
-//! grant.
+//! Sends a subscriber's queries to the author of a log, directly or relayed by the replicas that forward the log to it.
+//!
+//! A heartbeat is the author's signed statement of where its log ends, and shows whether a replica is stalled. A
+//! refresh requests a new forwarding grant: the author's signed statement of who may read a log, and which part of it
+//! still exists.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -39,6 +42,7 @@ impl Upstream {
     pub async fn send(self, cx: &Context, query: &Query) -> Option<Bytes> {
         let peer = if cx.links.get(&self.author).is_some() { self.author } else { self.provider? };
         let body = query.encode();
+        // One service carries all kinds of query. It is named after the first kind.
         let response = timeout(QUERY_TIMEOUT, Box::pin(services::request(cx, &peer, OMISSIONS, &body))).await.ok()?;
         response.inspect_err(|error| debug!(%peer, %error, "query to a log's author failed")).ok()
     }
@@ -105,7 +109,7 @@ impl Upstream {
         logs
     }
 
-    /// The operation after the author's current head.
+    /// The number of the author's next operation, from a heartbeat whose signature and nonce are verified.
     async fn heartbeat(self, cx: &Context, log: LogId) -> Option<OpSeq> {
         let seed = [&cx.key.as_bytes()[..], &now_nanos().to_be_bytes()].concat();
         let nonce = blake3::derive_key("rhio heartbeat nonce 1", &seed);

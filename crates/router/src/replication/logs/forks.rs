@@ -1,4 +1,8 @@
-//! Detects forks: two versions of a log that one author has signed. The proofs are persisted and shown in the API.
+//! Detects forks. A log is an author's chain of numbered, signed operations, and a fork is two operations that cannot
+//! both belong to it. When a peer's version differs from this node's copy, the peer's operation is fetched and
+//! compared.
+//!
+//! The two signed operations are the proof. It is stored in rhio's JetStream state stream and shown in the API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +29,6 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a fork is reported after it was proven.
 const REPORT_PERIOD_MS: u64 = 7 * 86_400_000;
 
-/// This node's fork proofs.
 #[derive(Debug)]
 pub struct Forks {
     state: Arc<StateStore>,
@@ -59,7 +62,8 @@ impl Forks {
         known.values().filter(is_recent).map(|(_, fork)| Arc::clone(fork)).collect()
     }
 
-    /// Compares a peer's version of a log with the local replica. Returns whether that proved a new fork.
+    /// Compares a peer's version of a log with this node's copy. `theirs` is the peer's last operation, if known.
+    /// Returns whether that proved a new fork.
     pub async fn check(&self, connection: &Connection, replica: &LogReplica, theirs: Option<Head>) -> bool {
         if self.known.lock().contains_key(&replica.log) || self.known.lock().len() >= MAX_FORKS {
             return false;

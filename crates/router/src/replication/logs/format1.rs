@@ -1,7 +1,8 @@
-//! Reads the operations that the first release stored: see [`rhio_nats::state::format1`].
+//! Reads the log operations that the first release stored in JetStream, so that an upgraded node can resume from them.
+//! An operation is a signed p2panda header with a body that lists messages or objects; a commit stores one or more.
 //!
-//! A format 1 operation differs from a current one in its version bytes, and a manifest lacks the two loss counts at its end.
-//! The converted operation keeps a signature that no longer matches, so it must never be stored or sent.
+//! Format 1 differs in its version bytes, and a body for messages lacks the two loss counts at its end. The converted
+//! operation keeps a signature that no longer matches, so it must never be stored or sent.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub fn last_operation(state: &StateStore, stored: &StoredCommit) -> Result<Optio
     Ok(operations(state, stored)?.pop())
 }
 
-/// Purges the format 1 checkpoints that a subscription's copy of `log` has passed with a commit that `is_durable`.
+/// Purges a subscription's format 1 checkpoints, once a commit of its copy of `log` that `is_durable` reaches further.
 // rename: purge_superseded
 pub async fn drop_passed(
     state: &StateStore,

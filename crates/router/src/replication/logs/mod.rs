@@ -1,5 +1,7 @@
-//! The logs in the state stream: a subscription's replicas, the search for an item, fork proofs, and the first release's
-//! format.
+//! The logs that this node stores in its JetStream state stream. A log is an author's chain of signed operations.
+//!
+//! [`replica`] tracks a subscription's copies, [`search`] finds an item's operation, [`forks`] proves that an author
+//! has signed two versions of a log, and [`format1`] reads what the first release stored.
 
 pub mod forks;
 pub mod format1;

@@ -1,4 +1,6 @@
-//! A subscription's replicas of its author's logs, shared with the sessions that forward them.
+//! Tracks a subscription's replicas: the copies of its author's logs (chains of signed operations) that it has
+//! committed to rhio's JetStream state stream. The subscription's worker advances them, and the sessions that forward
+//! them to other nodes watch their ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +14,11 @@ use rhio_nats::state::{LogSubject, StateError, StateStore};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// How often a subscription requests a heartbeat from an author that is not connected.
+/// How often a subscription requests a heartbeat from an author that is not connected: a signed statement of
+/// where its log ends, which other nodes relay.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const HEARTBEAT_TTL: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
 
-/// The local replica of one log.
 #[derive(Debug)]
 pub struct LogReplica {
     pub descriptor: LogDescriptor,
@@ -39,7 +41,7 @@ impl LogReplica {
     }
 }
 
-/// One subscription's replicas. For messages they all belong to one incarnation of the destination stream.
+/// One subscription's replicas. They are loaded again if its destination stream is recreated.
 #[derive(Debug, Default)]
 pub struct LogReplicas {
     /// The destination stream's creation time, and the replicas.
@@ -49,7 +51,7 @@ pub struct LogReplicas {
 }
 
 impl LogReplicas {
-    /// Loads the replicas of subscription `id` from the state stream, once per incarnation.
+    /// Loads the replicas of subscription `id` from the state stream, once for each creation time of the destination.
     pub async fn load(
         &self,
         state: &StateStore,
@@ -112,7 +114,7 @@ impl LogReplicas {
         self.state_loss.notified().await;
     }
 
-    /// Records that the author has responded through a replica, and that these logs keep up with it.
+    /// Records that the author has responded through another node, and that these logs keep up with it.
     pub fn record_heartbeat(&self) {
         self.heartbeat.send_replace(Some(Instant::now()));
     }

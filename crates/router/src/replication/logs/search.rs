@@ -1,4 +1,7 @@
-//! Finds the operation that lists a message or an object in a stored log.
+//! Finds the operation that lists a message or an object, for `rhio proof export`.
+//!
+//! A log is an author's chain of signed operations; a bucket's log is called its catalog. It is stored under one
+//! subject of rhio's JetStream state stream, where each message is a commit of one or more operations.
 
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::log::operation::Operation;

@@ -1,11 +1,13 @@
-//! The authors of the replicated items that a publication has found in its source, and skipped.
+//! Collects the authors of the foreign items in a publication's source stream or bucket. These were replicated from
+//! other nodes, so the publisher skips them. Its subscribers are then warned that they must subscribe to those authors
+//! too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 
-/// Any application can write the header or metadata that names an author.
+/// A bound is needed because any application can write the header or metadata that names an author.
 const MAX_AUTHORS: usize = 1024;
 
 /// Indexed by hex digits, because parsing a key is too slow for each message.

@@ -1,4 +1,8 @@
-//! The notices on the wire, and their text. They are JSON, and unknown fields are ignored. No IO.
+//! The frames of a notice stream, and the warning that they become. The payloads are JSON, and unknown fields are
+//! ignored.
+//!
+//! In notices, a publishing node reports what a subscriber cannot see in the data: that a publication is blocked
+//! ("waiting"), or that it skips items of its source which were replicated from another author.
 
 use std::fmt;
 
@@ -16,7 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// Subscriptions that one diagnostic recommends.
+/// The most subscriptions that one diagnostic recommends.
 const MAX_NAMED: usize = 3;
 
 /// What is published or subscribed.
@@ -63,10 +67,10 @@ impl fmt::Display for Scope {
 /// Items in a publication's source that were replicated from another author, and are not republished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
-    /// Where they are, in the publication's names.
+    /// The subjects or the prefix that they have at the publishing node.
     pub scope: Scope,
     pub author: PublicKey,
-    /// The same in that author's names; `None` if no subscription of the publishing node wrote them.
+    /// The same at their author; `None` if no subscription of the publishing node wrote them.
     pub source: Option<Scope>,
     /// The publication has no items of its own, so a subscriber gets nothing.
     pub is_total: bool,
@@ -113,12 +117,13 @@ pub fn is_total(skipped: &[Skipped]) -> bool {
     skipped.iter().any(|one| one.is_total)
 }
 
-/// An author's notices for one subscriber. The subscriber's report repeats the skipped items that it does not get elsewhere.
+/// A publishing node's notices for one subscriber.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Notices {
     pub skipped: Vec<Skipped>,
-    /// Publications of messages that are waiting and serve no open log, and of buckets whose state stream does not respond.
+    /// The publications that are blocked: of a stream if it serves no open log, and of a bucket if NATS does not
+    /// respond.
     pub waiting: Vec<Scope>,
 }
 

@@ -1,5 +1,5 @@
-//! What a publication does not deliver, although its logs are complete: items that it replicates from other authors, or
-//! anything at all while it is waiting. A subscriber cannot see either in the logs, so the author sends notices.
+//! Notices: warnings from a publishing node to its subscribers about what they cannot see in the data. Either a
+//! publication is blocked by an error, or it skips items of its source because they were replicated from other authors.
 
 pub mod foreign;
 pub mod format;

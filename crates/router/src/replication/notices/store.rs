@@ -1,4 +1,7 @@
-//! This node's notices, and those that its peers have sent.
+//! Holds notices in memory: this node's own, and those that its peers have sent.
+//!
+//! A notice warns a subscriber that a publication is blocked, or skips items that were replicated from another author.
+//! The subscriber responds with a report of the skipped items that it does not get elsewhere.
 
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
@@ -53,12 +56,13 @@ impl LatestNotices {
 }
 
 pub struct NoticeStore {
-    /// Only the publications that have any.
+    /// This node's publications, as far as they have notices.
     pub published: watch::Sender<Vec<PublicationNotices>>,
-    /// From authors.
+    /// From the nodes that this one subscribes to.
     pub notices: LatestNotices,
     /// From subscribers.
     pub reports: LatestNotices,
+    /// Limits the QUIC streams on which this node serves notices.
     pub streams: Quotas,
 }
 

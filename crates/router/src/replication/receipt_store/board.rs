@@ -1,4 +1,5 @@
-//! The board on which each subscription posts what it has stored. Receipts are signed from these statements.
+//! The board: an in-memory table in which each subscription posts a statement of what it stores of its author's logs.
+//! Another task signs the statements, and sends them to the author as receipts.
 //!
 //! A receipt without an entry here is withdrawn. So entries follow the configuration, and outlive the tasks that post
 //! them: a node that stops, or a reload that restarts a subscription, has lost no data.
@@ -24,8 +25,10 @@ const MAX_INTERVAL: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statement {
     pub log: LogId,
+    /// The last operation of the log that the statement covers.
     pub head: Option<Head>,
     pub scope: Scope,
+    /// The numbers of the log's messages or object entries that are stored.
     pub numbers: NumberSet,
 }
 

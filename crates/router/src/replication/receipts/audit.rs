@@ -1,5 +1,9 @@
-//! Audits for a receipt wait. The author requests that each awaited node checks its destination, and counts only the
-//! receipts that are at least as new as that check.
+//! The author's side of audits, which run during `rhio wait`.
+//!
+//! A wait ends when subscribers have sent receipts, signed statements of what they store, for everything. A receipt can
+//! be outdated, for example after an object was deleted by hand. So the author requests an audit, in which each
+//! subscriber checks its destination and signs again, and counts only the receipts that are at least as new as that
+//! check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +32,7 @@ use crate::runtime::clock::now_micros;
 pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3600);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
-/// What to check, in the author's names.
+/// What to check, by the author's bucket, prefix and subjects.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Request {
@@ -38,7 +42,8 @@ pub struct Request {
     pub subjects: Vec<String>,
     /// Whether to describe the destinations, because the wait has other nodes.
     pub identify: bool,
-    /// Takes the place of the audit. Only a node that has described a destination gets one.
+    /// Replaces the audit by a test of whether two nodes share a destination. Only a node that has described one gets
+    /// it.
     #[serde(skip_serializing)]
     pub probe: Option<Probe>,
 }
@@ -99,7 +104,7 @@ fn name(receipt: &Receipt) -> String {
 }
 
 impl AuditResult {
-    /// Signs what the audited subscriptions have posted.
+    /// Runs at the subscriber after its audit: signs new receipts, and records their versions.
     pub fn sign(
         cx: &Context,
         author: PublicKey,

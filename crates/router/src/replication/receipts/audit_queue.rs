@@ -1,4 +1,5 @@
-//! Queues an author's requests to audit a destination, for the task that posts the subscription's receipt statements.
+//! Queues the audits of one subscription. In an audit, a subscriber checks that its destination still has what it has
+//! replicated, before it confirms that to the author in a signed receipt. Equal requests share one audit.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ impl AuditQueue {
         queued
     }
 
-    /// The outcome arrives once the audit's result is posted. Dropping the receiver withdraws the request.
+    /// The outcome arrives once the next receipt would reflect the audit. Dropping the receiver withdraws the request.
     pub fn push(&self, prefix: &str) -> oneshot::Receiver<Outcome> {
         let (requester, outcome) = oneshot::channel();
         self.queued().entry(prefix.to_owned()).or_default().push(requester);

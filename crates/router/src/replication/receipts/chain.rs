@@ -1,4 +1,8 @@
-//! Checks that a receipt is about this node's version of its log. After a fork, the same numbers mean other data.
+//! Checks that a receipt is about this node's version of its own log, before a wait counts it.
+//!
+//! A receipt is a subscriber's signed statement of which items of a log it stores, by their numbers. If the author has
+//! lost the end of its log and signed another, the same numbers mean other data. So the hash of the receipt's head, the
+//! last operation that it covers, must be in the author's chain.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +14,7 @@ use rhio_nats::state::StateError;
 use crate::replication::context::Context;
 use crate::replication::receipt_store::ReceiptKey;
 
-/// Remembers the last result for each key.
+/// Remembers the last head that was checked for each signer, log and subscription, and the result.
 #[derive(Default)]
 pub struct ChainCheck(BTreeMap<ReceiptKey, (Head, bool)>);
 

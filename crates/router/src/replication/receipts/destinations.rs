@@ -1,7 +1,9 @@
-//! Detects that two nodes of a receipt wait write to one destination, where they would sign for the same copy.
+//! Runs at an author during `rhio wait`, and detects that two of the awaited subscribers write to the same stream or
+//! bucket. Both would confirm that they store the data, although there is only one copy.
 //!
 //! Addresses have many spellings, and a restored backup has its original's name and creation time. So if the
-//! descriptions of two destinations match, one node writes a marker, and the other searches for it.
+//! descriptions of two destinations match, they are probed: one node writes a temporary marker, and the other searches
+//! for it.
 
 use std::time::Duration;
 
@@ -19,12 +21,12 @@ use tokio::time::timeout;
 
 use crate::replication::context::Context;
 
-/// How long it may take to write a marker, look for it and remove it.
+/// How long it may take to write a marker, search for it and remove it.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Destinations of one node that are compared, at most.
 const MAX_DESTINATIONS: usize = 64;
 
-/// Where an audited subscription writes.
+/// Where a subscription writes, as its node describes it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Destination {
@@ -46,13 +48,14 @@ impl Destination {
     }
 }
 
-/// Where to look for a marker.
+/// Where to search for a marker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Marker {
     /// An empty object. Its key lacks the `local_prefix`.
     Object(String),
-    /// A record in this state stream. Nodes that share a destination stream share their JetStream account too.
+    /// A message in the node's own JetStream state stream. Nodes that share a destination stream share their JetStream
+    /// account too.
     Record { stream: String, token: u64 },
 }
 
@@ -60,7 +63,7 @@ pub enum Marker {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Probe {
     pub subscription: String,
-    /// The marker to look for. `None` writes one, which stays until the request's stream ends.
+    /// The marker to search for. `None` writes one, which stays until the request's stream ends.
     pub find: Option<Marker>,
 }
 
@@ -127,7 +130,7 @@ impl NodeDestination {
 pub struct DistinctDestinations(Mutex<Vec<NodeDestination>>);
 
 impl DistinctDestinations {
-    /// Adds a node's destinations.
+    /// Adds a node's destinations. Fails if another node has one of them, or if that cannot be ruled out.
     pub async fn add(&self, cx: &Context, node: PublicKey, destinations: &[Destination]) -> Result<()> {
         let writer = |destination: &Destination| NodeDestination { node, destination: destination.clone() };
         let added: Vec<_> = destinations.iter().take(MAX_DESTINATIONS).map(writer).collect();

@@ -1,5 +1,9 @@
-//! The accepting end of a receipt stream, at an author or a forwarding replica. It stores the receipts of admitted
-//! signers.
+//! The accepting end of a QUIC stream of receipts: subscribers' signed statements of what they store of one author's
+//! logs.
+//!
+//! It runs at that author, or at a node that forwards the author's logs, and keeps the receipts of signers that may
+//! read the log. It first sends the peer its own latest receipts, so that the peer can correct them after a loss of its
+//! state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,7 +55,7 @@ pub async fn serve(
     let receiving = async {
         while let Some(receipt) = exchange.read(&mut reader).await? {
             let of = (receipt.signer(), receipt.claim().log);
-            // A correction counts even while its publication is suspended.
+            // An update of a known receipt counts even while its publication is suspended.
             if is_admitted(&of) || store.get(&receipt.key()).is_some() {
                 exchange.accept(receipt);
             } else if rejected().len() < MAX_REJECTED {
@@ -62,13 +66,14 @@ pub async fn serve(
     };
     let sending = async {
         exchange.push(&mut writer, |key| key.0 == peer).await?;
+        // An empty frame ends the initial list.
         send(&mut writer, RECEIPT, &[]).await?;
         while changes.changed().await.is_ok() {
             exchange.push(&mut writer, |key| key.0 == peer).await?;
         }
         Ok(())
     };
-    // The peer sends everything again on its next stream.
+    // Ends the stream once a dropped or rejected receipt is needed. The peer sends everything again on its next one.
     let outdated = async {
         while store.evictions() == evictions && !rejected().iter().any(is_admitted) {
             sleep(RECHECK_INTERVAL).await;

@@ -1,4 +1,7 @@
-//! The part that both ends of a receipt stream share: reading receipts, and sending those that the peer lacks.
+//! Reads and writes receipts, for both ends of a receipt stream, and tracks which of them the peer already has.
+//!
+//! A receipt is a subscriber's signed statement of what it stores of a log. Its key is the signer, the log and the
+//! subscription, and a receipt with a higher rank replaces the earlier one of its key.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,10 @@
-//! Signs receipts and passes them towards their log's author.
+//! Receipts are a subscriber's signed statements of what it stores of an author's log.
 //!
-//! Subscriptions post what they store on the [receipt store](super::receipt_store)'s board. An [`uplink`] signs that and sends it
-//! to the author, or to a replica that forwards it, whose [`downlink`] accepts it. A stream starts with the receipts that the
-//! accepting node holds of the other, so a signer needs no state of its own to correct them or to keep its versions ordered.
+//! An [`uplink`] signs them and sends them to the author, or to a node that forwards them, whose [`downlink`] accepts
+//! them. A stream starts with the receipts that the accepting node holds of the other, so a signer needs no state of
+//! its own to correct them or to keep their versions ordered. Before `rhio wait` counts a receipt, it has the
+//! subscriber check its destination ([`audit`]), and rules out another version of the log ([`chain`]) and shared
+//! [`destinations`].
 
 pub mod audit;
 pub mod audit_queue;

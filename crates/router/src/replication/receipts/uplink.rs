@@ -1,4 +1,8 @@
-//! Signs this node's receipts, and sends them with those that it forwards: to the author if connected, else to the providers.
+//! A background task that signs and sends receipts: this node's statements of what it stores of each author's logs.
+//!
+//! Subscriptions post their unsigned statements in a table, the board. The receipts go to the author if it is
+//! connected, and otherwise to the providers, the peers that forward its logs to this node. So do the receipts of this
+//! node's own readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,7 +29,7 @@ use crate::runtime::timeouts::FRAME_TIMEOUT;
 const ROUTE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between receipts to their author on a metered link, unless it waits for them.
 const METERED_INTERVAL: Duration = Duration::from_secs(10);
-/// How long after an audit its wait is assumed to last.
+/// How long an author is assumed to wait for receipts after it has requested an audit, a check of the destination.
 const EXPEDITE_FOR: Duration = Duration::from_secs(300);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 

@@ -1,4 +1,4 @@
-//! Limits a session's unacknowledged bytes.
+//! Limits the bytes of log operations (signed batches) that a subscriber has been sent, but has not applied yet.
 //!
 //! QUIC's windows are sized for the longest and fastest path. A subscriber with a slow NATS would fill them, which
 //! costs it memory and starves the connection's other streams.

@@ -1,4 +1,5 @@
-//! A publication's access list, and the subscribers that have a session with it. Sessions are kept in memory only.
+//! Who may read a publication or a forwarded subscription, and which peers are reading it now. Each open QUIC stream of
+//! one of its logs is a session. Sessions are kept in memory only, for the status and for redirects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,6 @@ use rhio_core::subject::Filter;
 /// A peer with at least one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reader {
-    /// Its key.
     pub peer: PublicKey,
     /// When its oldest session began.
     pub since: SystemTime,
@@ -20,7 +20,6 @@ pub struct Reader {
     pub applied: Option<OpSeq>,
 }
 
-/// The readers of one publication.
 #[derive(Debug)]
 pub struct Readership {
     allowed: RwLock<Readers>,
@@ -54,7 +53,6 @@ impl Readership {
         self.allowed.read().clone()
     }
 
-    /// Changes who may read.
     pub fn set_allowed(&self, readers: Readers) {
         *self.allowed.write() = readers;
     }
@@ -68,7 +66,7 @@ impl Readership {
         SessionGuard { sessions: Arc::clone(&self.sessions), number }
     }
 
-    /// Each reader once, though it may have a session for every epoch.
+    /// Each reader once, though it may have a session for each of several logs.
     pub fn list(&self) -> Vec<Reader> {
         let mut readers: BTreeMap<PublicKey, Reader> = BTreeMap::new();
         for (reader, _) in self.sessions.lock().open.values() {
@@ -96,7 +94,6 @@ pub struct SessionGuard {
 }
 
 impl SessionGuard {
-    /// Records an acknowledgement.
     pub fn applied(&self, seq: OpSeq) {
         if let Some((reader, _)) = self.sessions.lock().open.get_mut(&self.number) {
             reader.applied = Some(seq);

@@ -1,4 +1,6 @@
-//! The `confirm-deletes` command: releases a mass delete that a publication, a subscription or a KV prune holds back.
+//! The `confirm-deletes` command. When many objects or KV keys would be deleted at once, rhio holds the deletes back
+//! until an operator confirms them. They can be held by a bucket's publication, by a bucket's subscription, or by
+//! `resync --prune` of a KV bucket; the command's name selects one of these.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::shell;

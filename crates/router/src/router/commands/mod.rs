@@ -52,9 +52,9 @@ pub enum Command {
         /// How long to wait for its end.
         wait: Duration,
     },
-    /// Applies the deletes that are held for this local bucket, `bucket/prefix`, or entry name or id.
+    /// Applies the mass delete that waits for confirmation in this local bucket, `bucket/prefix`, or entry name or id.
     ConfirmDeletes(String),
-    /// Keeps `NODE/BUCKET/PREFIX` of an on-demand subscription replicated.
+    /// Replicates `NODE/BUCKET/PREFIX` of a subscription that otherwise fetches objects only when they are read.
     Pin(String),
     /// Removes such a pin. It deletes no object.
     Unpin(String),
@@ -75,7 +75,7 @@ pub enum Command {
     },
     /// Removes the joined peer with this name or public key, or else revokes the open invite with this name.
     RemovePeer(String),
-    /// Copies the joined peers that the state stream holds under this node's previous public key.
+    /// After a key change, copies the peers that joined by invite under this node's previous public key.
     InheritPeers(PublicKey),
 }
 

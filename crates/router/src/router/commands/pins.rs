@@ -1,4 +1,6 @@
-//! The `pin` and `unpin` commands. A pin keeps a prefix of an on-demand subscription replicated.
+//! The `pin` and `unpin` commands. A bucket subscription with `fetch: on_demand` fetches an object only when it is
+//! read. A pin is a key prefix that it replicates in full all the same. Pins are stored in rhio's JetStream state
+//! stream.
 
 use std::sync::Arc;
 
@@ -66,7 +68,7 @@ pub async fn pin(router: &Router, path: &str) -> Result<String, CommandError> {
 
 pub async fn unpin(router: &Router, path: &str) -> Result<String, CommandError> {
     let (found, prefix) = find(router, path)?;
-    // A lost pin can be unpinned too, which ends its notice.
+    // If the stored pins were lost, the status warns of it, and any unpin ends that warning.
     let mut was_pinned = found.iter().any(|entry| entry.notices.get(NOTICE).is_some());
     for subscription in found.iter().filter(|entry| entry.takes_pins()) {
         let removed = subscription.pins.update(&router.contexts.objects.state, |pins| pins.remove(prefix));

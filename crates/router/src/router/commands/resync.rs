@@ -1,4 +1,5 @@
-//! The `resync` command: re-fetches what a subscription's destination lacks, and describes the outcome.
+//! The `resync` command: makes a subscription's worker re-fetch what its destination stream or bucket lacks, and builds
+//! the reply. The worker continues if it takes longer than the reply can wait.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How long a resync is awaited for its result. It continues after that.
 const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a bucket's resync waits for the audit that follows it.
+/// How long a bucket's resync waits for the audit that follows it, which checks that no object was altered.
 const AUDIT_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn run(contexts: &Contexts, name: &str) -> Result<String, CommandError> {

@@ -1,4 +1,5 @@
-//! Selects the subscriptions that a command names, and pauses or resumes them.
+//! Selects the subscriptions that an operator's command names, and implements `pause` and `resume`. A pause is stored
+//! in rhio's JetStream state stream, so it survives a restart.
 
 use std::sync::Arc;
 use std::time::Duration;

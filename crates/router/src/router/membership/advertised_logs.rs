@@ -1,4 +1,8 @@
-//! Gives gossip the logs that this node stores, and decides which peers may learn of each.
+//! Answers gossip's questions about this node's logs, the authors' chains of signed operations.
+//!
+//! Nodes advertise how much of each log they store, so that a subscriber can find another source while the author is
+//! unreachable. A peer may learn of a log only if it may read it: by the publication's access list for this node's own
+//! logs, and by the author's signed forwarding grant for the others.
 
 use std::sync::Arc;
 
@@ -29,7 +33,7 @@ fn advertised(author: PublicKey, log: LogId, end: Tail) -> Option<StoredLog> {
     Some(StoredLog { author, log, head: end.head?, total: end.total })
 }
 
-/// The replicated catalogs of a subscription. Only entries whose objects are stored here count.
+/// The logs of a bucket's subscription. Only entries whose objects are stored here count.
 fn catalogs(of: &BucketSubscription) -> Vec<StoredLog> {
     let advertise = |replica: Arc<LogReplica>| {
         let end = *replica.end().borrow();

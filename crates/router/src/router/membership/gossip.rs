@@ -1,4 +1,7 @@
-//! Starts the gossip topics and the peer discovery that the settings enable.
+//! Starts the gossip topics that the settings enable, and mDNS.
+//!
+//! `Discovery` spreads nodes' signed addresses. `Advertiser` spreads how much of each author's log a node stores.
+//! `Introducer` passes the addresses of such replicas to the author's other subscribers.
 
 use std::sync::Arc;
 
@@ -43,7 +46,8 @@ pub fn start(
         let state = Arc::clone(state);
         let persisted = Arc::clone(&discovery);
         tasks.spawn_cancellable(async move {
-            // Wait for the joined peers: the task drops the stored addresses of nodes that are not in the directory.
+            // The task drops the stored addresses of unknown nodes, so the peers that joined by invite must be loaded
+            // first.
             gate.loaded(None).await;
             peer_records::persist(&state, &persisted).await;
         });

@@ -1,4 +1,7 @@
-//! Adds and removes peers at run time: creates invites, joins with a token, and admits peers that present one.
+//! Adds and removes peers at run time, without a change of the configuration.
+//!
+//! `rhio invite` creates a single-use token at the inviter. `rhio join` presents it from another node, and each then
+//! stores the other in its roster: the record of joined peers and open invites in rhio's JetStream state stream.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -33,6 +36,7 @@ pub struct Membership {
     pub store: RosterStore,
     cx: Arc<Context>,
     reconciler: Arc<Reconciler>,
+    /// A checksum of the `network_id`.
     network: u64,
     addresses: Vec<NodeEndpoint>,
     /// One join at a time, so that two cannot spend their tokens on one name.

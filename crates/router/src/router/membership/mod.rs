@@ -1,4 +1,5 @@
-//! How nodes become peers: invites and joins, and the gossip through which they find each other and their logs.
+//! How nodes become peers: by invite and join. Also starts the gossip through which they learn each other's addresses,
+//! and which node stores whose data.
 
 pub mod advertised_logs;
 pub mod gossip;

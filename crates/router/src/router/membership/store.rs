@@ -1,4 +1,7 @@
-//! Stores the roster of joined peers and invites in the state stream. A change takes effect once it is durable.
+//! Stores the roster, the peers that joined by invite and the open invites, in rhio's JetStream state stream.
+//!
+//! A change is passed to the [`Reconciler`], which puts it into effect, only once it is durable. A background task
+//! loads the roster at startup, and writes it again from memory if the stream has lost it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +44,7 @@ impl RosterStore {
         self.failure.lock().clone()
     }
 
-    /// Applies `change`, which also gets the entries of `nodes`, to the latest roster. Nothing is stored if it fails.
+    /// Applies `change`, which also gets the configured peers, to the latest roster. Nothing is stored if it fails.
     pub async fn update<T, E>(
         &self,
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,

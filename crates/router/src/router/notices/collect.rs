@@ -1,5 +1,8 @@
-//! Computes the notices of this node's publications: which are waiting, and which skip items that were replicated from
-//! other authors. No IO.
+//! Computes the notices of this node's publications, from memory. A notice warns subscribers that a publication is
+//! blocked by an error ("waiting"), or that it skips items of its source.
+//!
+//! An item is skipped if it is foreign: replicated from another author, usually by a local subscription that writes
+//! into the published stream or bucket. The notice names that author, to whom a subscriber has to subscribe as well.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,12 +19,12 @@ use crate::replication::server::readership::Readership;
 use crate::router::contexts::Contexts;
 use crate::status::EntryStatus;
 
-/// What a subscription requests, in its author's names.
+/// The author's subjects that a subscription requests.
 pub fn stream_scope(subscription: &Subscription) -> Scope {
     Scope::Subject(subscription.filter.clone())
 }
 
-/// The same for a bucket.
+/// The author's bucket and prefix that a subscription requests.
 pub fn bucket_scope(subscription: &BucketSubscription) -> Scope {
     Scope::Bucket { name: subscription.remote.clone(), prefix: subscription.keys.prefix.clone() }
 }
@@ -47,7 +50,7 @@ pub fn refresh(contexts: &Contexts) {
     for subscription in &subscriptions {
         by_stream.entry(&subscription.stream).or_default().push(subscription);
     }
-    // The members of a collection compare their deltas themselves.
+    // The members of a collection (a replicated document store) compare their data themselves.
     for publication in contexts.messages.registry.publications().iter().filter(|of| !of.status.is_repaired()) {
         let writers = by_stream.get(publication.stream.as_str()).map(Vec::as_slice).unwrap_or_default();
         add(&publication.status, &publication.readership, of_stream(publication, writers));

@@ -1,5 +1,8 @@
-//! Both ends of the QUIC stream on which an author sends its notices, and a subscriber reports which skipped items it
-//! lacks.
+//! Both ends of the QUIC stream of notices, which a subscriber keeps open to each author.
+//!
+//! The author sends its notices whenever they change: which publications are blocked, and which skip items that were
+//! replicated from a third node. The subscriber reports back the skipped items that it does not get from that node
+//! either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -121,6 +124,7 @@ pub async fn serve(contexts: &Contexts, incoming: Incoming) -> Result<(), Sessio
     collect::refresh(contexts);
     let mut published = store.published.subscribe();
     let mut sent = None;
+    // The store lists the peer's report for as long as this value lives.
     let mut _report;
     loop {
         let notices = addressed_to(peer, &published.borrow_and_update());

@@ -1,4 +1,8 @@
-//! Turns the notices of authors and the reports of subscribers into diagnostics for the status, receipts and `verify`.
+//! Turns notices into warnings for the status, the receipt report and `rhio verify`.
+//!
+//! In a notice, an author reports that a publication is blocked ("waiting"), or that it skips items which were
+//! replicated from a third node. A subscriber (reader) responds with a report of the skipped items that it does not get
+//! from that node either. Both sides warn only of those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +22,7 @@ use crate::replication::server::readership::Readership;
 use crate::router::contexts::Contexts;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// Subscribers that a publication's status names.
+/// The most subscribers that a publication's status names.
 const MAX_SUBSCRIBERS: usize = 10;
 
 /// A subscriber does not get the items that a publication skips.
@@ -56,8 +60,8 @@ impl<'a> NoticeSnapshot<'a> {
         warning(self.contexts, &skipped, "this node", received.at)
     }
 
-    /// A waiting publication that the subscription's own state does not show, because other publications or a replica keep
-    /// it active.
+    /// A waiting publication that the subscription's own state does not show, because other publications or a replica
+    /// keep it active.
     pub fn waiting_publication(&self, subscription: &Subscription) -> Option<Diagnostic> {
         let received = self.notices.iter().find(|received| received.peer == subscription.author)?;
         let is_direct = subscription.provider().is_none_or(|provider| provider == subscription.author);
@@ -72,7 +76,7 @@ impl<'a> NoticeSnapshot<'a> {
         Some(Diagnostic::new(ErrorCode::PeerUnavailable, message))
     }
 
-    /// The same for a bucket. Its author keeps serving the catalog, but cannot extend it.
+    /// The same for a bucket. Its author keeps serving its list of objects, but cannot extend it.
     pub fn waiting_bucket(&self, subscription: &BucketSubscription) -> Option<Diagnostic> {
         let received = self.notices.iter().find(|received| received.peer == subscription.author)?;
         let subscribed = bucket_scope(subscription);
@@ -81,7 +85,7 @@ impl<'a> NoticeSnapshot<'a> {
         Some(Diagnostic::new(ErrorCode::PeerUnavailable, message))
     }
 
-    /// One finding for each of the first subscribers that lack a publication's skipped items.
+    /// One warning for each of the first subscribers that lack a publication's skipped items.
     pub fn of_publication(&self, id: &str, readership: &Readership) -> Vec<SkipWarning> {
         if self.skipped(id).is_empty() {
             return Vec::new();

@@ -1,4 +1,8 @@
-//! Lists and looks up objects in this node's own and subscribed catalogs.
+//! Lists and looks up objects for the API and the CLI, from memory.
+//!
+//! A catalog is an author's signed list of the objects in one bucket. This node has one for each bucket that it
+//! publishes (the publication's inventory) and each that it subscribes to (the subscription's replica), even if it
+//! lacks the content. An "unread" object is one that its author lists but cannot read, so it has no hash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +32,6 @@ const NOT_ARRIVED: &str = "is not available yet";
 const INCOMPLETE: &str = "is not complete yet";
 const MAX_LIMIT: usize = 10_000;
 
-/// What to list.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogQuery {
     /// The author, as [`Router::resolve_node`] reads it.
@@ -61,7 +64,7 @@ pub struct CatalogPage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogInfo {
     pub author: PublicKey,
-    /// The author's name, or else its key.
+    /// The author's name, or else its public key.
     pub node: String,
     /// The author's bucket.
     pub bucket: String,
@@ -71,11 +74,11 @@ pub struct CatalogInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogObject {
     pub author: PublicKey,
-    /// The author's name, or else its key.
+    /// The author's name, or else its public key.
     pub node: String,
     /// The author's bucket.
     pub bucket: String,
-    /// The author's key.
+    /// The object's key in that bucket.
     pub key: ObjectKey,
     /// `None` when the author cannot read it.
     pub hash: Option<BlobHash>,
@@ -96,7 +99,7 @@ pub enum ObjectRef {
         node: String,
         /// The author's bucket.
         bucket: String,
-        /// The author's key.
+        /// The object's key in that bucket.
         key: String,
     },
     Hash(BlobHash),
@@ -140,6 +143,7 @@ fn own_entry(key: &ObjectKey, known: &ObjectVersion) -> Entry {
     Entry { key: key.clone(), known: Some(known.clone()), size: known.size(), is_stored: true }
 }
 
+/// Runs `read` in the subscription's worker. An error completes the sentence "the catalog …".
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
     read: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,

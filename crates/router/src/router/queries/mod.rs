@@ -1,4 +1,5 @@
-//! The router's read-only operations: status, catalogs, object content, proofs, receipts and waits.
+//! The router's read-only operations: the status, lists of objects and their content, proofs that an author signed an
+//! item, and reports of and waits for subscribers' signed receipts.
 
 pub mod catalog;
 mod nodes;

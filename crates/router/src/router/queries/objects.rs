@@ -1,4 +1,5 @@
-//! Pages through the objects of all bucket publications and subscriptions, and through those that failed to replicate.
+//! Pages through the objects of all published and subscribed buckets for the API, and through those that failed to
+//! replicate. Both lists come from memory. An entry is a publication or a subscription.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ fn parse_cursor(cursor: &str) -> Option<(usize, usize)> {
 }
 
 impl Router {
-    /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the id.
+    /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the
+    /// id.
     pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<Obstacle>> {
         let published = self.contexts.objects.registry.publications();
         let subscribed = self.contexts.objects.registry.subscriptions();

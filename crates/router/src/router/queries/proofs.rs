@@ -1,5 +1,9 @@
-//! Exports a proof that an author signed one message or object, from this node's own log or from its replica of the
-//! author's.
+//! Exports a proof that an author signed one message or object, which can be verified offline.
+//!
+//! An author lists its items in a log, a chain of signed operations; a bucket's log is its catalog. A proof has the
+//! item's operation, subscribers' signed receipts that they store it, and the operations that link the two. It comes
+//! from this node's own log, or from its copy of the author's. A log with a higher epoch is a later one for the same
+//! source.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -26,10 +30,9 @@ use crate::runtime::clock::now_millis;
 const TIMEOUT: Duration = Duration::from_secs(50);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What to prove.
 #[derive(Clone, Debug)]
 pub struct ProofRequest {
-    /// `BUCKET/KEY` or `STREAM/SEQUENCE`, in the author's names.
+    /// `BUCKET/KEY` or `STREAM/SEQUENCE`, as the author names them.
     pub item: String,
     /// The author. By default this node if it publishes the name, else the only peer that it has the name from.
     pub node: Option<String>,

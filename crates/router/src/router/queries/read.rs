@@ -1,4 +1,5 @@
-//! Streams an object's verified content to a client, from the local bucket, the block cache or peers.
+//! Streams an object's content to a client of the API or the S3 gateway, from the local bucket, the block cache or
+//! peers. The content is verified against the BLAKE3 hash in the catalog, the author's signed list of its objects.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 
 impl Router {
     /// Streams a range of an object from the local bucket or from peers, verified against its hash. Returns once the first
-    /// bytes are verified, which includes the time that a provider needs to rehash the object. Dropping the stream
+    /// bytes are verified, which includes the time that a peer needs to rehash the object. Dropping the stream
     /// cancels the read.
     pub async fn read(
         &self,

@@ -1,4 +1,5 @@
-//! Prefetches the footers of a Parquet table.
+//! Prefetches the footers of a Parquet table that a client reads through the S3 gateway, while its files are only at
+//! peers.
 //!
 //! A query reads each file's footer before it can request a column. Once it reads one footer, those of the next files are
 //! fetched into the cache, which saves one of the two round trips per file.
@@ -21,7 +22,7 @@ use crate::router::Router;
 
 /// How many files are prefetched after the one that is read.
 const WINDOW: usize = 32;
-/// Half of what a provider serves one peer at once; the rest is left for clients.
+/// Half of the requests that a peer serves this node at once; the rest is left for clients.
 const MAX_IN_FLIGHT: usize = 8;
 /// The maximum number of footers that are queued or in flight. Further ones are dropped.
 const MAX_QUEUED: usize = 128;
@@ -30,7 +31,7 @@ const MAX_VISITED: usize = 4096;
 /// The client's own guess of the footer's size is used within these bounds.
 const MIN_FOOTER: u64 = 64 << 10;
 const MAX_FOOTER: u64 = 256 << 10;
-/// A longer read is the last part of a download.
+/// A longer read of a file's end is the last part of a download, and starts no readahead.
 const MAX_TRIGGER: u64 = 2 << 20;
 /// The timeout for one footer, including its time in the queue.
 const TIMEOUT: Duration = Duration::from_secs(30);

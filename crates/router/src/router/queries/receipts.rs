@@ -1,4 +1,8 @@
-//! Reports, for each publication and subscriber, which items the subscriber's signed receipts do not cover yet.
+//! Builds the report of `rhio receipts`: for each of this node's publications and each subscriber (reader), the items
+//! that the subscriber has not confirmed yet. A receipt is its signed statement of which items of a publication's log
+//! it stores.
+//!
+//! A row also warns if the publication skips items that the subscriber wants, because they came from another author.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};

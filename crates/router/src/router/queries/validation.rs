@@ -1,4 +1,7 @@
-//! The router's side of object validation: takes the source of verdicts, and lists the objects that need one.
+//! Connects the router with object validation, which the daemon runs.
+//!
+//! Nodes vote on whether an object's content is valid, and the majority is the verdict for its hash. A subscription
+//! with `require: valid` holds an object back until then. A candidate is an object that this node may have to vote on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct CandidateCursor {
     /// The id of a publication or subscription.
     entry: String,
+    /// The position in its list of objects.
     slot: usize,
 }
 

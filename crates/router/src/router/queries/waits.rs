@@ -1,4 +1,6 @@
-//! Waits until nodes have signed receipts for everything that a stream or bucket held when the wait started.
+//! Implements `rhio wait` at an author: waits until the named subscribers have sent receipts, signed statements of what
+//! they store, for everything that a stream or bucket held when the wait started. Each connected subscriber is first
+//! audited: it checks that its destination still has the data. A `barrier` is the set of items that is waited for.
 //!
 //! Each wait is a task that its caller polls with a token. The token also carries the stream's snapshot, so another process
 //! can resume the wait; a bucket is listed again there.
@@ -31,9 +33,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum interval between evaluations, and the maximum while no receipt changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
-/// How long after the start joined peers may still be unknown.
+/// How long after the node's start the peers that joined by invite may still be unknown.
 const STARTUP_MILLIS: u64 = 10_000;
-/// How long after the start a node that is not connected may just be reconnecting.
+/// How long after the node's start a peer that is not connected may just be reconnecting.
 const RECONNECT_MILLIS: u64 = 5_000;
 /// A wait that would succeed on an audit older than this repeats its audits, once.
 const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
@@ -129,6 +131,7 @@ type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
 /// The running waits.
 pub struct Waits {
     running: Running,
+    /// Limits the objects that all waits together keep in memory.
     objects: Arc<Semaphore>,
     /// Reports run one at a time.
     report: tokio::sync::Mutex<()>,

@@ -1,5 +1,6 @@
-//! Delays tasks until the joined peers are loaded at startup. Otherwise a publisher would recover its log without
-//! querying them, and its forwarding grant would revoke their access.
+//! Delays tasks at startup until the roster is loaded from JetStream: the peers that joined by invite, and that the
+//! configuration does not list. Otherwise a publisher would recover its log without querying those peers, and would
+//! sign a list of permitted readers that revokes their access.
 
 use tokio::sync::watch;
 

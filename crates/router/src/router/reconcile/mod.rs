@@ -1,4 +1,7 @@
-//! Holds the configuration and the roster of joined peers, and starts and stops workers whenever either changes.
+//! Holds the configuration and the roster, the peers that joined by invite. Whenever either changes, it resolves peers'
+//! names and starts and stops the workers of publications and subscriptions to match.
+//!
+//! A subscription that cannot start gets a placeholder, which only shows the reason in the status.
 
 use std::collections::BTreeSet;
 
@@ -43,9 +46,10 @@ struct State {
 /// The results of the last reconciliation that the status reports.
 #[derive(Clone, Default)]
 pub struct Reconciled {
-    /// The peers that `nodes` does not list.
+    /// The peers that the configuration does not list.
     pub joined: BTreeSet<PublicKey>,
     pub placeholders: Vec<Placeholder>,
+    /// Errors that degrade health, each with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
 }
 
@@ -54,7 +58,6 @@ impl Reconciler {
         Self { contexts, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
     }
 
-    /// Reads the configuration.
     pub fn with_configured<T>(&self, read: impl FnOnce(&Desired) -> T) -> T {
         read(&self.state.lock().configured)
     }

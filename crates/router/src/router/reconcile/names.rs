@@ -1,4 +1,5 @@
-//! Resolves the names in the configuration against the configured and joined peers. No IO.
+//! Resolves the peer names in the configuration against its `nodes` list and the roster, the peers that joined by
+//! invite. A subscription is blocked while it names an unknown peer, or overlaps another one. No IO.
 
 use rhio_core::id::PublicKey;
 use rhio_core::settings::router::{Desired, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
@@ -38,7 +39,8 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
     let nodes = &desired.nodes;
     let mut blocked = Vec::new();
 
-    // The configuration check cannot see that a name and a key are one joined author. The key wins: it may be running already.
+    // The configuration check cannot see that a name and a key are the same joined author. The subscription with the
+    // key wins, because it may be running already.
     let subjects = &configured.subscribe.nats_subjects;
     let overlapped = |entry: &SubscribeSubject, author: PublicKey| {
         subjects.iter().find(|other| {
@@ -70,7 +72,7 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
                 *member = member.resolve(nodes).or(is_me.then_some(me)).map_or(member.clone(), PeerRef::Key);
             }
         }
-        // Without all of its members, a shard would assign other owners than they do.
+        // The members of a sharded bucket divide its keys among them, so each must know all of the others.
         let unknown =
             [&entry.author].into_iter().chain(entry.fetch.members()).find(|peer| peer.resolve(nodes).is_none());
         blocked.extend(unknown.map(|peer| (BlockedSubscription::Bucket(entry.clone()), not_joined(peer))));
@@ -78,7 +80,8 @@ pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved
     });
 
     let mut conditions = Vec::new();
-    // A collection reports its own unresolved members.
+    // `repaired_streams` belong to collections (replicated document stores), which report unresolved members
+    // themselves.
     let subjects =
         desired.publish.nats_subjects.iter().filter(|entry| !desired.repaired_streams.contains(&entry.stream));
     let subjects = subjects.map(|entry| (entry.subject.as_str(), &entry.allow));

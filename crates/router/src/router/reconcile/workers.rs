@@ -1,4 +1,8 @@
-//! Applies a configuration: updates the peer directory, and starts, updates or stops the workers of each entry.
+//! Applies a configuration, at startup, on each reload and when a peer joins: updates the peers to accept and dial, and
+//! starts, updates or stops the tasks of each publication and subscription.
+//!
+//! A publication has a worker, and an issuer that signs its forwarding grant: who may read it through other nodes. A
+//! subscription has a worker, and a task that states what it stores, for the signed receipts that go to its author.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,6 +119,7 @@ fn with_scopes(desired: &Desired) -> Vec<(&SubscribeSubject, PublicKey, Scope)> 
 
 fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &RosterGate, desired: &Desired) {
     cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
+    // `repaired_streams` belong to collections, which fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));

@@ -1,5 +1,8 @@
-//! Serves an author's audit request: checks that the destinations of this node's subscriptions still have the author's
-//! data, and responds with signed findings.
+//! Serves an audit, which an author requests during `rhio wait`. This node's subscriptions check that their
+//! destinations still have the author's data. It then signs new receipts, its statements of what it stores, and
+//! responds with their versions.
+//!
+//! The request can instead be a probe, which tests whether two subscribers share a destination.
 
 use rhio_core::id::PublicKey;
 use rhio_core::settings::router::Deletes;
@@ -32,6 +35,7 @@ pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), Sessi
             outcome = timeout(AUDIT_TIMEOUT, audit(cx, peer, &request)) => {
                 outcome.unwrap_or_else(|_| Err("timed out".to_owned())).map_or_else(Response::Failed, Response::Audited)
             }
+            // The author cancels the audit by ending the stream.
             _ = reader.next_extension(AUDIT_REQUEST, 0) => return Ok(()),
         }
     } else {

@@ -1,5 +1,9 @@
-//! Responds to queries for a log's author (heartbeats, omissions, grant renewals), or relays them if this node only
-//! forwards the log.
+//! Responds to the queries that a subscriber sends to a log's author, or relays them if this node only forwards the
+//! log.
+//!
+//! A subscriber does not trust a forwarding node about what is absent, so the author signs the responses. A heartbeat
+//! states where the log ends. Omissions state which of its messages the source no longer has. A refresh makes the
+//! author reissue its forwarding grant, which states who may read the log and which part of it is retained.
 
 use bytes::Bytes;
 use rhio_core::id::{LogId, OpSeq, PublicKey};

@@ -1,5 +1,9 @@
-//! Serves an author that checks whether two of its subscribers share a destination. One subscriber writes a temporary
-//! marker to its state stream or bucket, and the other searches for it in its own.
+//! Serves an author that checks, during `rhio wait`, whether two of its subscribers share a destination and so hold
+//! only one copy.
+//!
+//! Each first describes its destination. If the descriptions match, one subscriber writes a temporary marker, and the
+//! other searches for it. The marker is an empty object in the bucket, or for a stream a message in rhio's JetStream
+//! state stream.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;

@@ -1,4 +1,8 @@
 //! Accepts the QUIC streams that peers open, and dispatches each to a handler by its first frame.
+//!
+//! That is either an extension frame, whose kind names a protocol, or one of the base protocol's: `Watch` lists this
+//! node's signed logs, `Seek` lists those of a given author, `Pull` requests a log, `Blob` an object's content, and
+//! `Hello` opens gossip.
 
 use std::time::Duration;
 
@@ -49,7 +53,7 @@ pub fn run(
     Box::pin(async move {
         let quotas = Quotas::new(MAX_STREAMS, MAX_STREAMS_PER_PEER);
         while let Some(Some(opened)) = stop.run_until_cancelled(incoming.recv()).await {
-            // Waiting for a permit would block all peers.
+            // The stream is refused, because waiting for a permit would block all peers.
             let Some(permit) = quotas.try_acquire(opened.peer) else {
                 refuse(&cx, opened);
                 continue;

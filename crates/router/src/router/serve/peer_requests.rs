@@ -1,4 +1,5 @@
-//! Bounded requests between the services of two nodes, on the connections that replication uses.
+//! Request and response between named services of two nodes, on the QUIC connections that replication uses. Size,
+//! duration and concurrency are bounded. The router has services of its own, and the daemon registers further ones.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -75,7 +76,7 @@ impl PeerRequests {
         requests
     }
 
-    /// Serves `service` for as long as the router runs. The handler must not own this value.
+    /// Serves `service` for as long as the router runs. The handler must not own this value, which would be a cycle.
     pub fn register(&self, service: &'static str, handler: PeerHandler) {
         self.handlers.lock().insert(service, handler);
     }

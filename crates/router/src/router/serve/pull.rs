@@ -1,4 +1,8 @@
-//! Routes a peer's pull of a log to the publication that owns the log, or to the subscription that forwards it.
+//! Routes a peer's pull of a log, an author's chain of signed operations, to the publication that owns the log or to
+//! the subscription that forwards it. A bucket's log is called its catalog.
+//!
+//! A pull with `Want::Settle` goes the other way: the peer is the author, and recovers the end of its own log from this
+//! node.
 
 use rhio_core::wire::{CloseCode, Pull, Want};
 use rhio_net::links::Incoming;
@@ -44,7 +48,7 @@ async fn find_and_serve(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> R
     let peer = incoming.peer;
     let request = LogRequest { log, next, held };
     if want == Want::Settle {
-        // A recovering author requests its own log. It gets every stored replica, including those of removed
+        // A recovering author requests its own log. It gets every stored copy, including those of removed
         // subscriptions.
         let copies = cx.replication.state.copies(peer, log).await?;
         return recovery::serve(&cx.replication, incoming, &copies, next).await;
@@ -52,6 +56,7 @@ async fn find_and_serve(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> R
     let Contexts { replication, messages, objects } = cx;
     let forwards = replication.forwarding.enabled;
     let unavailable = SessionError::Refused(CloseCode::Unavailable);
+    // `floors` are the source positions that the subscriber has reached in earlier logs.
     if let Want::Messages { filter, floors } = want {
         return match messages.registry.publisher_of(log) {
             Some(publication) if publication.readership.admits(&peer) => {

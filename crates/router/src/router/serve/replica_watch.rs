@@ -1,5 +1,8 @@
-//! Serves a peer that watches this node's replicas of another author's logs: sends the author's forwarding grants, and
-//! how far each log is replicated here.
+//! Serves a peer that wants another author's logs from this node: lists how far its copies (replicas) of them go, and
+//! repeats the list as they grow.
+//!
+//! The list is preceded by the author's forwarding grants (`Frame::Charter`), its signed statements of who may read
+//! which logs from other nodes. A peer sees only the logs that a grant admits it to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,6 +97,7 @@ fn granted_logs(cx: &Contexts, author: PublicKey, grants: &[Arc<SignedGrant>]) -
     let state = |(grant, terms): (&Arc<SignedGrant>, &_)| {
         let log = grant.statement().descriptor(author, terms).id();
         if let Some((subscription, replica)) = cx.objects.registry.replica_of(log) {
+            // For a bucket, the peer also learns which of the log's entries this node has finished applying.
             let settled = Some(subscription.settled(log));
             return Some(LogState { settled, ..log_state(&replica) });
         }

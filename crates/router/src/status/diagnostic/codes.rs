@@ -1,4 +1,5 @@
-//! The error codes, each with its meaning and remedy.
+//! The stable error codes that the API, the metrics and the log report, each with its meaning and remedy. `make docs`
+//! generates the error reference from this list.
 
 /// Generates the enum and its tables from one list, so that every variant has a code, a meaning and a remedy.
 macro_rules! error_codes {

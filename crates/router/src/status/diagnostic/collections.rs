@@ -1,4 +1,6 @@
-//! Remedies for the streams, publications and subscriptions of collections, which the configuration does not name.
+//! Other remedies for errors in the replication of a collection. That is a document store whose members exchange signed
+//! changes (deltas) through streams that rhio manages itself, so the usual advice to edit a stream or subscription
+//! would be wrong.
 
 use super::ErrorCode;
 

@@ -1,4 +1,7 @@
-//! Maps the errors of `rhio_nats` to error codes.
+//! Maps the errors of `rhio_nats` to the error codes that operators see.
+//!
+//! The code depends on the stream: a source is the stream that a publication reads, a sink the destination that a
+//! subscription writes, and the state stream holds rhio's own logs and checkpoints.
 
 use rhio_nats::client::connect::ConnectError;
 use rhio_nats::client::inspector;

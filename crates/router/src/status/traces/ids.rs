@@ -1,5 +1,5 @@
-//! Trace and span ids, and W3C `traceparent` headers. Every node derives the same trace id and root span id from an
-//! operation's hash.
+//! Trace and span ids, and W3C `traceparent` headers. A trace follows one operation, a signed batch of messages. Every
+//! node derives the same trace id and root span id from the operation's hash.
 
 use rhio_core::id::OpHash;
 pub use rhio_core::settings::traces::{Sample, trace_id};

@@ -1,5 +1,8 @@
 //! The table of jobs: commands that can outlast a request, and that the client polls. It is kept only in memory,
 //! because each job is safe to repeat.
+//!
+//! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` and `resync --prune` are
+//! scans, which read a whole destination.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +31,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// What a job does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobKind {
-    /// Hands the following consumers to this site's applications.
+    /// Resumes the paused consumers that track those of the source site, for this site's applications.
     Promote {
         /// Moves only this consumer.
         consumer: Option<String>,
@@ -39,7 +42,7 @@ pub enum JobKind {
         /// How long the source may take to drain.
         timeout: Duration,
     },
-    /// Pauses the consumers, and lets them follow the source.
+    /// Pauses the consumers, and lets them track those of the source site.
     Demote {
         /// Moves only this consumer.
         consumer: Option<String>,
@@ -77,6 +80,7 @@ impl JobKind {
 
 /// A job's work on one subscription.
 pub struct JobPart {
+    /// The subscription's id.
     pub id: String,
     /// The subscription's name, else its id.
     pub title: String,

@@ -1,4 +1,7 @@
-//! Derives a finished job's state and message from its results. No IO.
+//! Derives a finished job's state, and the text that the CLI prints, from its results. No IO.
+//!
+//! A job has one result per subscription: the JetStream consumers that `promote` or `demote` moved between sites, the
+//! differences that `verify` found between source and destination, or the KV keys that `resync --prune` removed.
 
 use rhio_api::model::{
     Comparison, ConsumerRole, Difference, DifferenceKind, Job, JobState, Move, MovedConsumer, Pruned, Verification,

@@ -1,4 +1,8 @@
-//! Runs `promote`, `demote`, `verify` and `resync --prune` as jobs, on all selected subscriptions concurrently.
+//! Runs a job, a command that the client polls, on all selected subscriptions concurrently.
+//!
+//! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` compares a destination with
+//! its source. `resync --prune` re-fetches what a KV bucket lacks, and then removes the keys that the source no longer
+//! has.
 
 use std::sync::Arc;
 use std::time::Duration;

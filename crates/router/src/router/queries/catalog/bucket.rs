@@ -1,5 +1,9 @@
-//! Lists and looks up one bucket for S3 clients. They take a missing key as proof that it does not exist, so a partial
-//! catalog is an error here.
+//! Lists and looks up one bucket for the S3 gateway, from its catalog: the author's signed list of its objects. A
+//! [`Source`] is this node's own publication of the bucket, or a subscription to it.
+//!
+//! S3 clients take a missing key as proof that it does not exist. So it is an error here if the catalog has not fully
+//! arrived, or if the key may be in a hidden folder: one that the author cannot list. An error string completes "the
+//! catalog …".
 
 use rhio_api::CommandError;
 use rhio_core::object::{Attributes, ObjectKey};
@@ -51,7 +55,7 @@ fn require(condition: bool, otherwise: &'static str) -> Result<(), &'static str>
     if condition { Ok(()) } else { Err(otherwise) }
 }
 
-/// Reads a subscription's catalog. A stored refusal is known only once that has loaded.
+/// Reads a subscription's catalog. Whether the author refuses this node is known only once that has loaded.
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
     query: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,

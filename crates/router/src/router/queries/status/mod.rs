@@ -1,4 +1,7 @@
-//! Builds the status of all publications, subscriptions, peers and transfers as the API's types. No IO.
+//! Builds the status of all entries (publications and subscriptions), peers and transfers as the API's types. No IO.
+//!
+//! A condition is an error that degrades the node's health although its entry keeps running. A notice is only shown.
+//! The API calls a notice or a failed object an `Obstacle`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +59,7 @@ pub struct Status {
 pub struct BucketStats {
     /// The objects in a publication's catalog, or those that a subscription has stored.
     pub objects: Totals,
-    /// Object versions in the catalog entries that a subscription has received.
+    /// Object versions that the author has announced to a subscription.
     pub announced: u64,
     /// Objects that it has written.
     pub writes: u64,
@@ -137,7 +140,8 @@ impl Builder<'_> {
         self.status.conditions.extend(conditions.into_iter().map(|condition| (entry.name().to_owned(), condition)));
     }
 
-    /// Turns findings about skipped items into notices. A subscriber that gets nothing at all also degrades health.
+    /// Turns warnings about a publication that skips other authors' items into notices. If a subscriber gets nothing at
+    /// all, that also degrades health.
     fn add_skip_warnings(&mut self, entry: &EntryStatus, snapshot: &[SkipWarning]) -> Vec<Obstacle> {
         let total = snapshot.iter().filter(|warning| warning.is_total);
         self.degrade(entry, summarize(total.map(|warning| &warning.diagnostic)));
@@ -165,7 +169,8 @@ fn add_failures(errors: &mut model::EntryErrors, failures: &ObjectFailures) {
     errors.obstacles = obstacles(failures.list(None, MAX_FAILURES));
 }
 
-/// Formats a grant's expiry, given in Unix milliseconds. 0 means that there is no grant.
+/// Formats until when an author's grant lets other nodes forward its data, given in Unix milliseconds. 0 means no
+/// grant.
 fn expiry(millis: u64) -> Option<String> {
     UNIX_EPOCH.checked_add(Duration::from_millis(millis)).filter(|_| millis > 0).map(rfc3339)
 }

@@ -1,4 +1,5 @@
-//! The status of peers: their connections, their addresses and the logs that they advertise.
+//! Builds the API's status of peers: their connections, their addresses, and the logs that they advertise. An
+//! advertisement is a peer's signed statement, spread by gossip, of how much of an author's log it stores.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,10 +16,11 @@ use crate::status::diagnostic::ErrorCode;
 
 /// The known and the connected peers. `joined` has those that the configuration does not list.
 pub fn list(cx: &Context, joined: &BTreeSet<PublicKey>) -> Vec<model::Peer> {
-    let claims = cx.gossip.advertiser().map(|advertiser| advertiser.subscribe().borrow().clone()).unwrap_or_default();
+    let advertisements =
+        cx.gossip.advertiser().map(|advertiser| advertiser.subscribe().borrow().clone()).unwrap_or_default();
     let describe = |report: PeerReport| {
-        let advertised = claims.all().filter(|(by, _)| *by == report.peer);
-        let holds = advertised.map(|(_, claim)| advertised_log(cx, claim)).collect();
+        let advertised = advertisements.all().filter(|(by, _)| *by == report.peer);
+        let holds = advertised.map(|(_, advertisement)| advertised_log(cx, advertisement)).collect();
         let is_joined = joined.contains(&report.peer);
         peer(cx, report, is_joined, holds)
     };
@@ -76,13 +78,13 @@ fn discovered(address: SocketAddr, origin: Origin) -> model::LearntAddress {
     model::LearntAddress { address: address.to_string(), origin }
 }
 
-fn advertised_log(cx: &Context, claim: &Advertisement) -> model::HeldLog {
+fn advertised_log(cx: &Context, advertisement: &Advertisement) -> model::HeldLog {
     model::HeldLog {
-        author: claim.author.to_string(),
-        log: claim.log.to_string(),
-        name: cx.grants.name_of(&claim.author, claim.log),
-        operation: claim.head.seq.0,
-        messages: claim.total.items,
-        bytes: claim.total.bytes,
+        author: advertisement.author.to_string(),
+        log: advertisement.log.to_string(),
+        name: cx.grants.name_of(&advertisement.author, advertisement.log),
+        operation: advertisement.head.seq.0,
+        messages: advertisement.total.items,
+        bytes: advertisement.total.bytes,
     }
 }

@@ -1,4 +1,8 @@
-//! Adds publications to the status, with the errors by which they degrade health.
+//! Builds the API's status of each publication, and collects the errors by which it degrades the node's health.
+//!
+//! A publication signs its source's items into a log. Its position is the end of that log, and its lag is what is not
+//! signed yet. Its grant states until when subscribers may forward the log. A bucket's inventory has its objects:
+//! `unread` ones cannot be read, and `foreign` ones were replicated from other nodes and are skipped.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,4 +1,8 @@
-//! Adds subscriptions to the status, with the errors by which they degrade health.
+//! Builds the API's status of each subscription, and collects the errors by which it degrades the node's health.
+//!
+//! Its provider is the peer that serves it: the author, or a replica that forwards under the author's expiring grant.
+//! Notices (`Obstacle` in the API) are warnings that are only shown. Some come from the author, for example that its
+//! publication is blocked, or skips items that were replicated from a third node.
 
 use std::time::SystemTime;
 
@@ -138,6 +142,7 @@ fn stream_notices(subscription: &Subscription, consumers: &ConsumerState) -> Vec
     notices.into_iter().flatten().collect()
 }
 
+/// The objects that a member of a sharded bucket still stores although other members own them, and why.
 fn handover(status: HandoverStatus) -> model::Handover {
     let reasons = status.reasons.into_iter().map(|(diagnostic, count)| model::HandoverReason {
         count,
