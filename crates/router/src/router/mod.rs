@@ -198,9 +198,8 @@ impl Router {
         };
         router.reconcile(desired);
         router.spawn_background(connections, gate);
-        let contexts = router.contexts.clone();
-        let services = router.peer_requests();
-        router.tasks.spawn(|stop| serve::run(contexts, services, incoming, stop, router.tasks.tracker.clone()));
+        let serving = serve::run(router.contexts.clone(), router.peer_requests(), incoming, router.tasks.clone());
+        router.tasks.tracker.spawn(serving);
         router
     }
 

@@ -12,11 +12,10 @@ use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipt
 use rhio_net::stream::{self, StreamError};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::contexts::Contexts;
+use super::tasks::Tasks;
 use crate::messages::publisher::watch;
 use crate::objects::publisher::content_server::{self, BlobError, RequestOptions};
 use crate::objects::publisher::{exists_server, hash_server, redirect, watch as bucket_watch};
@@ -43,13 +42,8 @@ const MAX_STREAMS: usize = 8192;
 const MAX_STREAMS_PER_PEER: usize = 2048;
 
 /// Serves each incoming stream in a task of its own, until stopped.
-pub fn run(
-    cx: Contexts,
-    services: PeerRequests,
-    mut incoming: mpsc::Receiver<Incoming>,
-    stop: CancellationToken,
-    tasks: TaskTracker,
-) -> BoxedTask {
+pub fn run(cx: Contexts, services: PeerRequests, mut incoming: mpsc::Receiver<Incoming>, tasks: Tasks) -> BoxedTask {
+    let Tasks { stop, tracker } = tasks;
     Box::pin(async move {
         let quotas = Quotas::new(MAX_STREAMS, MAX_STREAMS_PER_PEER);
         while let Some(Some(opened)) = stop.run_until_cancelled(incoming.recv()).await {
@@ -61,7 +55,7 @@ pub fn run(
             let cx = cx.clone();
             let services = services.clone();
             let stop = stop.clone();
-            tasks.spawn(async move {
+            tracker.spawn(async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
                     () = serve_stream(&cx, &services, opened) => {}

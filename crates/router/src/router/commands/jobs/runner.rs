@@ -21,7 +21,7 @@ use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::router::commands::resync::{describe_unrestored, request_resync, resync_result};
 use crate::router::commands::subscriptions::{Target, find};
 use crate::router::contexts::Contexts;
-use crate::router::notices;
+use crate::router::notices::{annotate, bucket_scope, stream_scope};
 use crate::router::reply::counted;
 use crate::router::tasks::Tasks;
 use crate::runtime::progress::Progress;
@@ -151,18 +151,14 @@ impl Runner {
                 let _guard = self.lock_scans(progress).await;
                 let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
                 let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
-                let scope = notices::stream_scope(entry);
-                Ok(Output::Verified(
-                    Box::pin(notices::annotate(&self.contexts, entry.author, scope, verification)).await,
-                ))
+                let annotating = Box::pin(annotate(&self.contexts, entry.author, stream_scope(entry), verification));
+                Ok(Output::Verified(annotating.await))
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _guard = self.lock_scans(progress).await;
                 let verification = Box::pin(objects::verify::run(&self.contexts.objects, entry, deep, progress)).await;
-                let scope = notices::bucket_scope(entry);
-                Ok(Output::Verified(
-                    Box::pin(notices::annotate(&self.contexts, entry.author, scope, verification)).await,
-                ))
+                let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
+                Ok(Output::Verified(annotating.await))
             }
             (JobKind::Prune, Target::Stream(entry)) => {
                 progress.phase("restoring missing messages", None);

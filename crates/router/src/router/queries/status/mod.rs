@@ -105,7 +105,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
         recent_forks: replication.forks.recent(&replication.links.known()),
         ..Status::default()
     };
-    let mut builder = Builder { contexts, snapshot: NoticeSnapshot::new(contexts), detail, status };
+    let mut builder = Builder { contexts, notices: NoticeSnapshot::new(contexts), detail, status };
     for entry in messages.registry.publications() {
         publications::add_stream(&mut builder, &entry);
     }
@@ -129,7 +129,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
 /// A [`Status`] under construction, with its inputs.
 struct Builder<'a> {
     contexts: &'a Contexts,
-    snapshot: NoticeSnapshot<'a>,
+    notices: NoticeSnapshot<'a>,
     detail: Detail,
     status: Status,
 }
@@ -142,10 +142,10 @@ impl Builder<'_> {
 
     /// Turns warnings about a publication that skips other authors' items into notices. If a subscriber gets nothing at
     /// all, that also degrades health.
-    fn add_skip_warnings(&mut self, entry: &EntryStatus, snapshot: &[SkipWarning]) -> Vec<Obstacle> {
-        let total = snapshot.iter().filter(|warning| warning.is_total);
+    fn add_skip_warnings(&mut self, entry: &EntryStatus, warnings: &[SkipWarning]) -> Vec<Obstacle> {
+        let total = warnings.iter().filter(|warning| warning.is_total);
         self.degrade(entry, summarize(total.map(|warning| &warning.diagnostic)));
-        snapshot.iter().map(|warning| api::obstacle("subscribe", &warning.diagnostic, warning.since)).collect()
+        warnings.iter().map(|warning| api::obstacle("subscribe", &warning.diagnostic, warning.since)).collect()
     }
 
     fn readers(&self, readership: &Readership) -> Vec<model::Reader> {

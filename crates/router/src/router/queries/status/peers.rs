@@ -21,13 +21,12 @@ pub fn list(cx: &Context, joined: &BTreeSet<PublicKey>) -> Vec<model::Peer> {
     let describe = |report: PeerReport| {
         let advertised = advertisements.all().filter(|(by, _)| *by == report.peer);
         let holds = advertised.map(|(_, advertisement)| advertised_log(cx, advertisement)).collect();
-        let is_joined = joined.contains(&report.peer);
-        peer(cx, report, is_joined, holds)
+        peer(cx, report, joined, holds)
     };
     cx.links.report().into_iter().map(describe).collect()
 }
 
-fn peer(cx: &Context, report: PeerReport, is_joined: bool, holds: Vec<model::HeldLog>) -> model::Peer {
+fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: Vec<model::HeldLog>) -> model::Peer {
     let live = report.live;
     let record = report.record;
     let last_error = record.last_error.filter(|_| live.is_none());
@@ -41,7 +40,7 @@ fn peer(cx: &Context, report: PeerReport, is_joined: bool, holds: Vec<model::Hel
     model::Peer {
         public_key: report.peer.to_string(),
         name: cx.links.name(&report.peer),
-        joined: is_joined,
+        joined: joined.contains(&report.peer),
         configured: report.known,
         addresses: report.addresses,
         learnt_addresses: report.discovered.into_iter().map(|(address, origin)| discovered(address, origin)).collect(),

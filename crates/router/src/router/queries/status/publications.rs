@@ -18,7 +18,7 @@ use crate::status::{LogEnd, api};
 pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
     let Publication { status, readership, .. } = publication;
     builder.degrade(status, status.conditions());
-    let skipped = builder.snapshot.of_publication(status.id(), readership);
+    let skipped = builder.notices.of_publication(status.id(), readership);
     let notices = builder.add_skip_warnings(status, &skipped);
     let live = publication.logs().borrow().live.clone();
     builder.degrade(status, live.as_ref().and_then(|live| publication.consumers_conflict(&live.source)));
@@ -46,7 +46,7 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
 pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
     let BucketPublication { status, readership, failures, filter, .. } = publication;
     builder.degrade(status, [status.conditions(), failures.conditions()].concat());
-    let skipped = builder.snapshot.of_publication(status.id(), readership);
+    let skipped = builder.notices.of_publication(status.id(), readership);
     let mut notices = builder.add_skip_warnings(status, &skipped);
     notices.extend(unmatched_prefix(publication));
 

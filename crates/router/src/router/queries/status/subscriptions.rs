@@ -30,10 +30,10 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
     builder.degrade(status, discards.map(|discards| discards.diagnostic));
 
     let mut notices = stream_notices(subscription, consumers);
-    let skipped = builder.snapshot.of_subscription(subscription.author, &stream_scope(subscription));
+    let skipped = builder.notices.of_subscription(subscription.author, &stream_scope(subscription));
     notices.extend(builder.add_skip_warnings(status, skipped.as_slice()));
     let mut report = status.report();
-    if let Some(waiting) = builder.snapshot.waiting_publication(subscription) {
+    if let Some(waiting) = builder.notices.waiting_publication(subscription) {
         builder.degrade(status, [waiting]);
         clear_lag(&mut report);
     }
@@ -57,10 +57,10 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
     builder.degrade(status, [subscription.handover.status().conditions(), subscription.notices.conditions()].concat());
 
     let mut notices = obstacles(subscription.notices.list(None, MAX_FAILURES));
-    let skipped = builder.snapshot.of_subscription(subscription.author, &bucket_scope(subscription));
+    let skipped = builder.notices.of_subscription(subscription.author, &bucket_scope(subscription));
     notices.extend(builder.add_skip_warnings(status, skipped.as_slice()));
     let mut report = status.report();
-    if let Some(waiting) = builder.snapshot.waiting_bucket(subscription).filter(|_| report.state == State::Active) {
+    if let Some(waiting) = builder.notices.waiting_bucket(subscription).filter(|_| report.state == State::Active) {
         report.state = State::Waiting(waiting);
         clear_lag(&mut report);
     }
