@@ -7,18 +7,27 @@ use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
 
 use crate::replication::logs::format1::Converter;
 
+/// Called with the operations of each commit that is read.
+type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
+
 pub(crate) struct CommitReader<'a> {
     reader: StateReader,
     state: &'a StateStore,
     /// Set for a catalog in format 1.
     converter: Option<Converter>,
+    observer: Observer<'a>,
 }
 
 impl<'a> CommitReader<'a> {
     /// Starts at the first commit.
-    pub(crate) async fn begin(state: &'a StateStore, log: LogId, subject: &LogSubject) -> Result<Self, StateError> {
+    pub(crate) async fn begin(
+        state: &'a StateStore,
+        log: LogId,
+        subject: &LogSubject,
+        observer: Observer<'a>,
+    ) -> Result<Self, StateError> {
         let converter = state.is_format1(log).then(|| Converter::new(log));
-        Ok(Self { reader: state.read(subject, 1).await?, state, converter })
+        Ok(Self { reader: state.read(subject, 1).await?, state, converter, observer })
     }
 }
 
@@ -31,6 +40,7 @@ impl Commits for CommitReader<'_> {
             Some(converter) => stored.operations_with(self.state, |raw| converter.convert(raw))?,
             None => stored.operations(self.state)?,
         };
+        (self.observer)(&operations);
         Ok(Some((stored.seq, operations)))
     }
 }

@@ -103,7 +103,7 @@ pub struct Location {
 pub struct BucketPublication {
     pub bucket: Arc<dyn Bucket>,
     /// Whether a missing file may count as deleted.
-    pub folder: Arc<SourceFolder>,
+    pub folder: SourceFolder,
     /// The keys that are published. Changing it takes a new publication.
     pub filter: KeyFilter,
     /// The keys that are published after the data written before them. `None`: the defaults.
@@ -144,7 +144,7 @@ impl BucketPublication {
         let status = EntryStatus::new(id, format!("publication of bucket '{name}'"), span);
         let publication = Self {
             bucket,
-            folder: Arc::default(),
+            folder: SourceFolder::default(),
             filter: KeyFilter::default(),
             commit_markers: None,
             oldest_epoch: OnceLock::new(),
@@ -199,7 +199,8 @@ impl BucketPublication {
 
     /// The validation candidate for a put entry.
     pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
-        let (CatalogEntry::Put(put), bucket) = (entry, self.bucket.name()) else { return None };
+        let CatalogEntry::Put(put) = entry else { return None };
+        let bucket = self.bucket.name();
         Some(Candidate::of(me, bucket, put, Some((bucket.to_owned(), put.key.to_string()))))
     }
 
@@ -267,12 +268,6 @@ impl BucketPublication {
         if self.unserved.add(key.as_str(), Instant::now()) && self.failures.record(key.as_str(), diagnostic) {
             self.status.report_error(diagnostic);
         }
-    }
-
-    /// A read has failed because the whole bucket is unavailable. Other objects with this content are preferred from
-    /// now on.
-    pub fn on_bucket_unavailable(&self, key: &ObjectKey) {
-        self.unserved.restart(key.as_str(), Instant::now());
     }
 
     /// An object was served or replaced, which clears its read failure.

@@ -17,19 +17,17 @@ use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use super::fencing::bucket::fenced;
-use crate::runtime::quotas::{Pool, PoolPermit, QuotaPermit};
+use crate::runtime::quotas::{Pool, PoolPermit, QuotaPermit, Quotas};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
 use buckets::Buckets;
 use checksums::Checksums;
 use content_cache::ContentCache;
-use serve_limits::ServeLimits;
 use transfers::Transfers;
 
 pub mod buckets;
 pub mod checksums;
 pub mod content_cache;
-mod serve_limits;
 pub mod transfers;
 
 /// From this size on, an object is read in concurrent ranges, and hashing it is logged.
@@ -67,7 +65,12 @@ pub struct ObjectStore {
     large_imports: Semaphore,
     small_uploads: Arc<Semaphore>,
     large_uploads: Arc<Semaphore>,
-    served: ServeLimits,
+    /// Peers' content requests that are served at once, in total and per peer. Each takes less than 1 MiB.
+    replication_requests: Quotas,
+    /// Further requests for objects that were just written, so that a backlog cannot use up their permits.
+    live_requests: Quotas,
+    /// Further requests for users' reads on demand.
+    user_requests: Quotas,
     /// One permit for each KiB in flight.
     large_memory: Pool,
     small_memory: Pool,
@@ -97,7 +100,9 @@ impl ObjectStore {
             large_imports: Semaphore::new(MAX_LARGE_IMPORTS),
             small_uploads: Arc::new(Semaphore::new(MAX_SMALL_UPLOADS)),
             large_uploads: Arc::new(Semaphore::new(MAX_LARGE_UPLOADS)),
-            served: ServeLimits::default(),
+            replication_requests: Quotas::new(128, 32),
+            live_requests: Quotas::new(16, 8),
+            user_requests: Quotas::new(32, 16),
             large_memory: Pool::new(MAX_LARGE_KIB as usize, MAX_LARGE_KIB as usize),
             small_memory: Pool::new(MAX_SMALL_KIB as usize, MAX_SMALL_KIB as usize),
             rebuilding: Mutex::default(),
@@ -119,12 +124,7 @@ impl ObjectStore {
         &self.buckets
     }
 
-    /// A bucket, fenced by the lease. `None` after an error, which is logged.
-    pub fn bucket(&self, name: &str) -> Option<Arc<dyn Bucket>> {
-        self.bucket_in(name, "")
-    }
-
-    /// Like [`bucket`](Self::bucket), with listings and probes limited to a prefix.
+    /// A bucket that only the leader can change, with listings and probes limited to a prefix. An error is logged.
     pub fn bucket_in(&self, name: &str, prefix: &str) -> Option<Arc<dyn Bucket>> {
         let found = self.buckets.find_in(name, prefix).map(|bucket| fenced(bucket, &self.lease, None));
         found
@@ -144,15 +144,9 @@ impl ObjectStore {
         *self.destinations.write() = buckets;
     }
 
-    /// Whether a subscription writes to this bucket.
-    pub fn is_destination(&self, bucket: &str) -> bool {
-        self.has_destination(bucket, |_| true)
-    }
-
     /// Whether a subscription writes to this bucket under a prefix that `matches`.
     pub fn has_destination(&self, bucket: &str, matches: impl Fn(&str) -> bool) -> bool {
-        let destinations = self.destinations.read();
-        destinations.iter().any(|(name, prefix)| name == bucket && matches(prefix))
+        self.destinations.read().iter().any(|(name, prefix)| name == bucket && matches(prefix))
     }
 
     /// Sets the bucket and the `backup_prefix` of each configured subscription that has one.
@@ -167,11 +161,8 @@ impl ObjectStore {
 
     /// Waits until one more upload of this size may start. `None` when the node stops.
     pub async fn upload_permit(&self, size: Option<u64>) -> Option<OwnedSemaphorePermit> {
-        let uploads = if size.is_some_and(|size| size <= MAX_SMALL_OBJECT_SIZE) {
-            &self.small_uploads
-        } else {
-            &self.large_uploads
-        };
+        let is_small = size.is_some_and(|size| size <= MAX_SMALL_OBJECT_SIZE);
+        let uploads = if is_small { &self.small_uploads } else { &self.large_uploads };
         self.stop.run_until_cancelled(Arc::clone(uploads).acquire_owned()).await?.ok()
     }
 
@@ -193,6 +184,14 @@ impl ObjectStore {
 
     /// Waits until one more request of a peer may be served. `None` when the node stops.
     pub async fn serve_permit(&self, peer: PublicKey, priority: Priority) -> Option<QuotaPermit> {
-        self.served.take(peer, priority).await
+        match priority {
+            Priority::History => self.replication_requests.acquire(peer).await,
+            Priority::Live => tokio::select! {
+                biased;
+                permit = self.replication_requests.acquire(peer) => permit,
+                permit = self.live_requests.acquire(peer) => permit,
+            },
+            Priority::User => self.user_requests.acquire(peer).await,
+        }
     }
 }

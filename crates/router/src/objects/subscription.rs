@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rhio_api::model::HeldBack;
 use rhio_blobs::bucket::Bucket;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::catalog::Put;
@@ -19,9 +20,9 @@ use tracing::error_span;
 use tracing::field::Empty;
 
 use super::bucket::probe::Overlap;
-use super::bucket::{capabilities, markers};
+use super::bucket::{capabilities, commit_markers};
 use super::failures::ObjectFailures;
-use super::validation::{Candidate, HeldBack};
+use super::validation::Candidate;
 use crate::replication::control::Control;
 use crate::replication::logs::replica::LogReplicas;
 use crate::replication::server::readership::Readership;
@@ -90,21 +91,23 @@ pub struct BucketSubscription {
     pub control: Control,
     pub status: EntryStatus,
     pub stop: CancellationToken,
-    snapshot: Mutex<Snapshot>,
+    pub snapshot: Mutex<Snapshot>,
 }
 
 /// The worker's state, as it last published it.
 #[derive(Debug, Default)]
-struct Snapshot {
+pub struct Snapshot {
     /// See [`rhio_core::objects::subscriber::slots`].
-    slot: usize,
+    pub slot: usize,
     stored: Count,
     screened: Screened,
-    holds_deletes: bool,
+    pub holds_deletes: bool,
     /// The newest catalog, and which of its entries are complete.
     progress: Option<(LogId, Progress)>,
-    detected: BucketCapabilities,
-    observed: Observations,
+    /// The server's capabilities that writes have shown.
+    pub detected: BucketCapabilities,
+    /// Transfer rates and HEAD results, which affect the write strategy.
+    pub observed: Observations,
 }
 
 /// How messages refer to a subscription. `local` is empty without a local bucket.
@@ -172,10 +175,9 @@ impl BucketSubscription {
 
     /// The plan before the first catalog entry.
     pub fn plan(&self) -> TransferPlan {
-        let markers = markers::commit_markers(self.commit_markers.as_ref());
         TransferPlan::new(self.deletes)
             .with_prefix(&self.keys.prefix)
-            .with_markers(markers)
+            .with_markers(commit_markers(self.commit_markers.as_ref()))
             .with_screening(self.requires_valid)
             .with_selector(Arc::new(self.selection()))
     }
@@ -251,10 +253,6 @@ impl BucketSubscription {
         self.snapshot.lock().holds_deletes
     }
 
-    pub fn set_holds_deletes(&self, holds_deletes: bool) {
-        self.snapshot.lock().holds_deletes = holds_deletes;
-    }
-
     /// The newest known catalog.
     pub fn catalog(&self) -> Option<LogId> {
         self.snapshot.lock().progress.as_ref().map(|(log, _)| *log)
@@ -282,16 +280,6 @@ impl BucketSubscription {
         BucketCapabilities { conditional_put, matching_etags, ..capabilities::of(&*self.bucket) }
     }
 
-    /// Records a capability that a write has shown.
-    pub fn detect(&self, record: impl FnOnce(&mut BucketCapabilities)) {
-        record(&mut self.snapshot.lock().detected);
-    }
-
-    /// Records something that affects the write strategy.
-    pub fn observe(&self, record: impl FnOnce(&mut Observations)) {
-        record(&mut self.snapshot.lock().observed);
-    }
-
     pub fn strategy(&self) -> WriteStrategy {
         let capabilities = self.capabilities();
         let strategy = capabilities.strategy(self.snapshot.lock().observed);
@@ -299,10 +287,6 @@ impl BucketSubscription {
             Some(size) => WriteStrategy { max_single_put: capabilities.max_put.min(size), ..strategy },
             None => strategy,
         }
-    }
-
-    pub fn set_slot(&self, slot: usize) {
-        self.snapshot.lock().slot = slot;
     }
 
     /// Names the subscription in the state stream, once its worker has claimed a slot.

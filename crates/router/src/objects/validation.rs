@@ -48,15 +48,6 @@ pub struct Candidate {
     pub local: Option<(String, String)>,
 }
 
-/// The objects that a subscription does not store, by their verdict.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HeldBack {
-    /// Those without one. They count as lag.
-    pub undecided: u64,
-    /// Those that are invalid.
-    pub invalid: u64,
-}
-
 /// The channels to and from the validator.
 pub struct Validation {
     pub verdicts: watch::Sender<Option<Arc<dyn Verdicts>>>,

@@ -5,12 +5,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rhio_blobs::bucket::{Bucket, BucketError, Denied};
+use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::object::{ObjectKey, SIDE_FILE_FOLDER, is_side_file};
 use rhio_core::objects::writer::bucket::SideFile;
 use tokio::sync::OnceCell;
 use tracing::debug;
 
+use super::is_denied_by_policy;
 use crate::objects::store::ObjectStore;
 
 /// The side files of one bucket's objects. The default has none.
@@ -68,10 +69,5 @@ impl SideFiles {
 
 /// Whether a retry would fail too.
 fn is_permanent(error: &BucketError) -> bool {
-    matches!(
-        error,
-        BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }
-            | BucketError::Archived(_)
-            | BucketError::Unsuitable(_)
-    )
+    is_denied_by_policy(error) || matches!(error, BucketError::Archived(_) | BucketError::Unsuitable(_))
 }

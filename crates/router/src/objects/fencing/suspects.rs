@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::log::operation::Operation;
 use rhio_core::objects::writer::bucket::{Mutation, Rechecks, Suspects};
 use rhio_nats::lease::Lease;
@@ -27,7 +27,7 @@ pub struct Fence {
     store: Arc<StateStore>,
     lease: Lease,
     local_prefix: String,
-    rechecks: Mutex<Rechecks>,
+    pub rechecks: Mutex<Rechecks>,
 }
 
 /// The journal's version from before the catalog was loaded.
@@ -41,10 +41,6 @@ impl Fence {
         Self { journal: Arc::default(), store, lease, local_prefix, rechecks: Mutex::default() }
     }
 
-    pub fn rechecks(&self) -> MutexGuard<'_, Rechecks> {
-        self.rechecks.lock()
-    }
-
     /// Turns what was in flight into suspects. It has to run before the catalog is loaded.
     pub async fn open(&self, subscription: String, follows_deletes: bool) -> Result<Opened, StateError> {
         let (journal, record) = self.store.record::<Record>(&StateSubject::InFlight(subscription.clone())).await?;
@@ -52,13 +48,13 @@ impl Fence {
         in_flight.extend(record.unwrap_or_default().in_flight);
         let suspects = report(&self.store, &subscription, &in_flight).await?;
         self.journal.clear();
-        *self.rechecks() = Rechecks::new(&suspects, follows_deletes);
+        *self.rechecks.lock() = Rechecks::new(&suspects, follows_deletes);
         Ok(Opened { subscription, journal })
     }
 
     /// Takes operations of the catalog, in order.
     pub fn observe(&self, operations: &[Operation]) {
-        let mut rechecks = self.rechecks();
+        let mut rechecks = self.rechecks.lock();
         for operation in operations {
             let log = operation.log();
             let first = operation.before().items;
@@ -84,7 +80,7 @@ impl Fence {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (note, stored) = self.store.record::<Suspects>(&subject).await?;
             let stored = stored.unwrap_or_default();
-            let Some(merged) = self.rechecks().merge(&stored, now_millis()) else { return Ok(()) };
+            let Some(merged) = self.rechecks.lock().merge(&stored, now_millis()) else { return Ok(()) };
             if merged != stored {
                 self.store.write_record(note, &merged).await?;
             }

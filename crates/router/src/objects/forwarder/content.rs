@@ -1,5 +1,6 @@
 //! Finds a replicated object by its content hash, and checks that this node may forward it to a peer.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::{BlobHash, PublicKey};
@@ -15,10 +16,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A replica with this content, if its author's grant lets this node forward it to `reader`.
 pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option<Location> {
     for subscription in cx.registry.subscriptions() {
-        if !may_forward(cx, reader, &subscription) {
-            continue;
-        }
-        if let Some(location) = find(cx, &subscription, hash).await {
+        if may_forward(cx, reader, &subscription)
+            && let Some(location) = find(cx, &subscription, hash).await
+        {
             return Some(location);
         }
     }
@@ -26,7 +26,8 @@ pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option
 }
 
 /// Whether the reader still has access to the replicated object at this location.
-pub fn admits(cx: &Context, reader: &PublicKey, Location { bucket, key, .. }: &Location) -> bool {
+pub fn admits(cx: &Context, reader: &PublicKey, location: &Location) -> bool {
+    let Location { bucket, key, .. } = location;
     let owns = |one: &BucketSubscription| one.bucket.name() == bucket.name() && one.keys.remote(key.as_str()).is_some();
     cx.registry.subscriptions().iter().any(|one| owns(one) && may_forward(cx, reader, one))
 }
@@ -44,7 +45,8 @@ pub async fn find(cx: &Context, subscription: &BucketSubscription, hash: &BlobHa
 }
 
 async fn look_up(cx: &Context, subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {
-    let remote = subscription.queries.find(*hash).await?;
+    let hash = *hash;
+    let remote = subscription.queries.read(move |plan| plan.find(&hash).cloned()).await??;
     let key = subscription.keys.local(&remote).ok()?;
     let Some(mut object) = subscription.bucket.head(&key).await.ok()? else {
         subscription.losses.suspect(remote);
@@ -52,16 +54,10 @@ async fn look_up(cx: &Context, subscription: &BucketSubscription, hash: &BlobHas
     };
     adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
     // An application may have overwritten it.
-    let is_replica = object
-        .own_origin()
-        .is_some_and(|origin| origin.hash == hash.to_string() && origin.author == subscription.author.to_string());
-    if !is_replica {
+    let origin = object.own_origin().filter(|origin| origin.hash == hash.to_string());
+    if origin.is_none_or(|origin| origin.author != subscription.author.to_string()) {
         subscription.losses.suspect(remote);
+        return None;
     }
-    is_replica.then(|| Location {
-        bucket: std::sync::Arc::clone(&subscription.bucket),
-        key,
-        etag: object.etag.clone(),
-        size: object.size,
-    })
+    Some(Location { bucket: Arc::clone(&subscription.bucket), key, etag: object.etag, size: object.size })
 }

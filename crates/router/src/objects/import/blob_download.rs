@@ -152,7 +152,7 @@ pub(super) async fn feed(
         if let Some(reason) = failure {
             return Err(reason);
         }
-        if is_closed || download.offset() == download.sources().size() {
+        if is_closed || download.offset() == download.sources.size() {
             break;
         }
     }

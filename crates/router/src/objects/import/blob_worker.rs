@@ -182,8 +182,8 @@ async fn fetch(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Sto
         return Ok(stored);
     }
     let download = blob_download::start(cx, request.hash, request.author).await.map_err(CommandError::unavailable)?;
-    let size = download.sources().size();
-    let peer = download.sources().peer();
+    let size = download.sources.size();
+    let peer = download.sources.peer();
     let progress = cx.store.transfers.begin(Direction::Receive, place.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
     let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
@@ -207,13 +207,10 @@ async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<O
     if let Some(location) = place.publication.as_ref().and_then(|publication| publication.locate(&request.hash)) {
         return Ok(Some(StoredBlob { key: location.key, size: location.size }));
     }
-    let failed = |error: String| CommandError::unavailable(error);
-    let Some(object) = place.bucket.head(key).await.map_err(|error| failed(error.to_string()))? else {
-        return Ok(None);
-    };
-    let same = has_content(&*place.bucket, key, &object, &request.hash, object.size).await;
-    let same = same.map_err(|error| failed(error.to_string()))?;
-    if !same {
+    let object = place.bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
+    let Some(object) = object else { return Ok(None) };
+    let is_same = has_content(&*place.bucket, key, &object, &request.hash, object.size).await;
+    if !is_same.map_err(|error| CommandError::unavailable(error.to_string()))? {
         return Err(CommandError::conflict(format!(
             "key '{key}' in bucket '{}' already holds an object with different content",
             place.bucket.name()
@@ -231,14 +228,13 @@ async fn publish_event(
     result: Result<&StoredBlob, &str>,
 ) -> bool {
     let stored = result.ok();
-    let reason = result.err();
     let event = BlobEvent {
         hash: request.hash.to_string(),
         outcome,
         bucket,
         key: stored.map(|stored| stored.key.as_str()),
         size: stored.map(|stored| stored.size),
-        reason,
+        reason: result.err(),
         subject: &request.subject,
         author: request.author.to_string(),
         time: events::now(),

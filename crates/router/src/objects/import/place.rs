@@ -79,17 +79,16 @@ pub(crate) async fn store(
     let Hashed { hash, size, sink: draft } =
         upload::store(cx, bucket, key, source, labels, condition, progress).await?;
     progress.done();
-    let failed = |reason: String| CommandError::unavailable(reason);
     if catalog.is_some() {
         draft.keep(hash, size).map_err(cache_error)?;
     }
-    let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
+    let object = bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
     let object = object.filter(|object| object.size == size);
     let object = object
         .ok_or_else(|| CommandError::conflict("another client overwrote or deleted the object during the import"))?;
     if place.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
         // Without its mark the next listing would publish it.
-        bucket.delete_version(key, &object.etag).await.map_err(|error| failed(error.to_string()))?;
+        bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
         let message = format!(
             "published bucket '{}' does not preserve the metadata that marks an object as replicated; set \
              'import.bucket' to a bucket that is not published",
@@ -102,7 +101,7 @@ pub(crate) async fn store(
     if let Some(publication) = catalog
         && !publication.announce(put.clone()).await
     {
-        return Err(failed(format!(
+        return Err(CommandError::unavailable(format!(
             "the file is stored in bucket '{}', but the catalog update is delayed; rhio publishes the object once \
              the catalog is writable",
             bucket.name()

@@ -1,5 +1,6 @@
 //! Streams a [`Source`] into an object, with one PUT or a multipart upload. After a failure the key is unchanged.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -60,7 +61,7 @@ pub async fn store(
         .map_err(|error| CommandError::unavailable(error.to_string()))?;
     let outcome = async {
         let mut uploads = PartUploads::new(CONCURRENT_PARTS, Vec::new());
-        let mut parts = PartSpawner { bucket, upload: upload.id(), progress, count: 0, offset: 0 };
+        let mut parts = PartSpawner { bucket, upload: &upload.id, progress, count: 0, offset: 0 };
         while reader.has_more().await? {
             if parts.count == capabilities.max_parts {
                 let message = format!("content of unknown size is limited to {} bytes; send its size", parts.offset);
@@ -81,21 +82,18 @@ pub async fn store(
                     }
                 }
                 (None, Some(first)) => uploads.start(parts.spawn(Content::from_bytes(first))),
-                (None, None) => {
-                    let content = reader.read(part_size).await?;
-                    uploads.start(parts.spawn(Content::from_bytes(content)));
-                }
+                (None, None) => uploads.start(parts.spawn(Content::from_bytes(reader.read(part_size).await?))),
             }
         }
         let hashed = reader.finish()?;
         let stored = uploads.finish().await?;
-        let mut written = bucket.complete(upload.id(), &stored.what, condition).await.map_err(write_error)?;
+        let mut written = bucket.complete(&upload.id, &stored.what, condition).await.map_err(write_error)?;
         written.checked &= stored.checked;
         verify(&**bucket, key, &written, &hashed).await?;
         Ok(hashed)
     }
     .await;
-    if let Err(error) = upload.end(cx, &**bucket, outcome.is_ok()).await {
+    if let Err(error) = upload.end(outcome.is_ok()).await {
         warn!(
             code = "import_cleanup_failed",
             bucket = bucket.name(),
@@ -123,19 +121,14 @@ async fn verify(
     if written.checked {
         return Ok(());
     }
-    let failed = |error: String| CommandError::unavailable(format!("failed to verify the object: {error}"));
-    let object = bucket.head(key).await.map_err(|error| failed(error.to_string()))?;
-    let is_intact = match &object {
-        Some(object) => has_content(bucket, key, object, &hashed.hash, hashed.size)
-            .await
-            .map_err(|error| failed(error.to_string()))?,
-        None => false,
-    };
-    if is_intact {
+    let failed = |error: &dyn Display| CommandError::unavailable(format!("failed to verify the object: {error}"));
+    if let Some(object) = bucket.head(key).await.map_err(|error| failed(&error))?
+        && has_content(bucket, key, &object, &hashed.hash, hashed.size).await.map_err(|error| failed(&error))?
+    {
         return Ok(());
     }
     // Corrupt content must not be published.
-    bucket.delete(key).await.map_err(|error| failed(error.to_string()))?;
+    bucket.delete(key).await.map_err(|error| failed(&error))?;
     Err(CommandError::unavailable("the stored object does not match the uploaded data; check the S3 server's storage"))
 }
 

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn a_failure_is_kept_while_reads_keep_failing() {
-        let (unserved, start) = (Unserved::default(), Instant::now());
+        let unserved = Unserved::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(!unserved.add("x", at(0)) && !unserved.add("x", at(0)), "two parts at once");
         assert!(unserved.add("x", at(1)) && unserved.add("x", at(301)));

@@ -52,20 +52,6 @@ impl From<&PublishError> for ErrorCode {
     }
 }
 
-/// Where an attempt starts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Recovery {
-    /// It continues the stored log, if that is certain to be whole.
-    Resume,
-    NewEpoch,
-}
-
-enum State {
-    Idle,
-    /// A signed operation waits for the state stream's acknowledgement. Changes collect in the scheduler meanwhile.
-    Appending(BoxFuture<'static, Result<u64, StateError>>),
-}
-
 /// Where an operation's entries come from.
 #[derive(Clone, Copy)]
 enum Source {
@@ -78,7 +64,8 @@ pub struct CatalogWriter<'a> {
     publication: &'a BucketPublication,
     /// The NATS server run that the log was recovered from.
     server: String,
-    state: State,
+    /// The append that waits for the state stream's acknowledgement. Changes collect in the scheduler meanwhile.
+    appending: Option<BoxFuture<'static, Result<u64, StateError>>>,
     log: Writer,
     view: View,
     /// The state stream's sequence of the last operation.
@@ -100,14 +87,13 @@ impl<'a> CatalogWriter<'a> {
     pub async fn recover(
         cx: &'a Context,
         publication: &'a BucketPublication,
-        recovery: Recovery,
+        needs_new_epoch: bool,
     ) -> Result<(Self, ScanScheduler), PublishError> {
         cx.state.ensure().await?;
         let server = cx.state_server();
         let bucket = publication.bucket.name();
         let span = publication.status.span();
-        let doubted = recovery == Recovery::NewEpoch;
-        let wanted = WantedCatalog { author: cx.me, bucket, doubted, now: now_micros() / 1000 };
+        let wanted = WantedCatalog { author: cx.me, bucket, doubted: needs_new_epoch, now: now_micros() / 1000 };
         // Free it first: recovery builds another one of the same size.
         *publication.inventory_mut() = Inventory::default();
         let Recovered { resumed, marks, oldest_epoch } =
@@ -128,7 +114,7 @@ impl<'a> CatalogWriter<'a> {
             cx,
             publication,
             server,
-            state: State::Idle,
+            appending: None,
             log: Writer::new(cx.key.clone(), log, end.head, end.total),
             view: View {
                 subject: cx.state.own_subject(log),
@@ -193,7 +179,7 @@ impl<'a> CatalogWriter<'a> {
 
     /// Signs and appends the collected changes, unless an append is in flight.
     pub fn flush(&mut self, scheduler: &mut ScanScheduler) {
-        if matches!(self.state, State::Idle)
+        if self.appending.is_none()
             && let Some((source, changes)) = self.next_entries(scheduler)
             && let Some(operation) = self.log.stage(changes, now_micros())
         {
@@ -202,16 +188,16 @@ impl<'a> CatalogWriter<'a> {
             let state = Arc::clone(&self.cx.state);
             let View { descriptor, subject, .. } = self.view.clone();
             let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
-            self.state = State::Appending(Box::pin(append));
+            self.appending = Some(Box::pin(append));
             self.source = source;
         }
     }
 
     /// The result of the append in flight, for [`commit`](Self::commit). Cancel-safe.
     pub async fn appended(&mut self) -> Result<u64, StateError> {
-        let State::Appending(append) = &mut self.state else { return pending().await };
+        let Some(append) = &mut self.appending else { return pending().await };
         let result = append.await;
-        self.state = State::Idle;
+        self.appending = None;
         result
     }
 

@@ -14,6 +14,7 @@ use rhio_net::priority::Priority;
 use rhio_net::protocol::{content as frames, extension};
 use rhio_net::stream::{StreamError, abort};
 use thiserror::Error;
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::hashing::{self, ImportError};
@@ -296,14 +297,12 @@ pub async fn handle_read_error(
     }
     let Some(publication) = publication else {
         if is_damaged(&error) || matches!(error, BlobError::Import(ImportError::Bucket(BucketError::Changed))) {
-            for subscription in
-                cx.registry.subscriptions().iter().filter(|of| of.bucket.name() == location.bucket.name())
-            {
-                subscription
-                    .keys
-                    .remote(location.key.as_str())
-                    .into_iter()
-                    .for_each(|key| subscription.losses.suspect(key));
+            for subscription in cx.registry.subscriptions() {
+                if subscription.bucket.name() == location.bucket.name()
+                    && let Some(key) = subscription.keys.remote(location.key.as_str())
+                {
+                    subscription.losses.suspect(key);
+                }
             }
         }
         return error;
@@ -334,7 +333,8 @@ pub async fn handle_read_error(
             BlobError::Gone
         }
         None => {
-            publication.on_bucket_unavailable(&location.key);
+            // The whole bucket is unavailable. Other objects with this content are preferred from now on.
+            publication.unserved.restart(location.key.as_str(), Instant::now());
             error
         }
     }

@@ -1,8 +1,6 @@
 //! Serves a subscriber's request to check whether an object that the catalog omits, or its
 //! [probe](crate::objects::bucket::probe), is in the bucket.
 
-use std::sync::Arc;
-
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::Observed;
@@ -14,7 +12,7 @@ use rhio_net::stream::StreamError;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::ownership::{Owner, Ownership};
+use super::ownership::{Ownership, classify};
 use crate::objects::bucket::probe::{Overlap, is_probe};
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
@@ -29,12 +27,11 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
             writer.reset(CloseCode::Refused);
             return Ok(());
         };
-        let owner = Owner { key: cx.me, state: Arc::clone(&cx.state) };
         // The filter may exclude a probe that lies beside a published object.
         let result = if Overlap::Same.is_probed_by(&key, &peer) {
             publication.bucket.head(&key).await.map(|probe| Some(probe.is_some()))
         } else {
-            check(&publication, &key, epoch, &owner).await
+            check(cx, &publication, &key, epoch).await
         };
         match result {
             Ok(None) => writer.reset(CloseCode::Unavailable),
@@ -56,18 +53,18 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
 /// folder. Like the scanner, it reports a delete only after two HEADs without the object, with proof between them that
 /// the bucket is there.
 async fn check(
+    cx: &Context,
     publication: &BucketPublication,
     key: &ObjectKey,
     epoch: Option<u64>,
-    owner: &Owner,
 ) -> Result<Option<bool>, BucketError> {
-    if is_published(publication, key, owner).await? {
+    if is_published(cx, publication, key).await? {
         return Ok(Some(true));
     }
     if !has_objects(publication).await? {
         return Ok(None);
     }
-    if is_published(publication, key, owner).await? {
+    if is_published(cx, publication, key).await? {
         return Ok(Some(true));
     }
     let is_deleted =
@@ -97,7 +94,7 @@ async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketErro
     Ok(!publication.bucket.list(None).await?.objects.is_empty())
 }
 
-async fn is_published(publication: &BucketPublication, key: &ObjectKey, owner: &Owner) -> Result<bool, BucketError> {
+async fn is_published(cx: &Context, publication: &BucketPublication, key: &ObjectKey) -> Result<bool, BucketError> {
     // A key outside the filter must not be disclosed.
     if !publication.filter.admits(key.as_str()) {
         return Ok(false);
@@ -109,6 +106,6 @@ async fn is_published(publication: &BucketPublication, key: &ObjectKey, owner: &
     };
     // Some replicas are recognised only when the scanner reads them.
     let observed = publication.inventory_mut().compare(key, object.size, object.modified, &object.etag.0);
-    let ownership = owner.classify(publication.bucket.name(), key, &object).await;
+    let ownership = classify(cx, publication.bucket.name(), key, &object).await;
     Ok(ownership != Ownership::Foreign && !matches!(observed, Observed::Foreign))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use rhio_blobs::bucket::{Bucket, BucketError, Content, Denied, Etag, Object};
+use rhio_blobs::bucket::{Bucket, BucketError, Content, Etag, Object};
 use rhio_blobs::hashing::etag::EtagVerifier;
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::memory::InMemory;
@@ -18,8 +18,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::ownership::{Owner, Ownership};
+use super::ownership::{Ownership, classify};
+use crate::objects::bucket::is_denied_by_policy;
 use crate::objects::bucket::verified::VerifiedVersion;
+use crate::objects::context::Context;
 use crate::objects::publication::Location;
 use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::store::{LARGE, ObjectStore};
@@ -81,7 +83,7 @@ pub async fn import(
     key: &ObjectKey,
     size: u64,
     wanted: Option<&ScannedObject>,
-    owner: Option<&Owner>,
+    owner: Option<&Context>,
 ) -> Result<Imported, ImportError> {
     // A large object is read in concurrent ranges, so its version has to be known first.
     let opened = match size {
@@ -90,7 +92,7 @@ pub async fn import(
     };
     let Some((object, content)) = opened else { return Ok(Imported::Gone) };
     let ownership = match owner {
-        Some(owner) => owner.classify(bucket.name(), key, &object).await,
+        Some(owner) => classify(owner, bucket.name(), key, &object).await,
         None => Ownership::Own,
     };
     if ownership == Ownership::Foreign {
@@ -113,7 +115,8 @@ pub async fn import(
     let Digests { hashed, md5_matches } = match read(store, bucket, key, &object, content, &progress).await {
         // A read also fails if the object is replaced meanwhile, which is not a read error.
         Err(ImportError::Bucket(error @ (BucketError::Body(_) | BucketError::Changed))) => {
-            return Err(match (has_changed(bucket, key, &object.etag).await, error) {
+            let has_changed = bucket.head(key).await.is_ok_and(|now| now.is_none_or(|now| now.etag != object.etag));
+            return Err(match (has_changed, error) {
                 (true, _) => BucketError::Changed.into(),
                 (false, BucketError::Changed) => {
                     BucketError::Body("GET does not return the ETag that HEAD reports".to_owned()).into()
@@ -147,9 +150,7 @@ pub async fn import(
 pub(super) async fn describe(bucket: &dyn Bucket, key: &ObjectKey) -> Result<(Option<Object>, bool), BucketError> {
     match bucket.describe(key).await {
         // Without the permission to read tags, none were ever published.
-        Err(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
-            Ok((bucket.head(key).await?, false))
-        }
+        Err(error) if is_denied_by_policy(&error) => Ok((bucket.head(key).await?, false)),
         described => Ok((described?, true)),
     }
 }
@@ -204,11 +205,6 @@ impl ContentHasher {
     fn finish(self) -> std::io::Result<Digests> {
         Ok(Digests { hashed: self.hasher.finish()?, md5_matches: self.md5.map(EtagVerifier::matches) })
     }
-}
-
-/// Whether the object was replaced or deleted. `false` if the HEAD fails.
-async fn has_changed(bucket: &dyn Bucket, key: &ObjectKey, version: &Etag) -> bool {
-    bucket.head(key).await.is_ok_and(|now| now.is_none_or(|now| now.etag != *version))
 }
 
 /// Reads a large object with concurrent range requests. Each response is read to its end: socket buffers take only

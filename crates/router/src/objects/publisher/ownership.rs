@@ -5,17 +5,15 @@
 //! subscription that fetched an object may have been removed since, and the state may be lost. The original rhio wrote
 //! a side file in place of the mark.
 
-use std::sync::Arc;
-
 use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
-use rhio_nats::state::StateStore;
 
 use crate::objects::bucket::origin::marked_hash;
 use crate::objects::bucket::verified::VerifiedVersion;
+use crate::objects::context::Context;
 
 /// An object's origin according to its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,27 +49,17 @@ impl Ownership {
     }
 }
 
-/// The node whose objects are published.
-#[derive(Clone)]
-pub struct Owner {
-    pub key: PublicKey,
-    pub state: Arc<StateStore>,
-}
-
-impl Owner {
-    /// Like [`Ownership::of`], but a mark that does not name the ETag counts only for a [verified](crate::objects::bucket::verified)
-    /// version.
-    pub(super) async fn classify(&self, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
-        let ownership = Ownership::of(object, self.key);
-        if ownership == Ownership::Foreign
-            && object.is_as_written.is_none()
-            && let Some(hash) = marked_hash(object)
-            && !VerifiedVersion::new(bucket, key, &object.etag, &hash).is_recorded(&self.state).await
-        {
-            return Ownership::Unverified(hash);
-        }
-        ownership
+/// Like [`Ownership::of`], but origin metadata that lacks the ETag counts only for a [`VerifiedVersion`].
+pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
+    let ownership = Ownership::of(object, cx.me);
+    if ownership == Ownership::Foreign
+        && object.is_as_written.is_none()
+        && let Some(hash) = marked_hash(object)
+        && !VerifiedVersion::new(bucket, key, &object.etag, &hash).is_recorded(&cx.state).await
+    {
+        return Ownership::Unverified(hash);
     }
+    ownership
 }
 
 /// Whether the original rhio fetched this content from another node.

@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use rhio_blobs::bucket::folder::Volumes;
 use rhio_blobs::bucket::{BucketError, Page};
-use rhio_core::object::ObjectKey;
+use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
 use rhio_core::objects::publisher::inventory::ListingOutcome;
+use rhio_core::objects::publisher::polling::Polling;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -16,8 +17,7 @@ use tracing::{debug, info};
 
 use super::filter;
 use super::hashing::ImportError;
-use super::ownership::Owner;
-use crate::objects::bucket::markers::commit_markers;
+use crate::objects::bucket::commit_markers;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
@@ -52,10 +52,10 @@ struct Skipped {
 }
 
 pub struct Scanner<'a> {
-    cx: &'a Context,
-    publication: &'a BucketPublication,
+    cx: &'a Arc<Context>,
+    publication: &'a Arc<BucketPublication>,
     pub scheduler: ScanScheduler,
-    listings: Listings,
+    pub listings: Listings,
     table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
@@ -75,14 +75,13 @@ pub struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    pub fn new(cx: &'a Context, publication: &'a BucketPublication, mut scheduler: ScanScheduler) -> Self {
+    pub fn new(cx: &'a Arc<Context>, publication: &'a Arc<BucketPublication>, mut scheduler: ScanScheduler) -> Self {
         scheduler.set_markers(commit_markers(publication.commit_markers.as_ref()));
-        let listings = Listings::new(cx.poll_interval).with_notifications(cx.has_notifications);
         Self {
             cx,
             publication,
             scheduler,
-            listings,
+            listings: Listings::new(Polling::new(cx.poll_interval).with_notifications(cx.has_notifications)),
             table: None,
             lanes: Default::default(),
             requests: Default::default(),
@@ -101,10 +100,6 @@ impl<'a> Scanner<'a> {
         self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
-    pub fn list_now(&mut self) {
-        self.listings.list_now();
-    }
-
     /// These objects may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
@@ -121,19 +116,16 @@ impl<'a> Scanner<'a> {
         self.cx.store.is_backup(self.publication.bucket.name(), key.as_str())
     }
 
-    /// Checks the next few objects' metadata, when nothing else is in flight.
-    pub fn rescan_metadata(&mut self) {
+    /// Starts the next batch of the metadata rescan, if no request is in flight. Also stops holding deletes for a file
+    /// that only subscribers had, once it is published again.
+    pub fn on_tick(&mut self) {
         if self.requests.is_empty() {
             self.rescan.start_batch(self.publication);
         }
-    }
-
-    /// Ends the hold for a file that only subscribers had, once it is published again.
-    pub fn check_returned(&mut self) {
         let folder = &self.publication.folder;
         if folder.lacking().is_some_and(|key| self.publication.inventory().holds(&key)) {
             folder.on_returned();
-            self.list_now();
+            self.listings.list_now();
         }
     }
 
@@ -144,27 +136,25 @@ impl<'a> Scanner<'a> {
             self.lanes.add(request);
         }
         while let Some((request, slot)) = self.lanes.next() {
-            let bucket = Arc::clone(&self.publication.bucket);
-            let store = Arc::clone(&self.cx.store);
-            let owner = Owner { key: self.cx.me, state: Arc::clone(&self.cx.state) };
-            let is_tagged = requests::is_tagged(&self.publication.inventory(), request.key());
+            let cx = Arc::clone(self.cx);
+            let publication = Arc::clone(self.publication);
             let side_files = Arc::clone(&self.side_files);
-            // A commit marker is withdrawn after a `Glance`.
+            let key = request.key();
+            let is_tagged =
+                publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
+            // A HEAD after a notification can withdraw a commit marker, so it may lead to a delete too.
             let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
-                && (self.publication.inventory().holds(request.key())
-                    || self.scheduler.remembered().holds(request.key()));
-            let folder = Arc::clone(&self.publication.folder);
-            let authors = Arc::clone(&self.publication.foreign_authors);
+                && (publication.inventory().holds(key) || self.scheduler.remembered().holds(key));
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
-                    ScanRequest::Read { seen, .. } => Some(store.import_permit(seen.size).await),
+                    ScanRequest::Read { seen, .. } => Some(cx.store.import_permit(seen.size).await),
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
-                let mut result =
-                    requests::run(&store, &owner, &*bucket, &side_files, &authors, &request, is_tagged).await;
-                if may_delete && matches!(result, Ok(ScanResult::Gone)) && !folder.allows_delete(request.key()).await {
+                let mut result = requests::run(&cx, &publication, &side_files, &request, is_tagged).await;
+                let is_deleted = may_delete && matches!(result, Ok(ScanResult::Gone));
+                if is_deleted && !publication.folder.allows_delete(request.key()).await {
                     result = Ok(ScanResult::Failed(REASON_REPLACED.to_owned()));
                 }
                 (request, result, started)
@@ -201,7 +191,7 @@ impl<'a> Scanner<'a> {
 
     /// Starts the listing that held commit markers and deletes wait for.
     fn start_table_listing(&mut self) {
-        let BucketPublication { bucket, filter, .. } = self.publication;
+        let BucketPublication { bucket, filter, .. } = &**self.publication;
         let Some(table) = self.scheduler.begin_table_listing(&self.publication.inventory()) else { return };
         let narrowed = (table.len() > filter.prefix.len()).then(|| self.cx.store.bucket_in(bucket.name(), &table));
         self.table = Some(TableListing::new(narrowed.flatten().unwrap_or_else(|| Arc::clone(bucket))));
@@ -289,7 +279,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn finish_listing(&mut self) {
-        let BucketPublication { status, failures, unserved, .. } = self.publication;
+        let BucketPublication { status, failures, unserved, .. } = &**self.publication;
         let volumes = self.volumes.take();
         let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
         let ended = self.scheduler.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
@@ -355,7 +345,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn report_replaced(&self) {
-        let BucketPublication { bucket, folder, .. } = self.publication;
+        let BucketPublication { bucket, folder, .. } = &**self.publication;
         let message = match folder.lacking() {
             Some(key) => format!(
                 "folder '{}/' lacks '{key}', which it published before this node lost its state; deletes of such files are \

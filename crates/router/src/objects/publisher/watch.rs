@@ -33,8 +33,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
     let publication = cx.registry.publication(bucket);
     let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
         for grant in cx.replication.grants.revocations(&Interest::Bucket(bucket.to_owned()), &peer) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
-                .await?;
+            send(&mut incoming.writer, &Frame::Charter(grant.raw().clone())).await?;
         }
         refuse(cx, &mut incoming.writer, peer, bucket).await?;
         incoming.writer.finish().await;
@@ -56,14 +55,12 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
             return Ok(());
         }
         if !publication.readership.admits(&peer) {
-            refuse(cx, &mut incoming.writer, peer, bucket).await?;
-            return Ok(());
+            return refuse(cx, &mut incoming.writer, peer, bucket).await;
         }
         grants.borrow_and_update();
         let grant = cx.replication.grants.get(cx.me, offer.clone());
         if let Some(grant) = grant.filter(|grant| sent_grant.as_ref() != Some(grant)) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
-                .await?;
+            send(&mut incoming.writer, &Frame::Charter(grant.raw().clone())).await?;
             sent_grant = Some(grant);
         }
         if Instant::now() >= next_referral {
@@ -81,8 +78,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
                         "publication is at 'max_direct'; redirected a subscriber to replicas"
                     );
                 }
-                within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Referral(replicas.clone())))
-                    .await?;
+                send(&mut incoming.writer, &Frame::Referral(replicas.clone())).await?;
                 // A referral takes effect with the next list of logs.
                 referred = replicas;
                 sent_logs = None;
@@ -91,7 +87,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
         // Empty while the catalog cannot be written.
         let states: Vec<LogState> = views.borrow_and_update().iter().map(View::state).collect();
         if sent_logs.as_ref() != Some(&states) {
-            within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(states.clone()))).await?;
+            send(&mut incoming.writer, &Frame::Logs(states.clone())).await?;
             sent_logs = Some(states);
         }
         tokio::select! {
@@ -101,16 +97,18 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
                     Some(_) => Err(StreamError::Unexpected.into()),
                 };
             }
-            changed = views.changed() => {
-                if changed.is_err() {
-                    return Ok(());
-                }
-            }
+            changed = views.changed() => if changed.is_err() {
+                return Ok(());
+            },
             _ = grants.changed() => {}
             () = tokio::time::sleep_until(next_referral) => continue,
         }
         tokio::time::sleep(UPDATE_INTERVAL).await;
     }
+}
+
+async fn send(writer: &mut FrameWriter, frame: &Frame) -> Result<(), SessionError> {
+    within(FRAME_TIMEOUT, writer.send(frame)).await
 }
 
 async fn refuse(cx: &Context, writer: &mut FrameWriter, peer: PublicKey, bucket: &str) -> Result<(), SessionError> {

@@ -8,7 +8,7 @@ use rhio_nats::state::StateError;
 use tokio::sync::mpsc;
 use tracing::info;
 
-use super::catalog_writer::{CatalogWriter, PublishError, Recovery};
+use super::catalog_writer::{CatalogWriter, PublishError};
 use super::scanner::Scanner;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, Request};
@@ -20,18 +20,16 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes a bucket until stopped.
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
-    let recovery = Recovery::Resume;
     let conflicts = WriteConflicts::default();
-    Box::pin(async move {
-        supervisor::run(BucketPublisher { cx, publication, requests, recovery, conflicts }).await;
-    })
+    Box::pin(supervisor::run(BucketPublisher { cx, publication, requests, needs_new_epoch: false, conflicts }))
 }
 
 struct BucketPublisher {
     cx: Arc<Context>,
     publication: Arc<BucketPublication>,
     requests: mpsc::Receiver<Request>,
-    recovery: Recovery,
+    /// The next attempt must not continue the stored catalog.
+    needs_new_epoch: bool,
     conflicts: WriteConflicts,
 }
 
@@ -43,9 +41,9 @@ impl Worker for BucketPublisher {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
-        let cx = &*self.cx;
-        let publication = &*self.publication;
-        let (mut catalog, scheduler) = CatalogWriter::recover(cx, publication, self.recovery).await?;
+        let cx = &self.cx;
+        let publication = &self.publication;
+        let (mut catalog, scheduler) = CatalogWriter::recover(cx, publication, self.needs_new_epoch).await?;
         if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
             let folder = folder.with_prefix(&publication.filter.prefix);
             publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), catalog.oldest_epoch()).await?;
@@ -69,7 +67,7 @@ impl Worker for BucketPublisher {
                 () = publication.hinted.notified() => scanner.hint(publication.take_hints()),
                 Some(request) = self.requests.recv() => match request {
                     Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
-                    Request::List => scanner.list_now(),
+                    Request::List => scanner.listings.list_now(),
                     Request::Check(keys) => scanner.hint(keys),
                     Request::Rehash(key) => scanner.scheduler.rehash(&publication.inventory(), &key),
                 },
@@ -77,8 +75,7 @@ impl Worker for BucketPublisher {
                 _ = tick.tick() => {
                     catalog.check_server()?;
                     cx.store.content_cache.sweep();
-                    scanner.rescan_metadata();
-                    scanner.check_returned();
+                    scanner.on_tick();
                 }
             }
         }
@@ -89,7 +86,7 @@ impl Worker for BucketPublisher {
     }
 
     fn classify_error(&mut self, failure: &PublishError) -> RetryAction {
-        self.recovery = Recovery::Resume;
+        self.needs_new_epoch = false;
         match failure {
             PublishError::LogUncertain(reason) => {
                 info!(
@@ -98,7 +95,7 @@ impl Worker for BucketPublisher {
                     reason,
                     "stored catalog may be incomplete; starting a new catalog epoch; no action needed"
                 );
-                self.recovery = Recovery::NewEpoch;
+                self.needs_new_epoch = true;
                 RetryAction::Immediately
             }
             PublishError::State(StateError::Conflict { .. }) => self.conflicts.classify_error(Diagnostic::new(

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::download::SharedDownload;
-use super::window::Window;
 
 /// Memory for all segments.
 const MAX_BYTES: u64 = 32 << 20;
@@ -24,6 +23,9 @@ const MAX_BYTES: u64 = 32 << 20;
 const MAX_AHEAD: u64 = 16 << 20;
 const MIN_SEGMENT: u64 = 64 << 10;
 const MAX_SEGMENT: u64 = 2 << 20;
+/// The smallest readahead window: two segments, each of which holds an unaligned MiB.
+const MIN_WINDOW: u64 = 2 * ((1 << 20) + GROUP as u64);
+const WINDOW_PERIOD: Duration = Duration::from_secs(1);
 const MAX_READERS: usize = 1024;
 /// A reader that has not polled for this long is stalled.
 const STALLED: Duration = Duration::from_secs(2);
@@ -92,6 +94,27 @@ struct Cursor {
     failure: Option<CommandError>,
 }
 
+/// How far a reader fetches ahead: about what it consumes in a second.
+struct Window {
+    since: Instant,
+    /// Bytes consumed in the current period, and in the one before.
+    current: u64,
+    previous: u64,
+}
+
+impl Window {
+    /// Counts consumed bytes, and returns the window's new size.
+    fn advance(&mut self, bytes: u64, now: Instant) -> u64 {
+        let elapsed = now - self.since;
+        if elapsed >= WINDOW_PERIOD {
+            let previous = if elapsed < 2 * WINDOW_PERIOD { self.current } else { 0 };
+            *self = Self { since: now, current: 0, previous };
+        }
+        self.current += bytes;
+        MIN_WINDOW + self.current.max(self.previous)
+    }
+}
+
 /// How much a segment is needed, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
@@ -115,7 +138,7 @@ impl Buffer {
         if self.contents.values().map(|content| content.readers.len()).sum::<usize>() >= MAX_READERS {
             return None;
         }
-        let wanted = download.wanted();
+        let wanted = &download.wanted;
         let id = (wanted.author, wanted.bucket.clone(), wanted.hash, wanted.size);
         let content = self.contents.entry(id.clone()).or_insert_with(|| Content {
             download: Arc::new(download),
@@ -124,8 +147,8 @@ impl Buffer {
             flow: Flow::Starting,
         });
         let now = Instant::now();
-        let cursor =
-            Cursor { left: range, window: Window::new(now), ahead: MIN_SEGMENT, is_eager, polled: now, failure: None };
+        let window = Window { since: now, current: 0, previous: 0 };
+        let cursor = Cursor { left: range, window, ahead: MIN_SEGMENT, is_eager, polled: now, failure: None };
         self.serial += 1;
         content.readers.insert(self.serial, cursor);
         Some((ReaderId(id, self.serial), Arc::clone(&content.download)))
@@ -157,8 +180,7 @@ impl Buffer {
         let piece = containing(segments, cursor.left.start).and_then(|segment| segment.piece(&cursor.left));
         let len = piece.as_ref().map_or(0, |piece| piece.len() as u64);
         cursor.left.start += len;
-        cursor.window.consumed(len, now);
-        cursor.ahead = cursor.window.bytes().min(MAX_AHEAD / (others as u64 + 1));
+        cursor.ahead = cursor.window.advance(len, now).min(MAX_AHEAD / (others as u64 + 1));
         cursor.polled = now;
 
         let mut is_full = false;
@@ -232,7 +254,7 @@ impl Content {
             start = segment.range.end;
         }
         let next = self.segments.range(start..).next().map_or(u64::MAX, |(start, _)| *start);
-        let last = left.end.checked_next_multiple_of(GROUP as u64).unwrap_or(u64::MAX).min(self.download.wanted().size);
+        let last = left.end.checked_next_multiple_of(GROUP as u64).unwrap_or(u64::MAX).min(self.download.wanted.size);
         let end = start.saturating_add(align(ahead / 2).clamp(MIN_SEGMENT, MAX_SEGMENT)).min(next).min(last);
         if start <= left.start {
             return Some((start..end, Need::Now));

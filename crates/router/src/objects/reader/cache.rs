@@ -57,14 +57,10 @@ pub struct Cache {
     groups: BTreeMap<GroupId, Group>,
     by_last_use: BTreeMap<u64, GroupId>,
     clock: u64,
-    stats: CacheStats,
+    pub stats: CacheStats,
 }
 
 impl Cache {
-    pub fn stats(&self) -> CacheStats {
-        self.stats
-    }
-
     /// Counts a client's request, and returns whether all of it is cached.
     pub fn record(&mut self, key: CacheKey, range: &Range<u64>) -> bool {
         let gap = self.gap(key, range);
@@ -174,18 +170,19 @@ mod tests {
 
     #[test]
     fn the_least_recently_used_groups_are_evicted_at_the_limit() {
-        let (mut cache, piece) = (Cache::default(), vec![7; 4 * GROUP]);
+        let mut cache = Cache::default();
+        let piece = vec![7; 4 * GROUP];
         for offset in (0..MAX_BYTES + (1 << 20)).step_by(piece.len()) {
             cache.insert(KEY, offset, &piece);
             cache.insert(KEY, offset, &piece);
             assert_eq!(cache.read(KEY, &(0..1)).concat(), [7]);
-            assert!(cache.stats().bytes <= MAX_BYTES);
+            assert!(cache.stats.bytes <= MAX_BYTES);
         }
         let capacity = (MAX_BYTES / (GROUP_LEN + OVERHEAD)) as usize;
         assert_eq!((cache.groups.len(), cache.by_last_use.len()), (capacity, capacity));
 
         assert!(cache.record(KEY, &(MAX_BYTES..MAX_BYTES + 10)));
         assert!(!cache.record(KEY, &(GROUP_LEN - 3..GROUP_LEN + 5)));
-        assert_eq!((cache.stats().hit_bytes, cache.stats().miss_bytes), (13, 5));
+        assert_eq!((cache.stats.hit_bytes, cache.stats.miss_bytes), (13, 5));
     }
 }

@@ -52,7 +52,7 @@ type Attempt<'a> = BoxFuture<'a, (Provider, Result<Delivered, Failure>)>;
 /// What the segments of one object share.
 pub struct SharedDownload {
     cx: Arc<Context>,
-    wanted: Wanted,
+    pub wanted: Wanted,
     /// The bytes that the first reader wants.
     len: u64,
     location: OnceCell<Option<Location>>,
@@ -81,10 +81,6 @@ impl SharedDownload {
             meter: Default::default(),
             changed: Default::default(),
         }
-    }
-
-    pub fn wanted(&self) -> &Wanted {
-        &self.wanted
     }
 
     /// A reader has received all of its range.

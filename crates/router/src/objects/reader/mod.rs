@@ -29,7 +29,6 @@ mod cache;
 mod download;
 mod failure;
 mod source;
-mod window;
 
 /// How often a waiting reader polls, so that it counts as active and finds free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -99,7 +98,7 @@ impl Reads {
     }
 
     pub fn cache_stats(&self) -> CacheStats {
-        self.cache.lock().stats()
+        self.cache.lock().stats
     }
 
     async fn start(
@@ -108,7 +107,7 @@ impl Reads {
         range: Range<u64>,
         caching: Caching,
     ) -> Result<Pieces, CommandError> {
-        let wanted = download.wanted();
+        let wanted = &download.wanted;
         if wanted.size == 0 && wanted.hash != BlobHash::from_bytes(*blake3::hash(&[]).as_bytes()) {
             return Err(CommandError::new(
                 ErrorKind::BadUpstream,
@@ -128,7 +127,7 @@ impl Reads {
 
     /// Fetches one segment into the buffer.
     async fn fetch(self, download: Arc<SharedDownload>, id: SegmentId, range: Range<u64>, caching: Caching) {
-        let key = CacheKey::from(download.wanted());
+        let key = CacheKey::from(&download.wanted);
         let Split { mut head, gap, tail } = match caching {
             Caching::Off => Split { head: Vec::new(), gap: range, tail: Vec::new() },
             Caching::ReadOnly | Caching::Fill => self.cache.lock().split(key, &range),

@@ -109,7 +109,6 @@ impl Source {
 /// Reports a local failure like one that a peer's request has found.
 async fn report(cx: &Context, wanted: &Wanted, at: &Location, error: BlobError) -> Failure {
     let publication = cx.registry.publication(&wanted.bucket).filter(|_| wanted.author == cx.me);
-    Failure::Local(
-        content_server::handle_read_error(cx, publication.as_deref(), at, &wanted.hash, error).await.to_string(),
-    )
+    let error = content_server::handle_read_error(cx, publication.as_deref(), at, &wanted.hash, error).await;
+    Failure::Local(error.to_string())
 }

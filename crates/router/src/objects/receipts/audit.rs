@@ -63,7 +63,7 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
     let losses = Arc::clone(&subscription.losses);
     let wanted = prefix.to_owned();
     let unmatched = move |plan: &TransferPlan| {
-        let keys = losses.keys();
+        let keys = losses.keys.lock();
         let candidates = plan.selected_under(&wanted).filter_map(|object| {
             let key = object.key;
             let known = stored(&object)?;
@@ -93,16 +93,16 @@ async fn check_all(cx: &Context, subscription: &BucketSubscription, candidates: 
     let lost =
         checks.buffer_unordered(MAX_CONCURRENT).try_fold(0, |sum, lost| async move { Ok(sum + u64::from(lost)) });
     let lost = lost.await;
-    subscription.losses.keys().checking.clear();
+    subscription.losses.keys.lock().checking.clear();
     lost
 }
 
 /// Returns whether the object is lost.
 async fn check(cx: &Context, subscription: &BucketSubscription, candidate: Candidate) -> Result<bool> {
-    subscription.losses.keys().checking.insert(candidate.key.clone());
+    subscription.losses.keys.lock().checking.insert(candidate.key.clone());
     let integrity = check_copy(cx, subscription, &candidate.key, &candidate.known, candidate.is_suspect).await;
     let integrity = integrity.map_err(|error| anyhow!("failed to check '{}': {error}", candidate.key))?;
-    let mut keys = subscription.losses.keys();
+    let mut keys = subscription.losses.keys.lock();
     if !keys.checking.remove(&candidate.key) || integrity == Integrity::Intact {
         keys.lost.remove(&candidate.key);
         return Ok(false);

@@ -87,9 +87,9 @@ impl Task<'_> {
         };
         if !recorded.is_empty() {
             let keys = recorded.iter().filter_map(|key| ObjectKey::new(key.clone()).ok());
-            self.subscription.losses.keys().suspects.extend(keys);
+            self.subscription.losses.keys.lock().suspects.extend(keys);
             audit::prefix(self.cx, self.subscription, &self.subscription.keys.prefix).await?;
-            self.subscription.losses.keys().suspects.clear();
+            self.subscription.losses.keys.lock().suspects.clear();
         }
         Ok(recorded)
     }
@@ -133,11 +133,11 @@ impl Task<'_> {
         let losses = &self.subscription.losses;
         loop {
             let started = Instant::now();
-            let suspects = std::mem::take(&mut losses.keys().suspects);
+            let suspects = std::mem::take(&mut losses.keys.lock().suspects);
             if !suspects.is_empty() {
                 if let Err(error) = audit::suspects(cx, subscription, suspects.clone()).await {
                     debug!(parent: subscription.status.span(), %error, "failed to check copies; retrying");
-                    losses.keys().suspects.extend(suspects);
+                    losses.keys.lock().suspects.extend(suspects);
                 }
                 self.record(&mut recorded).await;
                 self.post().await;
@@ -151,7 +151,7 @@ impl Task<'_> {
                 self.post().await;
                 respond(requesters, &outcome);
             }
-            let is_done = self.record(&mut recorded).await && losses.keys().suspects.is_empty();
+            let is_done = self.record(&mut recorded).await && losses.keys.lock().suspects.is_empty();
             sleep(started.elapsed().clamp(MIN_AUDIT_PAUSE, MAX_AUDIT_PAUSE)).await;
             if is_done {
                 losses.changed.notified().await;
@@ -164,7 +164,7 @@ impl Task<'_> {
     /// Updates the record. Returns whether it is current.
     async fn record(&self, recorded: &mut Vec<String>) -> bool {
         let lost: Vec<_> =
-            self.subscription.losses.keys().lost.keys().take(MAX_RECORDED).map(ToString::to_string).collect();
+            self.subscription.losses.keys.lock().lost.keys().take(MAX_RECORDED).map(ToString::to_string).collect();
         let written = if lost == *recorded {
             Ok(())
         } else if lost.is_empty() {

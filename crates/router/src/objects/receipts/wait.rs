@@ -10,7 +10,7 @@ use rhio_blobs::bucket::{Bucket, Listed, Page, Unfit};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::{ObjectKey, is_side_file};
 use rhio_core::objects::publisher::inventory::{CatalogPosition, Observed};
-use rhio_core::receipts::format::Receipt;
+use rhio_core::receipts::format::{NumberSet, Receipt};
 use rhio_core::receipts::missing::{Reason, Tally};
 use rhio_core::receipts::objects::{ObjectBarrier, Signed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -81,9 +81,7 @@ fn publication(cx: &Context, bucket: &str) -> Result<Arc<BucketPublication>> {
 /// Whether an object under a `backup_prefix` is an application's, and not a backup.
 async fn is_own(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
     let Some(object) = bucket.head(key).await? else { return Ok(false) };
-    let Some(hash) = marked_hash(&object) else {
-        return Ok(true);
-    };
+    let Some(hash) = marked_hash(&object) else { return Ok(true) };
     Ok(object.is_as_written == Some(false) && !has_content(bucket, key, &object, &hash, object.size).await?)
 }
 
@@ -252,11 +250,8 @@ impl BucketWait {
         let receipts = self.chain.receipts(&cx.replication, view.log, view.head, false, is_wanted).await?;
         let of =
             |node: &PublicKey| Receipts(receipts.iter().filter(|receipt| receipt.signer() == *node).cloned().collect());
-        Ok(self.barrier.evaluate(
-            &nodes.iter().map(of).collect::<Vec<_>>(),
-            copies,
-            self.listed_at.elapsed() >= RETRY_GRACE,
-        ))
+        let by_node: Vec<_> = nodes.iter().map(of).collect();
+        Ok(self.barrier.evaluate(&by_node, copies, self.listed_at.elapsed() >= RETRY_GRACE))
     }
 
     /// Applies the catalog's new entries.
@@ -329,7 +324,7 @@ pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[Pub
     for (index, node) in nodes.iter().enumerate() {
         let of_node: Vec<_> = receipts.iter().filter(|receipt| receipt.signer() == *node).collect();
         let ranges = of_node.iter().flat_map(|receipt| receipt.numbers().ranges());
-        let mut count = objects.saturating_sub(ranges.collect::<rhio_core::receipts::format::NumberSet>().count());
+        let mut count = objects.saturating_sub(ranges.collect::<NumberSet>().count());
         if let Some(oldest) = of_node.iter().filter_map(|receipt| receipt.claim().head).min_by_key(|head| head.seq)
             && Some(oldest) != view.head
         {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_blobs::bucket::{BucketError, Denied, Object};
+use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::handover::Round;
@@ -11,6 +11,7 @@ use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 use tracing::debug;
 
+use crate::objects::bucket::is_denied_by_policy;
 use crate::objects::bucket::origin::{is_replica_of, marked_hash};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
@@ -36,8 +37,7 @@ pub fn generation(subscription: &BucketSubscription) -> u64 {
 pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option<Object>, TransferError> {
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(None) };
-    let is_authors = is_replica_of(&object, &subscription.author);
-    let is_marked = is_authors
+    let is_marked = is_replica_of(&object, &subscription.author)
         && !adoption::resolve(cx, destination.bucket(), key, &mut object).await?
         && !destination.bucket().is_adopted(key).await?;
     Ok(is_marked.then_some(object))
@@ -87,9 +87,7 @@ pub async fn evict(destination: Arc<Destination>, key: ObjectKey, round: Round) 
 
 fn failure(error: &TransferError) -> Diagnostic {
     let cause = match error {
-        TransferError::Bucket(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
-            ErrorCode::ShardDeleteDenied
-        }
+        TransferError::Bucket(error) if is_denied_by_policy(error) => ErrorCode::ShardDeleteDenied,
         error => error.into(),
     };
     Diagnostic::new(cause, format!("failed to delete copies that were handed over: {error}"))

@@ -7,6 +7,5 @@ mod eviction;
 mod owners;
 mod probe;
 pub mod server;
-mod unlisted;
 mod wire;
 pub mod worker;

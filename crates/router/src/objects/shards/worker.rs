@@ -24,7 +24,6 @@ use tracing::info;
 use super::eviction::{self, permitted};
 use super::owners::{self, Attempt};
 use super::probe;
-use super::unlisted::Unlisted;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
@@ -46,14 +45,8 @@ const MAX_TRACKED: usize = 10_000;
 const MAX_CONCURRENT: usize = 16;
 /// Further reasons are counted under the first.
 const MAX_REASONS: usize = 16;
-
-fn stall_timeout() -> Duration {
-    failpoint::setting("RHIO_TEST_HANDOVER_SECONDS").map_or(STALL_TIMEOUT, Duration::from_secs)
-}
-
-fn max_tracked() -> usize {
-    failpoint::setting("RHIO_TEST_TRACKED_COPIES").map_or(MAX_TRACKED, |max| max as usize)
-}
+/// The most keys that the status names.
+const MAX_NAMED: usize = 20;
 
 /// When a new subscription may list its bucket. Call it while the registry still has the subscription that it replaces,
 /// whose last writes may take effect after it has stopped.
@@ -73,7 +66,10 @@ pub async fn run(destination: &Arc<Destination>, start: Instant) -> Infallible {
     cx.replication.grants.loaded().await;
     // The worker responds once it has loaded the catalog and a pause, and reports what keeps it from that.
     subscription.queries.read(|_| ()).await;
-    match subscription.stop.run_until_cancelled(Handover::new(destination, shard, generation).run()).await {
+    let last_progress = Instant::now();
+    let handover =
+        Handover { destination, shard, generation, pass: Pass::default(), listing: Listing::default(), last_progress };
+    match subscription.stop.run_until_cancelled(handover.run()).await {
         Some(never) => never,
         None => pending().await,
     }
@@ -106,41 +102,49 @@ struct Pass {
     is_costly: bool,
 }
 
+/// What the last listing of the bucket has found.
+#[derive(Default)]
+struct Listing {
+    /// The copies beyond [`MAX_TRACKED`].
+    untracked: Reasons,
+    /// The copies of a leaving member that the catalog lacks. No owner can fetch them, so they would leave with it.
+    stranded: u64,
+    /// The first of their keys, quoted.
+    stranded_keys: Vec<String>,
+    /// It had keys that the catalog lacks.
+    has_unknown_keys: bool,
+    /// The catalog was incomplete then, so the count may be too low.
+    awaits_catalog: bool,
+    /// Owners that have confirmed a copy while the probe existed.
+    probed: BTreeSet<PublicKey>,
+}
+
+impl Listing {
+    /// With the number of stranded copies. `None` without any.
+    fn stranded_reason(&self) -> Option<(Diagnostic, u64)> {
+        let more = match self.stranded - self.stranded_keys.len() as u64 {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let named = self.stranded_keys.join(", ");
+        let message = format!(
+            "this node may have the last copy of objects that the author has deleted or cannot read: {named}{more}"
+        );
+        (self.stranded > 0).then(|| (Diagnostic::new(ErrorCode::ShardCopyUnlisted, message), self.stranded))
+    }
+}
+
 /// The handover under one configuration.
 struct Handover<'a> {
     destination: &'a Arc<Destination>,
     shard: Shard,
     generation: u64,
     pass: Pass,
-    /// The copies of the last listing that are not tracked.
-    untracked: Reasons,
-    unlisted: Unlisted,
-    /// The last listing had keys that the catalog lacks.
-    has_unlisted: bool,
-    /// The catalog was incomplete then, so the count may be too low.
-    awaits_catalog: bool,
-    /// Owners that have confirmed a copy while the probe existed.
-    probed: BTreeSet<PublicKey>,
+    listing: Listing,
     last_progress: Instant,
 }
 
-impl<'a> Handover<'a> {
-    fn new(destination: &'a Arc<Destination>, shard: Shard, generation: u64) -> Self {
-        let last_progress = Instant::now();
-        Self {
-            destination,
-            shard,
-            generation,
-            pass: Default::default(),
-            untracked: Default::default(),
-            unlisted: Default::default(),
-            has_unlisted: false,
-            awaits_catalog: false,
-            probed: Default::default(),
-            last_progress,
-        }
-    }
-
+impl Handover<'_> {
     async fn run(mut self) -> Infallible {
         let subscription = &self.destination.subscription;
         let mut caught_up = subscription.handover.caught_up.subscribe();
@@ -152,7 +156,7 @@ impl<'a> Handover<'a> {
             if list_at.is_some_and(|at| at <= Instant::now() || tracked.is_empty()) {
                 caught_up.borrow_and_update();
                 list_at = match self.list().await {
-                    Ok(()) => (!self.untracked.0.is_empty()).then(|| Instant::now() + MAX_BUCKET_BACKOFF),
+                    Ok(()) => (!self.listing.untracked.0.is_empty()).then(|| Instant::now() + MAX_BUCKET_BACKOFF),
                     Err(reason) => {
                         self.pass.reasons.add(&reason, 0);
                         Some(Instant::now())
@@ -164,7 +168,7 @@ impl<'a> Handover<'a> {
                     self.hand_over(attempts).await;
                 }
             }
-            if self.unlisted.count > 0 {
+            if self.listing.stranded > 0 {
                 // Only a listing shows that an operator has removed them.
                 list_at.get_or_insert_with(|| Instant::now() + MAX_BUCKET_BACKOFF);
                 self.pass.is_costly |= self.pass.tracked.is_empty();
@@ -192,7 +196,7 @@ impl<'a> Handover<'a> {
                     sleep(MIN_BACKOFF).await;
                 }
                 // A catalog that was still arriving may list them by now.
-                Ok(()) = caught_up.changed(), if self.has_unlisted => list_at = Some(Instant::now()),
+                Ok(()) = caught_up.changed(), if self.listing.has_unknown_keys => list_at = Some(Instant::now()),
                 else => return pending().await,
             }
             if is_done {
@@ -217,17 +221,23 @@ impl<'a> Handover<'a> {
     fn publish_status(&self) {
         let subscription = &self.destination.subscription;
         let mut reasons = Reasons::default();
-        self.pass.reasons.0.iter().chain(&self.untracked.0).for_each(|(reason, count)| reasons.add(reason, *count));
-        reasons.0.extend(self.unlisted.reason());
-        let is_counted = !self.pass.is_partial && !self.awaits_catalog;
+        self.pass
+            .reasons
+            .0
+            .iter()
+            .chain(&self.listing.untracked.0)
+            .for_each(|(reason, count)| reasons.add(reason, *count));
+        reasons.0.extend(self.listing.stranded_reason());
+        let is_counted = !self.pass.is_partial && !self.listing.awaits_catalog;
         let pending = is_counted.then(|| reasons.0.iter().map(|(_, count)| count).sum());
-        let is_stalled = self.last_progress.elapsed() >= stall_timeout();
+        let stall_timeout = failpoint::setting("RHIO_TEST_HANDOVER_SECONDS").map_or(STALL_TIMEOUT, Duration::from_secs);
+        let is_stalled = self.last_progress.elapsed() >= stall_timeout;
         let status = HandoverStatus { pending, reasons: reasons.0, is_stalled };
         let before = subscription.handover.status().conditions();
         for condition in status.conditions().iter().filter(|new| !before.iter().any(|old| old.is_similar(new))) {
             subscription.status.report_error(condition);
         }
-        subscription.handover.set_status(status);
+        *subscription.handover.status.lock() = status;
     }
 
     /// Lists the bucket, and attempts each copy as it is found.
@@ -237,11 +247,7 @@ impl<'a> Handover<'a> {
         let failure = |error: BucketError| {
             Diagnostic::from(&error).with_message(format!("failed to find the copies to hand over: {error}"))
         };
-        self.untracked = Reasons::default();
-        self.unlisted = Unlisted::default();
-        self.has_unlisted = false;
-        self.awaits_catalog = false;
-        self.probed.clear();
+        self.listing = Listing::default();
         self.pass.is_partial = true;
         let mut token = None;
         loop {
@@ -286,11 +292,16 @@ impl<'a> Handover<'a> {
         found.unwrap_or(true)
     }
 
-    async fn count_unlisted(&mut self, keys: Vec<ObjectKey>) {
+    async fn count_stranded(&mut self, keys: Vec<ObjectKey>) {
         let this = &*self;
         let inspect = |key: ObjectKey| async move { this.needs_handover(&key).await.then_some(key) };
         let found: Vec<_> = stream::iter(keys).map(inspect).buffered(MAX_CONCURRENT).collect().await;
-        found.iter().flatten().for_each(|key| self.unlisted.add(key));
+        for key in found.iter().flatten() {
+            self.listing.stranded += 1;
+            if self.listing.stranded_keys.len() < MAX_NAMED {
+                self.listing.stranded_keys.push(format!("'{key}'"));
+            }
+        }
     }
 
     /// Requests the owners' verdicts, and deletes the copies that all of them confirm.
@@ -301,9 +312,9 @@ impl<'a> Handover<'a> {
         if let Err(reason) = self.verify(&mut ready).await {
             ready.iter_mut().for_each(|attempt| attempt.block(reason.clone()));
         }
-        let evict = |Attempt { key, round, blocked_by: obstacle, .. }| async move {
+        let evict = |Attempt { key, round, blocked_by, .. }| async move {
             let was_ready = round.is_ready();
-            let outcome = match obstacle {
+            let outcome = match blocked_by {
                 Some(reason) => Err(reason),
                 None => eviction::evict(Arc::clone(destination), key.clone(), round).await,
             };
@@ -343,12 +354,12 @@ impl<'a> Handover<'a> {
             keys.into_iter().for_each(|key| self.postpone(key, &reason));
             return Vec::new();
         };
-        self.has_unlisted |= hashes.contains(&None);
-        self.awaits_catalog |= !is_complete && hashes.contains(&None);
+        self.listing.has_unknown_keys |= hashes.contains(&None);
+        self.listing.awaits_catalog |= !is_complete && hashes.contains(&None);
         if is_complete && self.is_leaving() {
             let unlisted: Vec<_> =
                 keys.iter().zip(&hashes).filter(|(_, hash)| hash.is_none()).map(|(key, _)| key.clone()).collect();
-            self.count_unlisted(unlisted).await;
+            self.count_stranded(unlisted).await;
         }
         let begin = |(key, hash): (ObjectKey, Option<_>)| {
             let is_pinned = subscription.pins.covers(key.as_str());
@@ -371,7 +382,7 @@ impl<'a> Handover<'a> {
         if destination.fence.is_some() && subscription.provider().is_none() {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
         }
-        if owners::of(ready).is_subset(&self.probed) {
+        if owners::of(ready).is_subset(&self.listing.probed) {
             owners::request_verdicts(destination, ready, true).await;
             return Ok(());
         }
@@ -383,7 +394,7 @@ impl<'a> Handover<'a> {
         written.map_err(|_| failure(TransferError::Retry("timeout")))??.map_err(|error| failure(error.into()))?;
         owners::request_verdicts(destination, ready, true).await;
         let confirmed = ready.iter().filter(|attempt| attempt.round.may_delete(self.generation));
-        self.probed.extend(confirmed.flat_map(|attempt| attempt.round.owners()));
+        self.listing.probed.extend(confirmed.flat_map(|attempt| attempt.round.owners()));
         self.remove_probe().await;
         Ok(())
     }
@@ -395,11 +406,12 @@ impl<'a> Handover<'a> {
     }
 
     fn postpone(&mut self, key: ObjectKey, reason: &Diagnostic) {
-        if self.pass.tracked.len() < max_tracked() {
+        let max_tracked = failpoint::setting("RHIO_TEST_TRACKED_COPIES").map_or(MAX_TRACKED, |max| max as usize);
+        if self.pass.tracked.len() < max_tracked {
             self.pass.tracked.push(key);
             self.pass.reasons.add(reason, 1);
         } else {
-            self.untracked.add(reason, 1);
+            self.listing.untracked.add(reason, 1);
         }
     }
 }

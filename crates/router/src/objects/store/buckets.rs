@@ -46,10 +46,8 @@ impl Buckets {
 
     /// A bucket, if it is a folder.
     pub(crate) fn folder(&self, name: &str) -> Option<FolderBucket> {
-        match &self.0 {
-            Some(Backend::Folder(root)) => root.bucket(name).ok(),
-            Some(Backend::Server(..)) | None => None,
-        }
+        let Some(Backend::Folder(root)) = &self.0 else { return None };
+        root.bucket(name).ok()
     }
 
     /// A bucket, which need not exist. Fails if the configuration has no `s3`, or the name is invalid.
@@ -83,10 +81,7 @@ impl Buckets {
         };
         for BucketUse { prefix, is_written } in uses.iter().take(count) {
             self.find_in(name, prefix)?.check().await.map_err(|error| Diagnostic::from(&error))?;
-            if *is_written
-                && let Some(Backend::Folder(root)) = &self.0
-                && let Ok(folder) = root.bucket(name)
-            {
+            if *is_written && let Some(folder) = self.folder(name) {
                 folder.with_prefix(prefix).check_writable().await.map_err(|error| Diagnostic::from(&error))?;
             }
         }
@@ -99,18 +94,14 @@ impl Buckets {
     }
 
     fn listing_age(&self, name: &str) -> Option<Duration> {
-        match &self.0 {
-            Some(Backend::Server(server, _)) => server.last_listed(name).map(|at| at.elapsed()),
-            Some(Backend::Folder(_)) | None => None,
-        }
+        let Some(Backend::Server(server, _)) = &self.0 else { return None };
+        server.last_listed(name).map(|at| at.elapsed())
     }
 
     /// The S3 client's request counters. `None` without an S3 server.
     pub fn stats(&self) -> Option<S3Stats> {
-        match &self.0 {
-            Some(Backend::Server(server, _)) => Some(server.stats()),
-            Some(Backend::Folder(_)) | None => None,
-        }
+        let Some(Backend::Server(server, _)) = &self.0 else { return None };
+        Some(server.stats())
     }
 
     /// Signs further requests with these keys; without any, with those of the AWS credential chain.

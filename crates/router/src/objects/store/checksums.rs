@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn an_etag_mismatch_is_accepted_once_the_content_is_stable() {
-        let (checksums, start) = (Checksums::default(), Instant::now());
+        let checksums = Checksums::default();
+        let start = Instant::now();
         let accepts = |seconds: u64, version, fill, md5_matches| {
             let now = start + Duration::from_secs(seconds);
             checksums.accepts("b", version, BlobHash::from_bytes([fill; 32]), md5_matches, now)

@@ -29,10 +29,7 @@ const SENT_TTL: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Capacity for one object. It is released when the entry and all transfers of it are gone.
-#[derive(Debug)]
-pub struct Reservation {
-    _permit: OwnedSemaphorePermit,
-}
+pub type Reservation = OwnedSemaphorePermit;
 
 #[derive(Debug)]
 struct Entry {
@@ -96,10 +93,7 @@ impl ContentCache {
                     continue;
                 }
             };
-            return permit.map(|permit| {
-                self.touch();
-                Reservation { _permit: permit }
-            });
+            return permit.inspect(|_| self.touch());
         }
     }
 
@@ -114,10 +108,7 @@ impl ContentCache {
     pub fn get(&self, hash: &BlobHash) -> Option<(Arc<InMemory>, Arc<Reservation>)> {
         self.is_idle.store(false, Ordering::Relaxed);
         let found = self.entries.lock().get(hash).map(|entry| (entry.content.clone(), Arc::clone(&entry.reservation)));
-        if found.is_some() {
-            self.touch();
-        }
-        found
+        found.inspect(|_| self.touch())
     }
 
     /// Counts sent bytes. The entry is removed once `readers` subscribers have all of it.

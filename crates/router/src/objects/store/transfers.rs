@@ -56,12 +56,8 @@ pub struct Transfer {
 
 #[derive(Debug)]
 struct Running {
-    direction: Direction,
-    bucket: String,
-    key: ObjectKey,
-    size: u64,
-    peer: Option<PublicKey>,
-    begun: SystemTime,
+    /// The snapshot at its start.
+    initial: Transfer,
     since: Instant,
     transferred: AtomicU64,
     /// The part of `transferred` that came from a local copy.
@@ -90,13 +86,18 @@ impl Transfers {
         size: u64,
         peer: Option<PublicKey>,
     ) -> TransferMeter {
+        let bucket = bucket.to_owned();
         let running = Arc::new(Running {
-            direction,
-            bucket: bucket.to_owned(),
-            key: key.clone(),
-            size,
-            peer,
-            begun: SystemTime::now(),
+            initial: Transfer {
+                direction,
+                bucket,
+                key: key.clone(),
+                size,
+                done: 0,
+                rate: 0.0,
+                peer,
+                begun: SystemTime::now(),
+            },
             since: Instant::now(),
             transferred: AtomicU64::new(0),
             reused: AtomicU64::new(0),
@@ -107,7 +108,7 @@ impl Transfers {
         let bytes = self.metrics.transfer_bytes.with_label_values(&[direction.name()]);
         let all = Arc::clone(&self.running);
         let metrics = Arc::clone(&self.metrics);
-        TransferMeter { number, running, all, bytes, metrics, done: AtomicBool::new(false) }
+        TransferMeter { number, counter: Counter { running, bytes }, all, metrics, done: AtomicBool::new(false) }
     }
 
     /// Counts an object that was repaired after a failover.
@@ -126,16 +127,8 @@ impl Running {
     fn report(&self) -> Transfer {
         let transferred = self.transferred.load(Ordering::Relaxed);
         let seconds = self.since.elapsed().as_secs_f64().max(0.001);
-        Transfer {
-            direction: self.direction,
-            bucket: self.bucket.clone(),
-            key: self.key.clone(),
-            size: self.size,
-            done: (transferred + self.resumed.load(Ordering::Relaxed)).min(self.size),
-            rate: transferred as f64 / seconds,
-            peer: self.peer,
-            begun: self.begun,
-        }
+        let done = (transferred + self.resumed.load(Ordering::Relaxed)).min(self.initial.size);
+        Transfer { done, rate: transferred as f64 / seconds, ..self.initial.clone() }
     }
 }
 
@@ -143,31 +136,26 @@ impl Running {
 #[derive(Debug)]
 pub struct TransferMeter {
     number: u64,
-    running: Arc<Running>,
+    /// Clone it to count from another task or a stream.
+    pub counter: Counter,
     all: Arc<Mutex<BTreeMap<u64, Arc<Running>>>>,
-    bytes: IntCounter,
     metrics: Arc<Metrics>,
     done: AtomicBool,
 }
 
 impl TransferMeter {
-    /// A handle for counting from another task or a stream.
-    pub fn counter(&self) -> Counter {
-        Counter { running: Arc::clone(&self.running), bytes: self.bytes.clone() }
-    }
-
     pub fn add(&self, bytes: u64) {
-        self.counter().add(bytes);
+        self.counter.add(bytes);
     }
 
     /// Sets the bytes that an earlier attempt has transferred.
     pub fn resume(&self, bytes: u64) {
-        self.running.resumed.store(bytes, Ordering::Relaxed);
+        self.counter.running.resumed.store(bytes, Ordering::Relaxed);
     }
 
     /// Bytes that came from a local copy.
     pub fn reused(&self) -> u64 {
-        self.running.reused.load(Ordering::Relaxed)
+        self.counter.running.reused.load(Ordering::Relaxed)
     }
 
     /// Marks the transfer as successful. Otherwise it counts as failed when the meter is dropped.
@@ -176,7 +164,7 @@ impl TransferMeter {
     }
 
     pub fn report(&self) -> Transfer {
-        self.running.report()
+        self.counter.running.report()
     }
 }
 
@@ -203,11 +191,11 @@ impl Counter {
 impl Drop for TransferMeter {
     fn drop(&mut self) {
         self.all.lock().remove(&self.number);
-        let direction = self.running.direction.name();
+        let direction = self.counter.running.initial.direction.name();
         let done = self.done.load(Ordering::Relaxed);
         self.metrics.transfers.with_label_values(&[direction, if done { "done" } else { "failed" }]).inc();
         if done {
-            let seconds = self.running.since.elapsed().as_secs_f64();
+            let seconds = self.counter.running.since.elapsed().as_secs_f64();
             self.metrics.transfer_seconds.with_label_values(&[direction]).observe(seconds);
         }
     }

@@ -9,12 +9,11 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Operation, OperationError};
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::objects::publisher::resume::Commits;
 use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, CatalogReplica};
 use rhio_core::objects::subscriber::slots;
 use rhio_core::settings::router::Deletes;
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{LogSubject, RecordHandle, StateError};
+use rhio_nats::state::{LogSubject, RecordHandle};
 use tracing::warn;
 
 use super::error::SubscribeError;
@@ -42,21 +41,6 @@ pub(crate) struct StoredCatalogs<'a> {
     fence: Option<&'a Fence>,
 }
 
-/// Passes each operation that it reads to the fence.
-pub(crate) struct ObservedCommits<'a>(CommitReader<'a>, Option<&'a Fence>);
-
-impl Commits for ObservedCommits<'_> {
-    type Error = StateError;
-
-    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
-        let commit = self.0.next().await?;
-        if let (Some(fence), Some((_, operations))) = (self.1, &commit) {
-            fence.observe(operations);
-        }
-        Ok(commit)
-    }
-}
-
 impl<'a> StoredCatalogs<'a> {
     pub(crate) fn new(cx: &'a Context, subscription: &'a BucketSubscription) -> Self {
         Self { cx, subscription, id: subscription.id(), is_new: false, fence: None }
@@ -78,7 +62,7 @@ impl<'a> StoredCatalogs<'a> {
 
 impl<'a> CatalogCopies for StoredCatalogs<'a> {
     type Error = SubscribeError;
-    type Commits = ObservedCommits<'a>;
+    type Commits = CommitReader<'a>;
     type Note = RecordHandle;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, SubscribeError> {
@@ -89,9 +73,10 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
         Ok(self.cx.state.bucket_logs(subscription.author, &subscription.remote).await?)
     }
 
-    async fn read(&self, log: &LogDescriptor) -> Result<ObservedCommits<'a>, SubscribeError> {
-        let reader = CommitReader::begin(&self.cx.state, log.id(), &self.subject(log.id())).await?;
-        Ok(ObservedCommits(reader, self.fence))
+    async fn read(&self, log: &LogDescriptor) -> Result<CommitReader<'a>, SubscribeError> {
+        let fence = self.fence;
+        let observe = move |operations: &[Operation]| fence.iter().for_each(|fence| fence.observe(operations));
+        Ok(CommitReader::begin(&self.cx.state, log.id(), &self.subject(log.id()), Box::new(observe)).await?)
     }
 
     async fn settled(&self, log: LogId) -> Result<(RecordHandle, Option<Bytes>), SubscribeError> {
@@ -132,7 +117,7 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     let slot = slots::choose(&prefixes, &keys.prefix, |prefix| {
         cx.store.has_destination(bucket, |other| slots::overlap(other, &scope(prefix)))
     });
-    subscription.set_slot(slot);
+    subscription.snapshot.lock().slot = slot;
     let is_new = slot == prefixes.len();
     match prefixes.get_mut(slot) {
         Some(prefix) if *prefix == keys.prefix => return Ok(false),

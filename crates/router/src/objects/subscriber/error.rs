@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::log::operation::OperationError;
+use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
@@ -11,8 +12,6 @@ use crate::objects::transfer::error::TransferError;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::Rejection;
 use crate::status::diagnostic::ErrorCode;
-
-use rhio_nats::state::StateError;
 
 /// How long the provider may send no operation although it has more, before the connection is replaced.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);

@@ -46,12 +46,10 @@ impl Notices {
                 plan.held_markers().take(MAX_NOTICES).map(|(marker, data)| (marker.as_str(), data)).collect();
             failures.retain_with_cause(ErrorCode::MarkerHeld, |name, _| held.contains_key(name));
             for (marker, data) in held {
-                let (what, why) = match plan.is_removing(data) {
-                    true => {
-                        ("the deletion of ", plan.deletes_held().map_or("", |_| ", which is held as a mass delete"))
-                    }
-                    false => ("", ""),
-                };
+                let is_delete = plan.is_removing(data);
+                let what = if is_delete { "the deletion of " } else { "" };
+                let why =
+                    if is_delete && plan.deletes_held().is_some() { ", which is held as a mass delete" } else { "" };
                 let message = format!("commit marker '{marker}' is waiting for {what}'{data}'{why}");
                 failures.record(marker, &Diagnostic::new(ErrorCode::MarkerHeld, message));
             }

@@ -116,14 +116,11 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
     };
     let mut has_served = false;
     let watching = async {
-        let mut watch = LogWatch::seek::<SubscribeError>(
-            &cx.replication,
-            &connection,
-            subscription.author,
-            Interest::Bucket(subscription.remote.clone()),
-            Box::pin(pending()),
-        )
-        .await?;
+        let interest = Interest::Bucket(subscription.remote.clone());
+        let author = subscription.author;
+        let mut watch =
+            LogWatch::seek::<SubscribeError>(&cx.replication, &connection, author, interest, Box::pin(pending()))
+                .await?;
         loop {
             if let Some(state) = watch.next().await?.first() {
                 subscription.sources.join(peer, &connection, state);

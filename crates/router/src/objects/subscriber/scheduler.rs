@@ -37,7 +37,6 @@ use live::LiveQueue;
 use repair::{Checked, Repairs};
 use transfer::{Completed, Transfer};
 
-mod arrival_events;
 mod live;
 mod repair;
 mod transfer;

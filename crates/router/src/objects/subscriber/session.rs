@@ -218,15 +218,9 @@ impl<'a> Session<'a> {
             if self.catalog.listed().is_none() {
                 subscription.status.set_active();
             }
-            client::compare(
-                &self.cx.replication,
-                &subscription.status,
-                provider,
-                &subscription.held,
-                std::slice::from_ref(state),
-                &mut self.compared,
-            )
-            .await;
+            let BucketSubscription { status, held, .. } = subscription;
+            let announced = std::slice::from_ref(state);
+            client::compare(&self.cx.replication, status, provider, held, announced, &mut self.compared).await;
             if provider.is_replica() {
                 // A replica that is behind still has objects.
                 subscription.sources.join(provider.peer, &provider.connection, state);
@@ -356,7 +350,7 @@ impl<'a> Session<'a> {
             return Err(SubscribeError::Violation(Rejection::Digest, message));
         }
         let held = self.catalog.plan.deletes_held();
-        subscription.set_holds_deletes(held.is_some());
+        subscription.snapshot.lock().holds_deletes = held.is_some();
         if let Some(held) = held {
             let message = format!(
                 "the author deleted over a fifth of its objects in a short time; the deletes of {} of {} objects are on \

@@ -38,17 +38,13 @@ pub struct CaughtUp {
 
 #[derive(Debug, Default)]
 pub struct Handover {
-    status: Mutex<HandoverStatus>,
+    pub status: Mutex<HandoverStatus>,
     pub caught_up: watch::Sender<Option<CaughtUp>>,
 }
 
 impl Handover {
     pub fn status(&self) -> HandoverStatus {
         self.status.lock().clone()
-    }
-
-    pub fn set_status(&self, status: HandoverStatus) {
-        *self.status.lock() = status;
     }
 
     /// Changes at most twice for each catalog.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tokio::sync::Notify;
@@ -25,20 +25,16 @@ pub struct Keys {
 
 #[derive(Debug, Default)]
 pub struct Losses {
-    keys: Mutex<Keys>,
+    pub keys: Mutex<Keys>,
     pub audits: AuditQueue,
     /// There is a request or a suspect, or the last loss is repaired.
     pub changed: Notify,
 }
 
 impl Losses {
-    pub fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.keys.lock()
-    }
-
     /// A read has found this copy missing or changed.
     pub fn suspect(&self, key: ObjectKey) {
-        let mut keys = self.keys();
+        let mut keys = self.keys.lock();
         if keys.suspects.len() < MAX_SUSPECTS && !keys.lost.contains_key(&key) {
             keys.suspects.insert(key);
             self.changed.notify_one();
@@ -47,7 +43,7 @@ impl Losses {
 
     /// The object has been written or found in the destination.
     pub fn replicated(&self, key: &ObjectKey) {
-        let mut keys = self.keys();
+        let mut keys = self.keys.lock();
         keys.checking.remove(key);
         if keys.lost.remove(key).is_some() && keys.lost.is_empty() {
             self.changed.notify_one();

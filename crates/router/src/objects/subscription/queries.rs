@@ -117,16 +117,11 @@ impl QueryHandle {
         self.read(move |plan| plan.page(from, max)).await
     }
 
-    /// A key whose replica has this content, selected or not.
-    pub async fn find(&self, hash: BlobHash) -> Option<ObjectKey> {
-        self.read(move |plan| plan.find(&hash).cloned()).await?
-    }
-
     /// `None` before the catalog's first operation. It drops the losses that the author has replaced or deleted.
     pub async fn held(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
         let held = move |catalog: &mut CatalogReplica<RecordHandle>| {
             let plan = &catalog.plan;
-            let lost = &mut losses.keys().lost;
+            let lost = &mut losses.keys.lock().lost;
             let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
             if plan.is_complete() {
                 lost.retain(|key, lost| plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)));

@@ -39,11 +39,6 @@ struct State {
     provider: Option<PublicKey>,
 }
 
-/// The entries that a replica reports as complete.
-fn availability_of(state: &LogState) -> Availability {
-    Availability::Of(state.descriptor.id(), state.settled.clone().unwrap_or_default())
-}
-
 impl Sources {
     /// Starts a session, with its provider as the only source.
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
@@ -79,7 +74,8 @@ impl Sources {
     /// Adds or updates a replica.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
         let mut inner = self.state.lock();
-        inner.availability.insert(peer, availability_of(state));
+        let complete_entries = state.settled.clone().unwrap_or_default();
+        inner.availability.insert(peer, Availability::Of(state.descriptor.id(), complete_entries));
         inner.connections.insert(peer, connection.clone());
         match state.head {
             Some(head) => inner.heads.insert(peer, (state.descriptor.id(), head.seq)),

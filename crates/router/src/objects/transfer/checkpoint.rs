@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_blobs::bucket::{Bucket, BucketError, Denied, Etag, Labels, Part, Upload};
+use rhio_blobs::bucket::{Bucket, BucketError, Etag, Labels, Part, Upload};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
 use super::error::TransferError;
-use crate::objects::bucket::capabilities;
+use crate::objects::bucket::{capabilities, is_denied_by_policy};
 use crate::objects::context::Context;
 use crate::runtime::clock::now_micros;
 use crate::runtime::supervisor::retry;
@@ -77,11 +77,6 @@ impl MultipartCheckpoint {
         }
     }
 
-    /// Whether it is an import of this process.
-    pub fn is_running_import(&self, cx: &Context) -> bool {
-        self.is_import() && self.begun >= cx.started
-    }
-
     /// Whether it is an import, which never resumes.
     pub fn is_import(&self) -> bool {
         self.hash == BlobHash::from_bytes([0; 32])
@@ -108,125 +103,110 @@ fn name(bucket: &str, key: &ObjectKey) -> String {
 }
 
 /// A multipart upload with its checkpoint.
-pub(crate) struct CheckpointedUpload {
-    slot: RecordHandle,
-    record: MultipartCheckpoint,
-    upload: Upload,
+pub(crate) struct CheckpointedUpload<'a> {
+    cx: &'a Context,
+    bucket: &'a dyn Bucket,
+    handle: RecordHandle,
+    pub record: MultipartCheckpoint,
+    pub id: Upload,
     /// An earlier attempt created it.
-    resumed: bool,
+    pub is_resumed: bool,
     /// Parts that were confirmed since the record was stored.
     unsaved: u64,
 }
 
-impl CheckpointedUpload {
+impl<'a> CheckpointedUpload<'a> {
     /// Resumes the upload of this version, or creates one.
-    pub(crate) async fn open(
-        cx: &Context,
-        bucket: &dyn Bucket,
+    pub async fn open(
+        cx: &'a Context,
+        bucket: &'a dyn Bucket,
         put: &Put,
         labels: &Labels,
     ) -> Result<Self, TransferError> {
-        let (slot, stored) = cx.state.upload(&name(bucket.name(), &put.key)).await?;
+        let (handle, stored) = cx.state.upload(&name(bucket.name(), &put.key)).await?;
         if let Some(record) = stored.and_then(|bytes| read(&bytes)) {
             let can_complete = capabilities::of(bucket).allows_part_size(put.size, record.part);
             match &record.id {
                 Some(id) if record.is_of(put) && can_complete => {
-                    let upload = Upload { key: put.key.clone(), id: id.clone() };
-                    return Ok(Self { slot, record, upload, resumed: true, unsaved: 0 });
+                    let id = Upload { key: put.key.clone(), id: id.clone() };
+                    return Ok(Self { cx, bucket, handle, record, id, is_resumed: true, unsaved: 0 });
                 }
                 _ => abandon(bucket, &record).await?,
             }
         }
         let record = MultipartCheckpoint::new(bucket, &put.key, put.hash, put.size, put.modified);
-        let upload = Self::begin(cx, bucket, slot, record, labels).await?;
+        let upload = Self::begin(cx, bucket, handle, record, labels).await?;
         failpoint::hit("upload-noted");
         Ok(upload)
     }
 
     /// Creates the upload of an import, which is aborted after a crash.
-    pub(crate) async fn import(
-        cx: &Context,
-        bucket: &dyn Bucket,
+    pub async fn import(
+        cx: &'a Context,
+        bucket: &'a dyn Bucket,
         key: &ObjectKey,
         size: u64,
         labels: &Labels,
     ) -> Result<Self, TransferError> {
         abort(cx, bucket, key).await?;
-        let (slot, _) = cx.state.upload(&name(bucket.name(), key)).await?;
+        let (handle, _) = cx.state.upload(&name(bucket.name(), key)).await?;
         let record = MultipartCheckpoint::new(bucket, key, BlobHash::from_bytes([0; 32]), size, 0);
-        let upload = Self::begin(cx, bucket, slot, record, labels).await?;
+        let upload = Self::begin(cx, bucket, handle, record, labels).await?;
         failpoint::hit("import-begun");
         Ok(upload)
     }
 
     async fn begin(
-        cx: &Context,
-        bucket: &dyn Bucket,
-        mut slot: RecordHandle,
+        cx: &'a Context,
+        bucket: &'a dyn Bucket,
+        mut handle: RecordHandle,
         mut record: MultipartCheckpoint,
         labels: &Labels,
     ) -> Result<Self, TransferError> {
         let key = ObjectKey::new(record.key.clone()).map_err(|error| BucketError::Unsuitable(error.to_string()))?;
-        write(cx, &mut slot, &record).await?;
+        write(cx, &mut handle, &record).await?;
         failpoint::hit("upload-intended");
-        let upload = bucket.begin_sized(&key, labels, record.part).await?;
+        let id = bucket.begin_sized(&key, labels, record.part).await?;
         failpoint::hit("upload-begun");
-        record.id = Some(upload.id.clone());
-        write(cx, &mut slot, &record).await?;
-        Ok(Self { slot, record, upload, resumed: false, unsaved: 0 })
-    }
-
-    pub(crate) fn id(&self) -> &Upload {
-        &self.upload
-    }
-
-    pub(crate) fn record(&self) -> &MultipartCheckpoint {
-        &self.record
-    }
-
-    pub(crate) fn is_resumed(&self) -> bool {
-        self.resumed
+        record.id = Some(id.id.clone());
+        write(cx, &mut handle, &record).await?;
+        Ok(Self { cx, bucket, handle, record, id, is_resumed: false, unsaved: 0 })
     }
 
     /// Records a confirmed part. A large upload stores the record only every few parts.
-    pub(crate) async fn confirm(&mut self, cx: &Context, part: &Part) -> Result<(), TransferError> {
+    pub async fn confirm(&mut self, part: &Part) -> Result<(), TransferError> {
         self.record.confirmed.insert(part.number, fingerprint(&part.etag));
         self.unsaved += 1;
         let parts = self.record.size.div_ceil(self.record.part.max(1));
         if self.unsaved >= parts.div_ceil(MAX_REWRITES).max(1) {
-            write(cx, &mut self.slot, &self.record).await?;
+            write(self.cx, &mut self.handle, &self.record).await?;
             self.unsaved = 0;
         }
         Ok(())
     }
 
     /// Records whether the acknowledgement of a part or of the completion has matched a checksum.
-    pub(crate) async fn record_checksum(&mut self, cx: &Context, matches: bool) -> Result<(), TransferError> {
+    pub async fn record_checksum(&mut self, matches: bool) -> Result<(), TransferError> {
         if self.record.checksummed && !matches {
             self.record.checksummed = false;
-            write(cx, &mut self.slot, &self.record).await?;
+            write(self.cx, &mut self.handle, &self.record).await?;
         }
         Ok(())
     }
 
     /// Deletes the record, once the outcome is known.
-    pub(crate) async fn forget(&mut self, cx: &Context) -> Result<(), TransferError> {
-        forget(cx, &mut self.slot).await
+    pub async fn forget(&mut self) -> Result<(), TransferError> {
+        Ok(self.cx.state.drop_record(&mut self.handle).await?)
     }
 
-    pub(crate) async fn abort(&mut self, cx: &Context, bucket: &dyn Bucket) -> Result<(), TransferError> {
-        bucket.abort(&self.upload).await?;
-        self.forget(cx).await
+    pub async fn abort(&mut self) -> Result<(), TransferError> {
+        self.bucket.abort(&self.id).await?;
+        self.forget().await
     }
 
     /// Ends an upload that never resumes: deletes its record if it is complete, and aborts it otherwise.
-    pub(crate) async fn end(
-        &mut self,
-        cx: &Context,
-        bucket: &dyn Bucket,
-        is_complete: bool,
-    ) -> Result<(), TransferError> {
-        if is_complete { self.forget(cx).await } else { self.abort(cx, bucket).await }
+    pub async fn end(&mut self, is_complete: bool) -> Result<(), TransferError> {
+        if is_complete { self.forget().await } else { self.abort().await }
     }
 }
 
@@ -243,13 +223,9 @@ fn read(bytes: &[u8]) -> Option<MultipartCheckpoint> {
     known
 }
 
-async fn write(cx: &Context, slot: &mut RecordHandle, record: &MultipartCheckpoint) -> Result<(), TransferError> {
+async fn write(cx: &Context, handle: &mut RecordHandle, record: &MultipartCheckpoint) -> Result<(), TransferError> {
     let bytes = serde_json::to_vec(record).unwrap_or_default();
-    Ok(cx.state.update_raw_record(slot, Bytes::from(bytes)).await?)
-}
-
-async fn forget(cx: &Context, slot: &mut RecordHandle) -> Result<(), TransferError> {
-    Ok(cx.state.drop_record(slot).await?)
+    Ok(cx.state.update_raw_record(handle, Bytes::from(bytes)).await?)
 }
 
 /// Aborts the upload that a record names.
@@ -261,7 +237,7 @@ async fn abandon(bucket: &dyn Bucket, record: &MultipartCheckpoint) -> Result<()
     }
     let uploads = match bucket.uploads(&key).await {
         // A policy for a prefix cannot grant this listing. An upload whose ID was never recorded has no parts.
-        Err(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => Vec::new(),
+        Err(error) if is_denied_by_policy(&error) => Vec::new(),
         uploads => uploads?,
     };
     for listed in uploads {
@@ -279,19 +255,22 @@ pub(crate) async fn exists(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -
 
 /// Aborts the upload of one object, if there is one.
 pub(crate) async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), TransferError> {
-    let (mut slot, stored) = cx.state.upload(&name(bucket.name(), key)).await?;
+    let (mut handle, stored) = cx.state.upload(&name(bucket.name(), key)).await?;
     let Some(stored) = stored else { return Ok(()) };
     if let Some(record) = read(&stored) {
         abandon(bucket, &record).await?;
     }
-    forget(cx, &mut slot).await
+    Ok(cx.state.drop_record(&mut handle).await?)
 }
 
 /// Aborts the uploads that no worker will resume, such as those of imports that a crash interrupted.
 pub async fn abort_orphans(cx: &Context) {
     let is_resumable = |record: &MultipartCheckpoint| {
-        let is_subscribed = cx.store.has_destination(&record.bucket, |prefix| record.key.starts_with(prefix));
-        record.is_running_import(cx) || (!record.is_import() && is_subscribed)
+        if record.is_import() {
+            // An import never resumes, but one of this process may still be running.
+            return record.begun >= cx.started;
+        }
+        cx.store.has_destination(&record.bucket, |prefix| record.key.starts_with(prefix))
     };
     retry("failed to abort incomplete multipart uploads", MAX_ABORT_BACKOFF, || sweep(cx, is_resumable)).await;
 }
@@ -300,7 +279,8 @@ pub async fn abort_orphans(cx: &Context) {
 pub async fn sweep(cx: &Context, wanted: impl Fn(&MultipartCheckpoint) -> bool) -> Result<(), TransferError> {
     for stored in cx.state.uploads().await? {
         let Some(record) = read(&stored).filter(|record| !wanted(record)) else { continue };
-        let (Some(bucket), Ok(key)) = (cx.store.bucket(&record.bucket), ObjectKey::new(record.key.clone())) else {
+        let (Some(bucket), Ok(key)) = (cx.store.bucket_in(&record.bucket, ""), ObjectKey::new(record.key.clone()))
+        else {
             continue;
         };
         abort(cx, &*bucket, &key).await?;

@@ -37,7 +37,7 @@ pub enum Event {
 }
 
 pub struct Download<S> {
-    sources: S,
+    pub sources: S,
     remaining: Range<u64>,
 }
 
@@ -45,10 +45,6 @@ impl<S: Sources> Download<S> {
     /// Sends no request yet.
     pub fn new(sources: S, range: Range<u64>) -> Self {
         Self { sources, remaining: range }
-    }
-
-    pub fn sources(&self) -> &S {
-        &self.sources
     }
 
     /// The offset of the next byte in the object.
@@ -139,7 +135,7 @@ mod tests {
         assert_eq!(download.next().await, Ok(Some(Bytes::from("ab"))));
         assert_eq!(download.next().await, Ok(Some(Bytes::from("cdef"))));
         assert_eq!(download.next().await, Ok(None));
-        assert_eq!(download.sources().requested, [10..16, 12..16, 12..16]);
+        assert_eq!(download.sources.requested, [10..16, 12..16, 12..16]);
     }
 
     #[tokio::test]

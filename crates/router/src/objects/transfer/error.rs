@@ -5,13 +5,12 @@ use std::time::Duration;
 use rhio_blobs::bucket::BucketError;
 use rhio_blobs::fetch::FetchError;
 use rhio_core::wire::CloseCode;
+use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
-
-use rhio_nats::state::StateError;
 
 /// A download fails after its connection has been idle for this long. A provider may need most of it to rebuild the outboard
 /// of a large object; the rebuild continues, and the retry finds it.
@@ -106,30 +105,31 @@ impl TransferError {
         matches!(self, Self::Bucket(BucketError::NotKept(_)))
     }
 
+    /// The code with which the peer has reset the stream, if it has.
+    fn reset_code(&self) -> Option<CloseCode> {
+        let Self::Fetch(FetchError::Reset { code }) = self else { return None };
+        Some(CloseCode::from_code(*code))
+    }
+
     /// Whether no peer can send the content now.
     pub fn is_unavailable(&self) -> bool {
-        match self {
-            Self::NoSource | Self::Unread => true,
-            Self::Fetch(FetchError::Reset { code }) => {
-                matches!(CloseCode::from_code(*code), CloseCode::Unavailable | CloseCode::Refused)
-            }
-            _ => self.is_crowded(),
-        }
+        matches!(self, Self::NoSource | Self::Unread)
+            || matches!(self.reset_code(), Some(CloseCode::Unavailable | CloseCode::Refused | CloseCode::Crowded))
     }
 
     /// Whether the peer does not have this content for this node.
     pub fn is_not_found(&self) -> bool {
-        matches!(self, Self::Fetch(FetchError::Reset { code }) if CloseCode::from_code(*code) == CloseCode::Refused)
+        self.reset_code() == Some(CloseCode::Refused)
+    }
+
+    /// Whether the author already serves `max_direct` subscribers, so that this one has to use a replica.
+    pub fn is_crowded(&self) -> bool {
+        self.reset_code() == Some(CloseCode::Crowded)
     }
 
     /// Whether the response ended early, as it does when the peer shuts down.
     pub fn is_truncated(&self) -> bool {
         matches!(self, Self::Fetch(FetchError::Ended { .. }))
-    }
-
-    /// Whether the author is at its fan-out limit.
-    pub fn is_crowded(&self) -> bool {
-        matches!(self, Self::Fetch(FetchError::Reset { code }) if CloseCode::from_code(*code) == CloseCode::Crowded)
     }
 
     /// Whether the peer sent invalid data.

@@ -48,7 +48,7 @@ impl Checker<'_> {
 
     /// Whether only the content can prove this copy: with `deep`, or after a read or an audit has failed on it.
     pub fn needs_rehash(&self, key: &ObjectKey) -> bool {
-        let losses = self.subscription.losses.keys();
+        let losses = self.subscription.losses.keys.lock();
         self.deep || losses.lost.contains_key(key) || losses.suspects.contains(key)
     }
 

@@ -52,11 +52,10 @@ pub async fn record(
     origin: &Origin,
 ) -> Result<(), StateError> {
     let Origin { hash, author, attributes } = origin.clone();
-    let etag = object.etag.0.clone();
-    let size = object.size;
-    let modified = object.modified;
+    let record =
+        Record { etag: object.etag.0.clone(), size: object.size, modified: object.modified, hash, author, attributes };
     let (note, _) = cx.state.record::<Record>(&subject(bucket, key)).await?;
-    cx.state.write_record(note, &Record { etag, size, modified, hash, author, attributes }).await
+    cx.state.write_record(note, &record).await
 }
 
 /// Sets an adopted object's origin from its record. Returns whether it has one.

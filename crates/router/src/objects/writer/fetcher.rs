@@ -78,9 +78,9 @@ impl Fetcher<'_> {
 
     async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, TransferError> {
         let basis = self.basis.get().and_then(Option::as_ref);
-        Ok(match basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter())) {
+        Ok(match basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter.clone())) {
             Some(reader) => Source::Delta(reader),
-            None => Source::Full(Box::new(self.remote().download(range).await?), meter.counter()),
+            None => Source::Full(Box::new(self.remote().download(range).await?), meter.counter.clone()),
         })
     }
 

@@ -74,9 +74,7 @@ impl<'a> Inspection<'a> {
             Check::KeepsStaleMetadata => Ok(bucket.keeps_stale_metadata(key).await?),
             Check::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
             Check::MatchesOrigin => {
-                let Some(hash) = marked_hash(object) else {
-                    return Ok(false);
-                };
+                let Some(hash) = marked_hash(object) else { return Ok(false) };
                 if let Some(matches) = destination.hashes.get(key, &object.etag, &hash) {
                     return Ok(matches);
                 }

@@ -8,7 +8,6 @@ use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteAttempts};
 use tokio::sync::Mutex;
 use tracing::{debug, info};
 
-use super::destination::Destination;
 use super::fetcher::Fetcher;
 use super::{adoption, verify};
 use crate::objects::store::transfers::TransferMeter;
@@ -30,7 +29,7 @@ pub async fn upload(
     let mut rejected = Vec::new();
     loop {
         let upload = CheckpointedUpload::open(&destination.cx, destination.bucket(), put, labels).await?;
-        rejected.push(upload.record().part);
+        rejected.push(upload.record.part);
         let reason = match run(content, upload, condition, meter).await {
             Err(TransferError::Bucket(BucketError::NotAtOnce(reason))) => reason,
             result => return result,
@@ -47,17 +46,16 @@ pub async fn upload(
 
 async fn run(
     content: &Fetcher<'_>,
-    mut upload: CheckpointedUpload,
+    mut upload: CheckpointedUpload<'_>,
     condition: &Condition,
     meter: &TransferMeter,
 ) -> Result<Etag, TransferError> {
     let Fetcher { destination, put, .. } = *content;
-    let cx = &destination.cx;
     let bucket = destination.bucket();
     let span = destination.subscription.status.span();
     let stored = match stored_parts(bucket, &upload).await {
         Err(BucketError::NoUpload) => {
-            upload.forget(cx).await?;
+            upload.forget().await?;
             return Err(TransferError::Retry("the multipart upload no longer exists"));
         }
         stored => stored?,
@@ -74,28 +72,28 @@ async fn run(
             "resuming multipart upload"
         );
     }
-    if let Err(error) = bucket.reserve(upload.id(), put.size).await {
+    if let Err(error) = bucket.reserve(&upload.id, put.size).await {
         // It may hold the space that smaller objects need.
-        upload.abort(cx, bucket).await?;
+        upload.abort().await?;
         return Err(error.into());
     }
     let parts = match upload_parts(content, &mut upload, stored, meter).await {
         Err(error @ TransferError::Bucket(BucketError::NotAtOnce(_) | BucketError::NotKept(_))) => {
-            upload.abort(cx, bucket).await?;
+            upload.abort().await?;
             return Err(error);
         }
         parts => parts?,
     };
-    let written = complete(destination, &mut upload, &parts, condition).await?;
-    upload.record_checksum(cx, written.checked).await?;
-    if upload.record().checksummed && adoption::is_archive(bucket) {
+    let written = complete(bucket, &mut upload, &parts, condition).await?;
+    upload.record_checksum(written.checked).await?;
+    if upload.record.checksummed && adoption::is_archive(bucket) {
         Box::pin(record_verified(content, &written.what)).await?;
     }
     failpoint::hit("upload-completed");
     let etag = match verify_upload(content, &upload, written.what).await {
         // Any part may be the corrupt one.
         Err(error) if error.is_not_kept() => {
-            upload.abort(cx, bucket).await?;
+            upload.abort().await?;
             return Err(error);
         }
         verified => verified?,
@@ -111,7 +109,7 @@ async fn run(
         bytes_per_second = meter.report().rate as u64,
         "replicated a large object"
     );
-    upload.forget(cx).await?;
+    upload.forget().await?;
     Ok(etag)
 }
 
@@ -129,10 +127,14 @@ async fn record_verified(content: &Fetcher<'_>, etag: &Etag) -> Result<(), Trans
 
 /// A resumed upload is read back if it can be: a part that an earlier attempt had in flight may be stored late, over one that
 /// was confirmed since.
-async fn verify_upload(content: &Fetcher<'_>, upload: &CheckpointedUpload, etag: Etag) -> Result<Etag, TransferError> {
+async fn verify_upload(
+    content: &Fetcher<'_>,
+    upload: &CheckpointedUpload<'_>,
+    etag: Etag,
+) -> Result<Etag, TransferError> {
     let Fetcher { destination, put, .. } = *content;
-    let checked = upload.record().checksummed;
-    if checked && upload.is_resumed() {
+    let checked = upload.record.checksummed;
+    if checked && upload.is_resumed {
         match verify::by_head(destination, put, Written { what: etag.clone(), checked: false }).await {
             Err(TransferError::Bucket(BucketError::Archived(_))) => {}
             verified => return verified,
@@ -142,30 +144,33 @@ async fn verify_upload(content: &Fetcher<'_>, upload: &CheckpointedUpload, etag:
 }
 
 /// The parts that need not be sent again.
-async fn stored_parts(bucket: &dyn Bucket, upload: &CheckpointedUpload) -> Result<BTreeMap<u32, Part>, BucketError> {
-    if !upload.is_resumed() {
+async fn stored_parts(
+    bucket: &dyn Bucket,
+    upload: &CheckpointedUpload<'_>,
+) -> Result<BTreeMap<u32, Part>, BucketError> {
+    if !upload.is_resumed {
         return Ok(BTreeMap::new());
     }
-    let record = upload.record();
+    let record = &upload.record;
     let sizes: BTreeMap<u32, u64> =
         layout(record.size, record.part).map(|(number, range)| (number, range.end - range.start)).collect();
     let is_valid = |part: &Part| sizes.get(&part.number) == Some(&part.size) && record.has_confirmed(part);
-    Ok(bucket.parts(upload.id()).await?.into_iter().filter(is_valid).map(|part| (part.number, part)).collect())
+    Ok(bucket.parts(&upload.id).await?.into_iter().filter(is_valid).map(|part| (part.number, part)).collect())
 }
 
 /// Uploads the missing parts, and returns all parts in order.
 async fn upload_parts(
     content: &Fetcher<'_>,
-    upload: &mut CheckpointedUpload,
+    upload: &mut CheckpointedUpload<'_>,
     stored: BTreeMap<u32, Part>,
     meter: &TransferMeter,
 ) -> Result<Vec<Part>, TransferError> {
-    let parts = layout(content.put.size, upload.record().part);
+    let parts = layout(content.put.size, upload.record.part);
     let mut missing: Vec<_> = parts.filter(|(number, _)| !stored.contains_key(number)).collect();
     if missing.last().is_some_and(|(number, _)| BucketCapabilities::probes_part_count(u64::from(*number))) {
         missing.rotate_right(1);
     }
-    let id = upload.id().clone();
+    let id = upload.id.clone();
     let upload = Mutex::new(upload);
     let mut uploads = PartUploads::new(CONCURRENT_PARTS, stored.into_values().collect());
     for (number, range) in missing {
@@ -178,7 +183,7 @@ async fn upload_parts(
 async fn upload_part(
     content: &Fetcher<'_>,
     id: &Upload,
-    upload: &Mutex<&mut CheckpointedUpload>,
+    upload: &Mutex<&mut CheckpointedUpload<'_>>,
     number: u32,
     range: Range<u64>,
     meter: &TransferMeter,
@@ -188,21 +193,19 @@ async fn upload_part(
     let part = content.pipe(range, meter, |body| destination.bucket().put_part(id, number, offset, body)).await?;
     failpoint::hit("part-stored");
     let mut upload = upload.lock().await;
-    upload.record_checksum(&destination.cx, part.checked).await?;
-    upload.confirm(&destination.cx, &part.what).await?;
+    upload.record_checksum(part.checked).await?;
+    upload.confirm(&part.what).await?;
     failpoint::hit("part-noted");
     Ok(part)
 }
 
 async fn complete(
-    destination: &Destination,
-    upload: &mut CheckpointedUpload,
+    bucket: &dyn Bucket,
+    upload: &mut CheckpointedUpload<'_>,
     parts: &[Part],
     condition: &Condition,
 ) -> Result<Written<Etag>, TransferError> {
-    let cx = &destination.cx;
-    let bucket = destination.bucket();
-    let id = upload.id();
+    let id = &upload.id;
     let mut attempts = WriteAttempts::new(true);
     let completed = loop {
         let condition = if attempts.requires_absent() { condition } else { &Condition::None };
@@ -220,11 +223,11 @@ async fn complete(
     match completed {
         Err(BucketError::NoUpload) => {
             // A response may have been lost. The retry's HEAD shows whether the object exists.
-            upload.forget(cx).await?;
+            upload.forget().await?;
             Err(TransferError::Retry("the multipart upload disappeared before it was completed"))
         }
         Err(error @ (BucketError::Conflict | BucketError::Changed | BucketError::NotKept(_))) => {
-            upload.abort(cx, bucket).await?;
+            upload.abort().await?;
             Err(error.into())
         }
         completed => Ok(completed?),

@@ -14,6 +14,7 @@ use rhio_net::protocol::service::CONFIRM_DELETE;
 use serde::{Deserialize, Serialize};
 
 use super::{adoption, source_query};
+use crate::objects::bucket::origin::is_replica_of;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
@@ -115,5 +116,5 @@ async fn lacks(cx: &Context, subscription: &BucketSubscription, key: &ObjectKey)
     let key = subscription.keys.local(key).ok().filter(|_| subscription.is_full_replica())?;
     let Some(mut object) = subscription.bucket.head(&key).await.ok()? else { return Some(true) };
     adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
-    Some(object.own_origin().is_none_or(|origin| origin.author != subscription.author.to_string()))
+    Some(!is_replica_of(&object, &subscription.author))
 }

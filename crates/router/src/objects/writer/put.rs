@@ -141,7 +141,7 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, .. } = self.content;
         let found = destination.bucket().head(&put.key).await?;
         if before == PriorState::Nothing {
-            destination.subscription.observe(|observed| observed.record_head(found.is_some()));
+            destination.subscription.snapshot.lock().observed.record_head(found.is_some());
         }
         Ok(found)
     }
@@ -292,7 +292,7 @@ impl<'a> ObjectWriter<'a> {
             let transfer = meter.report();
             // A delta transfer's rate is not the link's.
             if meter.reused() == 0 {
-                subscription.observe(|observed| observed.record_transfer(transfer.done, transfer.rate as u64));
+                subscription.snapshot.lock().observed.record_transfer(transfer.done, transfer.rate as u64);
             }
         };
         if put.size >= LOGGED_SIZE {
@@ -316,7 +316,8 @@ impl<'a> ObjectWriter<'a> {
             single => {
                 let written = single?;
                 record_rate();
-                subscription.detect(|server| server.record_etag(&put.etag, written.checked.then_some(&written.what.0)));
+                let verified_etag = written.checked.then_some(written.what.0.as_str());
+                subscription.snapshot.lock().detected.record_etag(&put.etag, verified_etag);
                 verify::unless_checksummed(destination, put, written).await?
             }
         };
@@ -349,11 +350,11 @@ impl<'a> ObjectWriter<'a> {
             return Ok(first);
         }
         match send(Content::from_bytes(bytes)).await {
-            Err(BucketError::Conflict) => subscription.detect(|server| server.conditional_put = Some(true)),
+            Err(BucketError::Conflict) => subscription.snapshot.lock().detected.conditional_put = Some(true),
             Ok(second) => {
                 let span = subscription.status.span();
                 debug!(parent: span, "bucket ignores If-None-Match; sending a HEAD before each write");
-                subscription.detect(|server| server.conditional_put = Some(false));
+                subscription.snapshot.lock().detected.conditional_put = Some(false);
                 return Ok(second);
             }
             // The next object probes again.

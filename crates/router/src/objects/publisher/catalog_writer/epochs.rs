@@ -13,7 +13,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::objects::keys::KeyFilter;
-use rhio_core::objects::publisher::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
+use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume};
 use rhio_nats::state::StateError;
 
 use super::scope_marks::{ScopeMarks, Tombstones};
@@ -97,29 +97,9 @@ struct OwnCatalogs<'a> {
     history: &'a Mutex<History>,
 }
 
-/// Reads a catalog, and adds it to the history.
-struct OwnCommits<'a> {
-    reader: CommitReader<'a>,
-    epoch: u64,
-    history: &'a Mutex<History>,
-}
-
-impl Commits for OwnCommits<'_> {
-    type Error = StateError;
-
-    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
-        let commit = self.reader.next().await?;
-        let mut history = self.history.lock();
-        for operation in commit.iter().flat_map(|(_, operations)| operations) {
-            history.observe(self.epoch, operation);
-        }
-        Ok(commit)
-    }
-}
-
 impl<'a> Catalogs for OwnCatalogs<'a> {
     type Error = StateError;
-    type Commits = OwnCommits<'a>;
+    type Commits = CommitReader<'a>;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, StateError> {
         self.cx.state.bucket_logs(self.cx.me, self.bucket).await
@@ -131,8 +111,11 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
 
     async fn read(&self, log: &LogDescriptor) -> Result<Self::Commits, StateError> {
         let state = &self.cx.state;
-        let reader = CommitReader::begin(state, log.id(), &state.own_subject(log.id())).await?;
-        Ok(OwnCommits { reader, epoch: log.epoch, history: self.history })
+        let history = self.history;
+        let epoch = log.epoch;
+        let observe =
+            move |operations: &[Operation]| operations.iter().for_each(|one| history.lock().observe(epoch, one));
+        CommitReader::begin(state, log.id(), &state.own_subject(log.id()), Box::new(observe)).await
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), StateError> {

@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn the_newest_tombstones_are_kept_in_order() {
         let key = |number: usize| ObjectKey::new(number.to_string()).unwrap();
-        let (mut tombstones, count) = (Tombstones::default(), 2 * MAX_TOMBSTONES + 5);
+        let mut tombstones = Tombstones::default();
+        let count = 2 * MAX_TOMBSTONES + 5;
         (0..count).for_each(|number| tombstones.insert(key(number)));
         assert_eq!(tombstones.keys.len(), MAX_TOMBSTONES + 5);
         assert!(tombstones.take(|_| false).eq((count - MAX_TOMBSTONES..count).map(key)));

@@ -72,11 +72,11 @@ pub struct Listings {
 }
 
 impl Listings {
-    /// The first listing is due at once. Without a `poll_interval` the delay adapts.
-    pub fn new(poll_interval: Option<Duration>) -> Self {
+    /// The first listing is due at once.
+    pub fn new(polling: Polling) -> Self {
         let now = Instant::now();
         Self {
-            polling: Polling::new(poll_interval),
+            polling,
             is_local: false,
             state: State::Idle,
             next: now,
@@ -90,10 +90,6 @@ impl Listings {
             watch: None,
             next_watch_attempt: now,
         }
-    }
-
-    pub fn with_notifications(self, has_notifications: bool) -> Self {
-        Self { polling: self.polling.with_notifications(has_notifications), ..self }
     }
 
     /// Makes a listing due at once, or right after the running one, which may have passed the change.
@@ -255,7 +251,7 @@ mod tests {
 
     #[test]
     fn the_delay_for_a_watched_bucket_follows_the_listings_cost_up_to_a_limit() {
-        let mut listings = Listings::new(Some(Duration::ZERO));
+        let mut listings = Listings::new(Polling::new(Some(Duration::ZERO)));
         listings.watch = Some(Box::pin(futures_util::stream::pending()));
         let delay = |listings: &Listings| (listings.next - listings.ended).as_secs();
         for (elapsed, usual, expedited) in [(SECOND, 40, 6), (SECOND * 100, 600, 30)] {
@@ -269,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_listing_that_fails_midway_backs_off() {
-        let mut listings = Listings::new(Some(SECOND * 5));
+        let mut listings = Listings::new(Polling::new(Some(SECOND * 5)));
         let mut fail = |pages: usize| {
             (0..pages).for_each(|_| page(&mut listings, SECOND, true));
             listings.request(|_| Box::pin(pending()));
@@ -285,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_change_ends_the_idle_delay() {
-        let mut listings = Listings::new(None);
+        let mut listings = Listings::new(Polling::new(None));
         (0..3).for_each(|_| page(&mut listings, SECOND, false));
         assert_eq!(listings.next - listings.ended, SECOND * 10);
         listings.on_change();
@@ -294,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_notification_during_a_listing_causes_one_more() {
-        let mut listings = Listings::new(Some(SECOND * 3600));
+        let mut listings = Listings::new(Polling::new(Some(SECOND * 3600)));
         page(&mut listings, SECOND, true);
         listings.list_now();
         page(&mut listings, SECOND, false);
@@ -307,7 +303,7 @@ mod tests {
     fn a_deleted_object_expedites_only_a_watched_buckets_listing() {
         let poll_interval = SECOND * 3600;
         for is_watched in [false, true] {
-            let mut listings = Listings::new(Some(poll_interval));
+            let mut listings = Listings::new(Polling::new(Some(poll_interval)));
             listings.watch = is_watched.then(|| Box::pin(futures_util::stream::pending()) as Changes);
             page(&mut listings, SECOND, false);
             listings.on_deleted();

@@ -1,15 +1,14 @@
 //! Runs the scanner's HEAD and GET requests, and turns the responses into results for its scheduler.
 
-use rhio_blobs::bucket::{Bucket, BucketError, Listed, Object, Skipped, Unfit};
+use rhio_blobs::bucket::{BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
-use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 
 use crate::objects::bucket::side_files::SideFiles;
+use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing::{self, ImportError, Imported};
-use crate::objects::publisher::ownership::{Owner, Ownership, is_inherited};
-use crate::objects::store::ObjectStore;
-use crate::replication::notices::foreign::ForeignAuthors;
+use crate::objects::publisher::ownership::{Ownership, classify, is_inherited};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 pub(super) fn listed(listed: Listed) -> ScannedObject {
@@ -21,35 +20,29 @@ fn seen(key: &ObjectKey, object: Object) -> ScannedObject {
 }
 
 /// The result for a replicated object. Its author is recorded for the publication's subscribers.
-fn foreign(object: Object, authors: &ForeignAuthors) -> ScanResult {
+fn foreign(object: Object, publication: &BucketPublication) -> ScanResult {
     if let Some(origin) = object.own_origin() {
-        authors.record(origin.author.as_bytes());
+        publication.foreign_authors.record(origin.author.as_bytes());
     }
     ScanResult::Foreign(object.etag.0)
 }
 
-/// Whether the object has tags according to the catalog.
-pub(super) fn is_tagged(inventory: &Inventory, key: &ObjectKey) -> bool {
-    inventory.get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some())
-}
-
 /// Runs a request. `tagged`: the object has tags according to the catalog.
 pub(super) async fn run(
-    store: &ObjectStore,
-    owner: &Owner,
-    bucket: &dyn Bucket,
+    cx: &Context,
+    publication: &BucketPublication,
     side_files: &SideFiles,
-    authors: &ForeignAuthors,
     request: &ScanRequest,
     tagged: bool,
 ) -> Result<ScanResult, ImportError> {
+    let bucket = &*publication.bucket;
     let key = request.key();
     if let ScanRequest::Glance(_) = request {
-        return describe(owner, bucket, authors, key, tagged).await;
+        return describe(cx, publication, key, tagged).await;
     }
     let read = matches!(request, ScanRequest::Read { .. });
     // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
-    if store.is_destination(bucket.name()) || !read {
+    if cx.store.has_destination(bucket.name(), |_| true) || !read {
         let found = match bucket.head(key).await {
             // The error may concern only this object. Any listed object shows that the bucket is not empty.
             Err(_) if matches!(request, ScanRequest::Witness(_)) => {
@@ -62,8 +55,8 @@ pub(super) async fn run(
             let link = if read { None } else { bucket.obstructs(key).await };
             return Ok(link.map_or(ScanResult::Gone, ScanResult::Hidden));
         };
-        if owner.classify(bucket.name(), key, &object).await == Ownership::Foreign {
-            return Ok(foreign(object, authors));
+        if classify(cx, bucket.name(), key, &object).await == Ownership::Foreign {
+            return Ok(foreign(object, publication));
         }
         if !read {
             return Ok(ScanResult::There(seen(key, object)));
@@ -75,9 +68,9 @@ pub(super) async fn run(
     };
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;
-    match hashing::import(store, bucket, key, size, wanted, Some(owner)).await {
-        Ok(Imported::Foreign(object)) => Ok(foreign(object, authors)),
-        Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, owner.key)) => {
+    match hashing::import(&cx.store, bucket, key, size, wanted, Some(cx)).await {
+        Ok(Imported::Foreign(object)) => Ok(foreign(object, publication)),
+        Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, cx.me)) => {
             Ok(ScanResult::Foreign(put.etag))
         }
         Ok(Imported::Put(put)) => {
@@ -89,7 +82,7 @@ pub(super) async fn run(
         Err(ImportError::Bucket(BucketError::Changed)) => Ok(ScanResult::Changed(None)),
         // An archived replica cannot be verified, and its key must not be published as unreadable.
         Err(error @ ImportError::Bucket(BucketError::Archived(_))) => match bucket.head(key).await? {
-            Some(object) if Ownership::of(&object, owner.key) == Ownership::Foreign => {
+            Some(object) if Ownership::of(&object, cx.me) == Ownership::Foreign => {
                 Ok(ScanResult::Foreign(object.etag.0))
             }
             _ => Err(error),
@@ -100,17 +93,17 @@ pub(super) async fn run(
 
 /// Requests an object's metadata and tags.
 async fn describe(
-    owner: &Owner,
-    bucket: &dyn Bucket,
-    authors: &ForeignAuthors,
+    cx: &Context,
+    publication: &BucketPublication,
     key: &ObjectKey,
     tagged: bool,
 ) -> Result<ScanResult, ImportError> {
+    let bucket = &*publication.bucket;
     let (object, mut all) = hashing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(ScanResult::Gone) };
-    let ownership = owner.classify(bucket.name(), key, &object).await;
+    let ownership = classify(cx, bucket.name(), key, &object).await;
     if ownership == Ownership::Foreign {
-        return Ok(foreign(object, authors));
+        return Ok(foreign(object, publication));
     }
     let mut attributes = object.attributes.clone();
     // Not every server reports tags in a HEAD, and S3 does not without the permission to read them.

@@ -28,16 +28,17 @@ impl LiveQueue {
     }
 
     pub fn receive(&mut self, operation: &Operation, selects: impl Fn(&str) -> bool) {
-        let (Some(history_end), now) = (self.history_end, Instant::now()) else { return };
+        let Some(history_end) = self.history_end else { return };
+        let now = Instant::now();
         for (number, entry) in (operation.before().items..).zip(operation.entries()) {
-            match entry {
-                CatalogEntry::Put(put) if number >= history_end && selects(put.key.as_str()) => {
-                    if self.waiting.len() == MAX_LIVE {
-                        self.waiting.pop_front();
-                    }
-                    self.waiting.push_back((number, put.key.clone(), now));
+            if let CatalogEntry::Put(put) = entry
+                && number >= history_end
+                && selects(put.key.as_str())
+            {
+                if self.waiting.len() == MAX_LIVE {
+                    self.waiting.pop_front();
                 }
-                _ => {}
+                self.waiting.push_back((number, put.key.clone(), now));
             }
         }
     }

@@ -59,7 +59,7 @@ impl<'a> Repairs<'a> {
                 && !is_busy(key)
                 && !self.running.contains_key(key)
         };
-        let due = fence.rechecks().due(now_millis(), MAX_CONCURRENT - self.running.len(), is_idle);
+        let due = fence.rechecks.lock().due(now_millis(), MAX_CONCURRENT - self.running.len(), is_idle);
         for check in due {
             let stop = CancellationToken::new();
             let ended = CancellationToken::new();
@@ -97,7 +97,7 @@ impl<'a> Repairs<'a> {
         let Some(fence) = fence else { return Ok(()) };
         match outcome {
             Ok(repaired) => {
-                fence.rechecks().passed(&check, repaired, now_millis());
+                fence.rechecks.lock().passed(&check, repaired, now_millis());
                 if !is_superseded {
                     subscription.failures.clear(key.as_str());
                 }
@@ -116,7 +116,7 @@ impl<'a> Repairs<'a> {
             Err(error) if error.is_connection() => return Err(SubscribeError::Write(error)),
             Err(_) if is_superseded => {}
             Err(error) => {
-                fence.rechecks().failed(&check, now_millis());
+                fence.rechecks.lock().failed(&check, now_millis());
                 missing::report_failure(subscription, &task(&check.expected), &error, 1);
             }
         }

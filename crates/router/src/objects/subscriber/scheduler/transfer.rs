@@ -1,7 +1,7 @@
 //! The task that applies one catalog entry to the destination bucket.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rhio_blobs::bucket::Content;
 use rhio_core::log::catalog::Put;
@@ -9,10 +9,11 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task};
 use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
+use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::arrival_events;
+use crate::objects::events;
 use crate::objects::store::transfers::Direction;
 use crate::objects::transfer::checkpoint;
 use crate::objects::transfer::error::TransferError;
@@ -21,6 +22,26 @@ use crate::objects::writer::fetcher::Fetcher;
 use crate::objects::writer::put::{ObjectWriter, Stored};
 use crate::objects::writer::{delete, omitted};
 use crate::status::diagnostic::Diagnostic;
+
+const ARRIVAL_SUBJECT: &str = "rhio.events.object";
+
+/// The event that announces a stored object to local applications. Fields may be added.
+#[derive(Debug, Serialize)]
+struct Arrival<'a> {
+    bucket: &'a str,
+    key: &'a str,
+    size: u64,
+    hash: String,
+    /// Public key of the author.
+    author: String,
+    /// The author's bucket.
+    remote_bucket: &'a str,
+    /// The author's key, if it differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_key: Option<&'a str>,
+    /// When it was stored, RFC 3339.
+    time: String,
+}
 
 /// A write or a delete, with what the plan knew when it was scheduled.
 pub struct Transfer {
@@ -110,19 +131,17 @@ impl Transfer {
         if self.is_nested {
             bucket.check_nested(&put.key).await?;
         }
-        let wanted = self.wanted;
-        let is_volatile = self.is_volatile;
         let mut content = Fetcher {
             destination,
             put,
-            wanted,
+            wanted: self.wanted,
             priority: self.priority,
             stop,
             is_requested,
             prefetched: None,
             outboard: Default::default(),
             basis: Default::default(),
-            is_volatile,
+            is_volatile: self.is_volatile,
         };
         if let Some(release) = release {
             let provider = destination.subscription.provider();
@@ -153,8 +172,29 @@ impl Transfer {
         {
             publication.inventory_mut().exclude(&put.key, &etag.0);
         }
-        arrival_events::publish(destination, put, self.wanted).await?;
+        self.announce(put).await?;
         failpoint::hit("arrival-told");
         Ok(Outcome::Done)
+    }
+
+    /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that
+    /// was found missing and is restored gets a new id, although its catalog entry is the same. `put` has the local key.
+    async fn announce(&self, put: &Put) -> Result<(), TransferError> {
+        let Destination { cx, subscription, missing_at, .. } = &*self.destination;
+        let key = put.key.as_str();
+        let local_prefix = &subscription.keys.local_prefix;
+        let arrival = Arrival {
+            bucket: subscription.bucket.name(),
+            key,
+            size: put.size,
+            hash: put.hash.to_string(),
+            author: subscription.author.to_string(),
+            remote_bucket: &subscription.remote,
+            remote_key: key.strip_prefix(local_prefix).filter(|_| !local_prefix.is_empty()),
+            time: events::now(),
+        };
+        let missing_at = missing_at.load(Ordering::Relaxed);
+        let id = format!("{} {} {} {missing_at}", subscription.destination(), self.wanted.log, self.wanted.entry);
+        Ok(events::publish(cx, ARRIVAL_SUBJECT, &id, &arrival).await?)
     }
 }

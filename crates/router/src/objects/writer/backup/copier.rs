@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Part, Upload, Written};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Written};
 use rhio_core::object::ObjectKey;
 use tracing::debug;
 
@@ -63,38 +63,29 @@ impl Copier<'_> {
     /// Like an import's, an interrupted upload is aborted by the retry or at the next start.
     async fn multipart(&self, condition: &Condition) -> Result<Etag, TransferError> {
         let cx = &self.destination.cx;
-        let bucket = self.bucket;
-        let mut upload = CheckpointedUpload::import(cx, bucket, self.to, self.object.size, &self.labels).await?;
-        let result = self.upload_parts(upload.id(), upload.record().part, condition).await;
-        let ended = upload.end(cx, bucket, result.is_ok()).await;
+        let mut upload = CheckpointedUpload::import(cx, self.bucket, self.to, self.object.size, &self.labels).await?;
+        let result = self.upload_parts(&upload, condition).await;
+        let ended = upload.end(result.is_ok()).await;
         result.and_then(|etag| ended.map(|()| etag))
     }
 
     async fn upload_parts(
         &self,
-        upload: &Upload,
-        part_size: u64,
+        upload: &CheckpointedUpload<'_>,
         condition: &Condition,
     ) -> Result<Etag, TransferError> {
         let mut uploads = PartUploads::new(1, Vec::new());
-        for (number, range) in layout(self.object.size, part_size) {
+        for (number, range) in layout(self.object.size, upload.record.part) {
             uploads.ready().await?;
-            uploads.start(self.upload_part(upload, number, range));
+            uploads.start(async move {
+                let offset = range.start;
+                let (content, _memory) = self.read(range).await?;
+                Ok::<_, TransferError>(self.bucket.put_part(&upload.id, number, offset, content).await?)
+            });
         }
         let parts = uploads.finish().await?.what;
         verify::precondition(self.bucket, self.to, condition).await?;
-        Ok(self.bucket.complete(upload, &parts, condition).await?.what)
-    }
-
-    async fn upload_part(
-        &self,
-        upload: &Upload,
-        number: u32,
-        range: Range<u64>,
-    ) -> Result<Written<Part>, TransferError> {
-        let offset = range.start;
-        let (content, _memory) = self.read(range).await?;
-        Ok(self.bucket.put_part(upload, number, offset, content).await?)
+        Ok(self.bucket.complete(&upload.id, &parts, condition).await?.what)
     }
 
     /// Opens a range, with the memory that writing it takes.

@@ -5,7 +5,7 @@
 //!
 //! Backups expire by their date, so each is dated when it is taken, even if its content was backed up before.
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Denied, Labels, Object};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::writer::bucket::is_folder_marker;
@@ -13,6 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::destination::Destination;
 use super::inspect::has_content;
+use crate::objects::bucket::is_denied_by_policy;
 use crate::objects::bucket::origin::marked_hash;
 use crate::objects::transfer::error::TransferError;
 use crate::runtime::clock::now_millis;
@@ -197,9 +198,7 @@ impl Backups<'_> {
     async fn labels(&self, version: Version<'_>) -> Result<Labels, BucketError> {
         let attributes = match self.bucket.describe(version.key).await {
             // The policy does not allow reading tags.
-            Err(BucketError::Forbidden { why: Denied::Permission | Denied::Unknown, .. }) => {
-                version.object.attributes.clone()
-            }
+            Err(error) if is_denied_by_policy(&error) => version.object.attributes.clone(),
             described => described?.ok_or(BucketError::Changed)?.attributes,
         };
         let author = self.destination.subscription.author.to_string();

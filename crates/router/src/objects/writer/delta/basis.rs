@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rhio_blobs::blocks::BLOCK;
 use rhio_blobs::bucket::{BucketError, Etag, Object};
 use rhio_core::objects::writer::delta::Planner;
@@ -25,7 +25,7 @@ const CACHED_WINDOWS: usize = 4;
 pub struct Basis {
     pub(super) remote: Remote,
     etag: Etag,
-    planner: Mutex<Planner>,
+    pub(super) planner: Mutex<Planner>,
     /// By first block. `None` if no source delivered it.
     windows: tokio::sync::Mutex<VecDeque<(u64, Option<Arc<Window>>)>>,
 }
@@ -37,10 +37,6 @@ impl Basis {
         Some(Self { remote, etag: copy.etag.clone(), planner: Mutex::new(planner), windows: Default::default() })
     }
 
-    pub(super) fn planner(&self) -> MutexGuard<'_, Planner> {
-        self.planner.lock()
-    }
-
     /// The bytes of these blocks of the new version.
     pub(super) fn bytes(&self, blocks: &Range<u64>) -> Range<u64> {
         blocks.start * BLOCK..(blocks.end * BLOCK).min(self.remote.put.size)
@@ -48,7 +44,7 @@ impl Basis {
 
     /// The hashes of the window that contains this block.
     pub(super) async fn window(&self, block: u64) -> Option<Arc<Window>> {
-        let blocks = self.planner().window(block);
+        let blocks = self.planner.lock().window(block);
         let mut windows = self.windows.lock().await;
         if let Some((_, window)) = windows.iter().find(|(first, _)| *first == blocks.start) {
             return window.clone();
@@ -68,7 +64,7 @@ impl Basis {
             let key = &self.remote.put.key;
             debug!(parent: span, %key, %error, "failed to read the local copy for a delta transfer");
         }
-        self.planner().read(!read.is_empty() && !matches!(result, Ok(Err(_))));
+        self.planner.lock().read(!read.is_empty() && !matches!(result, Ok(Err(_))));
         read
     }
 

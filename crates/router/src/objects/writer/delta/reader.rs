@@ -81,7 +81,7 @@ impl DeltaReader {
     /// Takes one step of the plan.
     async fn plan(&mut self) -> Result<(), TransferError> {
         let basis = Arc::clone(&self.basis);
-        let step = basis.planner().step(self.left.clone());
+        let step = basis.planner.lock().step(self.left.clone());
         let (span, samples) = match step {
             Step::Fetch(blocks) => return self.stream(blocks).await,
             Step::Compare(blocks) => (blocks, Vec::new()),
@@ -91,7 +91,7 @@ impl DeltaReader {
         if !samples.is_empty() {
             let read = join_all(samples.into_iter().map(|block| basis.read(&window, block..block + 1))).await;
             if read.iter().flatten().all(Option::is_none) {
-                basis.planner().compared(false);
+                basis.planner.lock().compared(false);
                 return self.stream(span).await;
             }
         }
@@ -104,7 +104,7 @@ impl DeltaReader {
             async move { basis.read(&window, segment).await }
         });
         let read = AbortOnDropHandle::new(reading).await.unwrap_or_default();
-        basis.planner().compared(read.iter().any(Option::is_some));
+        basis.planner.lock().compared(read.iter().any(Option::is_some));
         if read.is_empty() {
             return self.stream(segment).await;
         }
