@@ -67,7 +67,7 @@ pub struct BlobRequests {
     pending: Mutex<BTreeMap<BlobHash, Pending>>,
     changed: Notify,
     /// Requests that were dropped because the queue was full.
-    refused: AtomicU64,
+    dropped: AtomicU64,
     /// Requests that were abandoned recently.
     abandoned: Mutex<Recent>,
     /// Peers that sent invalid data or stalled, most recent last.
@@ -81,7 +81,7 @@ impl BlobRequests {
             pending: Default::default(),
             abandoned: Default::default(),
             changed: Notify::new(),
-            refused: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
             demoted: Default::default(),
         }
     }
@@ -127,7 +127,7 @@ impl BlobRequests {
                 }
                 if pending.len() >= MAX_PENDING && !pending.contains_key(&hash) {
                     self.abandon();
-                    let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
+                    let refused = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
                     if refused.is_power_of_two() {
                         warn!(
                             code = "blob_queue_full",

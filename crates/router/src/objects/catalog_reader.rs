@@ -10,7 +10,7 @@ use crate::replication::logs::format1::Converter;
 /// Called with the operations of each commit that is read.
 type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
 
-pub(crate) struct CommitReader<'a> {
+pub(crate) struct CatalogReader<'a> {
     reader: StateReader,
     state: &'a StateStore,
     /// Set for a catalog in format 1.
@@ -18,7 +18,7 @@ pub(crate) struct CommitReader<'a> {
     observer: Observer<'a>,
 }
 
-impl<'a> CommitReader<'a> {
+impl<'a> CatalogReader<'a> {
     /// Starts at the first commit.
     pub(crate) async fn begin(
         state: &'a StateStore,
@@ -31,7 +31,7 @@ impl<'a> CommitReader<'a> {
     }
 }
 
-impl Commits for CommitReader<'_> {
+impl Commits for CatalogReader<'_> {
     type Error = StateError;
 
     async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {

@@ -33,11 +33,11 @@ use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
+use read_failures::ReadFailures;
 use source_folder::SourceFolder;
-use unserved::Unserved;
 
+pub mod read_failures;
 pub mod source_folder;
-pub mod unserved;
 
 /// Requests that wait for the publication's worker.
 const QUEUE_LEN: usize = 64;
@@ -48,7 +48,7 @@ pub const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The durable end of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct CatalogEnd {
     pub descriptor: LogDescriptor,
     pub log: LogId,
     /// The subject of its operations in the state stream.
@@ -60,7 +60,7 @@ pub struct View {
     pub pending: Option<u64>,
 }
 
-impl View {
+impl CatalogEnd {
     /// The state that is sent to subscribers.
     pub fn state(&self) -> LogState {
         LogState {
@@ -111,7 +111,7 @@ pub struct BucketPublication {
     /// The oldest epoch that was written under this filter, once the catalog is recovered.
     pub oldest_epoch: OnceLock<u64>,
     inventory: RwLock<Inventory>,
-    view: watch::Sender<Option<View>>,
+    view: watch::Sender<Option<CatalogEnd>>,
     complete: AtomicBool,
     requests: mpsc::Sender<Request>,
     importing: Mutex<HashSet<ObjectKey>>,
@@ -128,7 +128,7 @@ pub struct BucketPublication {
     /// Unreadable objects, and listing entries that cannot be objects.
     pub failures: ObjectFailures,
     /// The failures that only subscribers' requests reveal.
-    pub unserved: Unserved,
+    pub read_failures: ReadFailures,
     pub status: EntryStatus,
     /// Stops its worker.
     pub stop: CancellationToken,
@@ -161,7 +161,7 @@ impl BucketPublication {
             foreign_authors: Arc::default(),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
             failures: ObjectFailures::default(),
-            unserved: Unserved::default(),
+            read_failures: ReadFailures::default(),
             status,
             stop,
         };
@@ -193,7 +193,7 @@ impl BucketPublication {
     }
 
     /// Watches the catalog's end; `None` while the catalog cannot be written.
-    pub fn view(&self) -> watch::Receiver<Option<View>> {
+    pub fn view(&self) -> watch::Receiver<Option<CatalogEnd>> {
         self.view.subscribe()
     }
 
@@ -216,9 +216,9 @@ impl BucketPublication {
     }
 
     /// Publishes the catalog's end. While the publication waits for a complete listing, its backlog is unknown.
-    pub fn set_view(&self, now: &View) {
+    pub fn set_view(&self, now: &CatalogEnd) {
         let is_stalled = self.status.is_waiting() || self.status.has_outage();
-        let unknown = is_stalled.then(|| View { pending: None, ..now.clone() });
+        let unknown = is_stalled.then(|| CatalogEnd { pending: None, ..now.clone() });
         let now = unknown.as_ref().unwrap_or(now);
         self.view.send_if_modified(|view| {
             let same = view.as_ref() == Some(now);
@@ -265,14 +265,14 @@ impl BucketPublication {
 
     /// An object that exists could not be read for a subscriber. It is reported if that persists.
     pub fn on_read_failed(&self, key: &ObjectKey, diagnostic: &Diagnostic) {
-        if self.unserved.add(key.as_str(), Instant::now()) && self.failures.record(key.as_str(), diagnostic) {
+        if self.read_failures.add(key.as_str(), Instant::now()) && self.failures.record(key.as_str(), diagnostic) {
             self.status.report_error(diagnostic);
         }
     }
 
     /// An object was served or replaced, which clears its read failure.
     pub fn clear_read_failure(&self, key: &ObjectKey) {
-        if self.unserved.remove(key.as_str()) {
+        if self.read_failures.remove(key.as_str()) {
             self.failures.clear(key.as_str());
         }
     }
@@ -315,7 +315,7 @@ impl BucketPublication {
     /// An object with this content, preferably one without a recent read failure.
     pub fn locate(&self, hash: &BlobHash) -> Option<Location> {
         let inventory = self.inventory();
-        let readable = inventory.find(hash).find(|(key, _)| !self.unserved.has(key.as_str()));
+        let readable = inventory.find(hash).find(|(key, _)| !self.read_failures.has(key.as_str()));
         let (key, known) = readable.or_else(|| inventory.find(hash).next())?;
         Some(Location {
             bucket: Arc::clone(&self.bucket),

@@ -21,7 +21,7 @@ use crate::runtime::quotas::{Pool, PoolPermit, QuotaPermit, Quotas};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
 use buckets::Buckets;
-use checksums::Checksums;
+use checksums::EtagChecks;
 use content_cache::ContentCache;
 use transfers::Transfers;
 
@@ -33,8 +33,8 @@ pub mod transfers;
 /// From this size on, an object is read in concurrent ranges, and hashing it is logged.
 pub const LARGE: u64 = 64 * 1024 * 1024;
 /// Objects that are hashed concurrently. Large ones have a limit of their own, because one may take hours.
-const MAX_SMALL_IMPORTS: usize = 16;
-const MAX_LARGE_IMPORTS: usize = 2;
+const MAX_SMALL_HASHED: usize = 16;
+const MAX_LARGE_HASHED: usize = 2;
 /// Concurrent uploads from clients. A large one buffers up to three parts.
 const MAX_SMALL_UPLOADS: usize = 16;
 const MAX_LARGE_UPLOADS: usize = 4;
@@ -57,12 +57,12 @@ pub struct ObjectStore {
     /// Content that was just hashed and is about to be sent.
     pub content_cache: ContentCache,
     /// Detects reads that do not match their ETag.
-    pub checksums: Checksums,
+    pub checksums: EtagChecks,
     /// The transfers in progress.
     pub transfers: Transfers,
     /// One permit for each object that is read and hashed.
-    imports: Semaphore,
-    large_imports: Semaphore,
+    hashing: Semaphore,
+    large_hashing: Semaphore,
     small_uploads: Arc<Semaphore>,
     large_uploads: Arc<Semaphore>,
     /// Peers' content requests that are served at once, in total and per peer. Each takes less than 1 MiB.
@@ -94,10 +94,10 @@ impl ObjectStore {
             lease: Lease::default(),
             outboards,
             content_cache: ContentCache::default(),
-            checksums: Checksums::default(),
+            checksums: EtagChecks::default(),
             transfers: Transfers::new(metrics),
-            imports: Semaphore::new(MAX_SMALL_IMPORTS),
-            large_imports: Semaphore::new(MAX_LARGE_IMPORTS),
+            hashing: Semaphore::new(MAX_SMALL_HASHED),
+            large_hashing: Semaphore::new(MAX_LARGE_HASHED),
             small_uploads: Arc::new(Semaphore::new(MAX_SMALL_UPLOADS)),
             large_uploads: Arc::new(Semaphore::new(MAX_LARGE_UPLOADS)),
             replication_requests: Quotas::new(128, 32),
@@ -167,8 +167,8 @@ impl ObjectStore {
     }
 
     /// Waits until one more object of this size may be hashed.
-    pub async fn import_permit(&self, size: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
-        if size < LARGE { self.imports.acquire().await } else { self.large_imports.acquire().await }
+    pub async fn hashing_permit(&self, size: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
+        if size < LARGE { self.hashing.acquire().await } else { self.large_hashing.acquire().await }
     }
 
     /// Waits for memory for `bytes` in flight to a local bucket. `reserved` has the subscription's [`RESERVED_WRITES`]

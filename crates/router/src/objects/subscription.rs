@@ -69,6 +69,7 @@ pub struct BucketSubscription {
     /// The operator has confirmed the held deletes.
     pub deletes_confirmed: Notify,
     /// The local copies of the author's catalogs.
+    // rename: catalog_copies
     pub held: LogReplicas,
     /// The peers that read those copies.
     pub readership: Readership,
@@ -162,6 +163,7 @@ impl BucketSubscription {
     }
 
     /// Whether it can keep running for this configuration entry, provided that the author is the same.
+    // rename: matches_config
     pub fn is(&self, entry: &SubscribeBucket) -> bool {
         self.remote == entry.remote_bucket
             && self.bucket.name() == entry.local_bucket.as_deref().unwrap_or_default()
@@ -259,6 +261,7 @@ impl BucketSubscription {
     }
 
     /// The entries of a catalog whose objects peers can fetch from this node.
+    // rename: servable_entries
     pub fn settled(&self, log: LogId) -> Progress {
         let snapshot = self.snapshot.lock();
         snapshot.progress.as_ref().filter(|(of, _)| *of == log).map(|(_, done)| done.clone()).unwrap_or_default()

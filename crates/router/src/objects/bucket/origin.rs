@@ -4,7 +4,7 @@ use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
 
 /// The content hash in the mark. An application may have overwritten the object and kept its metadata.
-pub fn marked_hash(object: &Object) -> Option<BlobHash> {
+pub fn origin_hash(object: &Object) -> Option<BlobHash> {
     object.own_origin()?.hash.parse().ok()
 }
 

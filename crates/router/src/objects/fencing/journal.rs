@@ -126,19 +126,19 @@ impl Journal {
     }
 
     /// Writes the record for one session. The first write fences the previous leader. Fails with
-    /// [`StateError::Refused`] if another process has written it since `note` was read.
+    /// [`StateError::Refused`] if another process has written it since `handle` was read.
     pub async fn run(
         &self,
         store: &StateStore,
         lease: &Lease,
-        mut note: RecordHandle,
+        mut handle: RecordHandle,
     ) -> Result<Infallible, StateError> {
         while lease.is_held() {
             let (record, tickets) = {
                 let state = self.state.lock();
                 (Record { in_flight: state.in_flight() }, state.next_ticket)
             };
-            store.update_raw_record(&mut note, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
+            store.update_raw_record(&mut handle, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
             self.state.lock().recorded = record.in_flight;
             self.durable.send_replace(tickets);
             self.outdated(tickets).await;

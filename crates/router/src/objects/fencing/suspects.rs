@@ -31,7 +31,7 @@ pub struct Fence {
 }
 
 /// The journal's version from before the catalog was loaded.
-pub struct Opened {
+pub struct JournalVersion {
     subscription: String,
     journal: RecordHandle,
 }
@@ -42,14 +42,14 @@ impl Fence {
     }
 
     /// Turns what was in flight into suspects. It has to run before the catalog is loaded.
-    pub async fn open(&self, subscription: String, follows_deletes: bool) -> Result<Opened, StateError> {
+    pub async fn open(&self, subscription: String, follows_deletes: bool) -> Result<JournalVersion, StateError> {
         let (journal, record) = self.store.record::<Record>(&StateSubject::InFlight(subscription.clone())).await?;
         let mut in_flight = self.journal.recorded();
         in_flight.extend(record.unwrap_or_default().in_flight);
         let suspects = report(&self.store, &subscription, &in_flight).await?;
         self.journal.clear();
         *self.rechecks.lock() = Rechecks::new(&suspects, follows_deletes);
-        Ok(Opened { subscription, journal })
+        Ok(JournalVersion { subscription, journal })
     }
 
     /// Takes operations of the catalog, in order.
@@ -64,7 +64,7 @@ impl Fence {
 
     /// Runs beside a session. Returns when another replica has written the journal or reported new suspects; the session
     /// then has to start again.
-    pub async fn run(&self, opened: Opened) -> Result<(), StateError> {
+    pub async fn run(&self, opened: JournalVersion) -> Result<(), StateError> {
         let outcome = tokio::select! {
             failed = self.journal.run(&self.store, &self.lease, opened.journal) => failed.map(|never| match never {}),
             outcome = self.poll(StateSubject::Suspects(opened.subscription)) => outcome,
@@ -78,11 +78,11 @@ impl Fence {
     async fn poll(&self, subject: StateSubject) -> Result<(), StateError> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let (note, stored) = self.store.record::<Suspects>(&subject).await?;
+            let (handle, stored) = self.store.record::<Suspects>(&subject).await?;
             let stored = stored.unwrap_or_default();
             let Some(merged) = self.rechecks.lock().merge(&stored, now_millis()) else { return Ok(()) };
             if merged != stored {
-                self.store.write_record(note, &merged).await?;
+                self.store.write_record(handle, &merged).await?;
             }
         }
     }
@@ -109,11 +109,11 @@ async fn report(
     subscription: &str,
     in_flight: &BTreeSet<Mutation>,
 ) -> Result<Suspects, StateError> {
-    let (note, stored) = store.record::<Suspects>(&StateSubject::Suspects(subscription.to_owned())).await?;
+    let (handle, stored) = store.record::<Suspects>(&StateSubject::Suspects(subscription.to_owned())).await?;
     let mut suspects = stored.unwrap_or_default();
     if !in_flight.is_empty() {
         suspects.report(in_flight.iter().copied(), now_millis());
-        store.write_record(note, &suspects).await?;
+        store.write_record(handle, &suspects).await?;
     }
     Ok(suspects)
 }

@@ -79,7 +79,7 @@ impl Sources for BlobSources<'_> {
         }
         match request_whole(&connection, self.hash).await {
             Ok((size, body)) => self.current = Some(Response { peer, connection, body, size, sized_by: peer }),
-            Err(error) if error.is_unavailable() && !matches!(error, TransferError::Unread) => {}
+            Err(error) if error.is_unavailable() && !matches!(error, TransferError::Unreadable) => {}
             Err(error) => {
                 if is_misbehavior(&error) {
                     self.cx.blob_requests.demote(peer);

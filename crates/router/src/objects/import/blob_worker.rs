@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::blob_download;
-use super::place::{self, Place};
+use super::target::{self, ImportTarget};
 use crate::objects::blob_requests::BlobRequest;
 use crate::objects::context::Context;
 use crate::objects::events;
@@ -92,16 +92,16 @@ pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> BoxedTa
 
 /// Makes one attempt, publishes its outcome, and then removes the request or schedules a retry.
 async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
-    let place = place(cx, import);
-    let fetched = match &place {
-        Ok(place) => fetch(cx, place, &request).await.map_err(|failure| {
+    let target = import_target(cx, import);
+    let fetched = match &target {
+        Ok(target) => fetch(cx, target, &request).await.map_err(|failure| {
             let cause =
                 if failure.kind == ErrorKind::Conflict { ErrorCode::BlobRefused } else { ErrorCode::BlobUnavailable };
             Diagnostic::new(cause, failure.reason)
         }),
         Err(diagnostic) => Err(diagnostic.clone()),
     };
-    let bucket = place.as_ref().ok().map(|place| place.bucket.name());
+    let bucket = target.as_ref().ok().map(|target| target.bucket.name());
     let hash = request.hash;
     let now = now_millis();
     let is_finished = match fetched {
@@ -122,7 +122,7 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
             let is_first = cx.blob_requests.attempts(&hash) == 0;
             cx.blob_requests.record_failure(&hash, diagnostic);
             // Without a bucket, applications need not wait. The blob is still fetched if one is configured in time.
-            let has_failed = if place.is_err() { is_first } else { is_expired };
+            let has_failed = if target.is_err() { is_first } else { is_expired };
             let mut is_published = true;
             if has_failed {
                 warn!(
@@ -163,28 +163,28 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
 }
 
 /// The import bucket, whether or not it is published.
-fn place(cx: &Context, import: &Import) -> Result<Place, Diagnostic> {
+fn import_target(cx: &Context, import: &Import) -> Result<ImportTarget, Diagnostic> {
     let no_bucket = |message: String| Diagnostic::new(ErrorCode::BlobNoBucket, message);
     match &import.bucket {
         Some(name) if cx.registry.publication(name).is_none() => {
             let bucket = cx.store.find_bucket(name).map_err(|diagnostic| no_bucket(diagnostic.to_string()))?;
-            Ok(Place { bucket, publication: None })
+            Ok(ImportTarget { bucket, publication: None })
         }
-        _ => place::find(cx, import, None)
+        _ => target::find(cx, import, None)
             .map_err(|_| no_bucket("'import.bucket' is not set, and this node publishes no bucket".to_owned())),
     }
 }
 
-async fn fetch(cx: &Context, place: &Place, request: &BlobRequest) -> Result<StoredBlob, CommandError> {
+async fn fetch(cx: &Context, target: &ImportTarget, request: &BlobRequest) -> Result<StoredBlob, CommandError> {
     let key = ObjectKey::new(request.hash.to_string())
         .map_err(|error| CommandError::new(ErrorKind::Internal, error.to_string()))?;
-    if let Some(stored) = find(place, request, &key).await? {
+    if let Some(stored) = find_existing(target, request, &key).await? {
         return Ok(stored);
     }
     let download = blob_download::start(cx, request.hash, request.author).await.map_err(CommandError::unavailable)?;
     let size = download.sources.size();
     let peer = download.sources.peer();
-    let progress = cx.store.transfers.begin(Direction::Receive, place.bucket.name(), &key, size, peer);
+    let progress = cx.store.transfers.begin(Direction::Receive, target.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
     let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
     // An application may write the key during the download.
@@ -193,7 +193,7 @@ async fn fetch(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Sto
     } else {
         Condition::None
     };
-    let storing = place::store(cx, place, &key, source, &labels, &condition, &progress);
+    let storing = target::store(cx, target, &key, source, &labels, &condition, &progress);
     match tokio::join!(storing, blob_download::feed(download, to)) {
         (Ok(put), _) if put.hash == request.hash => Ok(StoredBlob { key, size }),
         (Ok(_), _) => Err(CommandError::unavailable("another client overwrote the object during the transfer")),
@@ -203,17 +203,21 @@ async fn fetch(cx: &Context, place: &Place, request: &BlobRequest) -> Result<Sto
 }
 
 /// An existing object with this content. Fails if the blob's key has other content, which is never overwritten.
-async fn find(place: &Place, request: &BlobRequest, key: &ObjectKey) -> Result<Option<StoredBlob>, CommandError> {
-    if let Some(location) = place.publication.as_ref().and_then(|publication| publication.locate(&request.hash)) {
+async fn find_existing(
+    target: &ImportTarget,
+    request: &BlobRequest,
+    key: &ObjectKey,
+) -> Result<Option<StoredBlob>, CommandError> {
+    if let Some(location) = target.publication.as_ref().and_then(|publication| publication.locate(&request.hash)) {
         return Ok(Some(StoredBlob { key: location.key, size: location.size }));
     }
-    let object = place.bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
+    let object = target.bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
     let Some(object) = object else { return Ok(None) };
-    let is_same = has_content(&*place.bucket, key, &object, &request.hash, object.size).await;
+    let is_same = has_content(&*target.bucket, key, &object, &request.hash, object.size).await;
     if !is_same.map_err(|error| CommandError::unavailable(error.to_string()))? {
         return Err(CommandError::conflict(format!(
             "key '{key}' in bucket '{}' already holds an object with different content",
-            place.bucket.name()
+            target.bucket.name()
         )));
     }
     Ok(Some(StoredBlob { key: key.clone(), size: object.size }))

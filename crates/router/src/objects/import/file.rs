@@ -17,8 +17,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::place::{self, attributes};
 use super::source::Source;
+use super::target::{self, attributes};
 use crate::objects::context::Context;
 use crate::objects::store::transfers::{Direction, TransferMeter};
 
@@ -42,11 +42,11 @@ pub struct FileImport {
 
 /// Imports a file. On success the object is in the bucket and in the catalog.
 pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Result<Put, CommandError> {
-    let place = place::find(cx, config, request.bucket.as_deref())?;
+    let target = target::find(cx, config, request.bucket.as_deref())?;
     let path = PathBuf::from(&request.path);
     let dirs = config.dirs.clone();
     let opened = tokio::task::spawn_blocking(move || open(&path, &dirs)).await;
-    let Opened { file, size, time, relative } =
+    let OpenedFile { file, size, time, relative } =
         opened.map_err(|_| CommandError::new(ErrorKind::Internal, "failed to open the file"))??;
     let key = match request.key {
         Some(key) => key,
@@ -55,11 +55,11 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
     };
     let key = ObjectKey::new(key).map_err(|error| CommandError::invalid(error.to_string()))?;
     let labels = Labels { attributes: attributes(&key, None, time), ..Labels::default() };
-    let bucket = place.bucket.name();
+    let bucket = target.bucket.name();
     let progress = cx.store.transfers.begin(Direction::Import, bucket, &key, size, None);
     let started = Instant::now();
     let put = {
-        let storing = place::store(cx, &place, &key, source(file, size), &labels, &Condition::None, &progress);
+        let storing = target::store(cx, &target, &key, source(file, size), &labels, &Condition::None, &progress);
         let reporting = log_progress(&request.path, &progress);
         tokio::select! {
             stored = storing => stored?,
@@ -72,7 +72,7 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
     Ok(put)
 }
 
-struct Opened {
+struct OpenedFile {
     file: File,
     size: u64,
     /// The `mtime` attribute.
@@ -82,7 +82,7 @@ struct Opened {
 }
 
 /// Opens a file if it is below one of `dirs` after symbolic links are resolved.
-fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
+fn open(path: &Path, dirs: &[PathBuf]) -> Result<OpenedFile, CommandError> {
     if dirs.is_empty() {
         return Err(CommandError::new(
             ErrorKind::Forbidden,
@@ -127,7 +127,7 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<Opened, CommandError> {
     }
     let relative = requested_name(path, dirs).or_else(|| real.strip_prefix(&dir).ok().map(Path::to_owned));
     let relative = relative.and_then(|relative| relative.to_str().map(str::to_owned));
-    Ok(Opened { file, size: metadata.len(), time: mtime(&metadata), relative })
+    Ok(OpenedFile { file, size: metadata.len(), time: mtime(&metadata), relative })
 }
 
 /// The path below its directory as the request spells it. Links are not resolved: in a ConfigMap volume they lead into a

@@ -3,7 +3,7 @@
 pub mod blob_download;
 pub mod blob_worker;
 pub mod file;
-mod place;
 pub mod put;
 mod source;
+mod target;
 mod upload;

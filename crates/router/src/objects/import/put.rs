@@ -15,8 +15,8 @@ use rhio_core::settings::router::Import;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::place::{self, attributes};
 use super::source::Source;
+use super::target::{self, attributes};
 use super::upload::write_error;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::Direction;
@@ -57,7 +57,7 @@ pub async fn put(
     request: PutRequest,
     body: BoxStream<'static, io::Result<Bytes>>,
 ) -> Result<Stored, CommandError> {
-    let place = place::find(cx, config, request.bucket.as_deref())?;
+    let target = target::find(cx, config, request.bucket.as_deref())?;
     let key = ObjectKey::new(request.key).map_err(|error| CommandError::invalid(error.to_string()))?;
     if key.as_str().split('/').any(|name| name.starts_with(RESERVED_PREFIX)) {
         return Err(CommandError::invalid(format!("names that start with '{RESERVED_PREFIX}' are reserved")));
@@ -66,8 +66,8 @@ pub async fn put(
     let permit = tokio::time::timeout(QUEUE_TIMEOUT, cx.store.upload_permit(request.size)).await;
     let permit = permit.ok().flatten().ok_or_else(busy)?;
     // Some servers would store these under another key, or hide an object that is there.
-    place.bucket.check_key(&key, request.size.unwrap_or(u64::MAX)).await.map_err(write_error)?;
-    place.bucket.check_nested(&key).await.map_err(write_error)?;
+    target.bucket.check_key(&key, request.size.unwrap_or(u64::MAX)).await.map_err(write_error)?;
+    target.bucket.check_nested(&key).await.map_err(write_error)?;
 
     let cancel = cx.store.stop.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
@@ -81,9 +81,9 @@ pub async fn put(
     let cx = Arc::clone(cx);
     let size = request.size.unwrap_or(0);
     let task = cx.store.tasks.clone().spawn(async move {
-        let bucket = place.bucket.name().to_owned();
+        let bucket = target.bucket.name().to_owned();
         let progress = cx.store.transfers.begin(Direction::Import, &bucket, &key, size, None);
-        let put = place::store(&cx, &place, &key, source, &labels, &Condition::None, &progress).await?;
+        let put = target::store(&cx, &target, &key, source, &labels, &Condition::None, &progress).await?;
         drop(permit);
         debug!(bucket, %key, size = put.size, hash = %put.hash, "stored an upload");
         Ok(Stored { bucket, key: key.to_string(), hash: put.hash, size: put.size })

@@ -191,7 +191,7 @@ impl SourceFolder {
 
     /// Whether a subscriber may delete an absent file that it has from `epoch` or later. If the volumes of that epoch are unknown,
     /// deletes are held.
-    pub fn allows_omission(&self, key: &ObjectKey, epoch: u64) -> bool {
+    pub fn allows_unlisted_delete(&self, key: &ObjectKey, epoch: u64) -> bool {
         let state = &mut *self.state.lock();
         let Some(accepted) = &mut state.accepted else { return self.location.get().is_none() };
         if accepted.lacking.is_none() && epoch < accepted.first_epoch {
@@ -201,19 +201,19 @@ impl SourceFolder {
         accepted.lacking.is_none()
     }
 
-    /// The file for which [omissions](Self::allows_omission) are held.
-    pub fn lacking(&self) -> Option<ObjectKey> {
+    /// The file for which [omissions](Self::allows_unlisted_delete) are held.
+    pub fn missing_file(&self) -> Option<ObjectKey> {
         ObjectKey::new(self.state.lock().accepted.as_ref()?.lacking.clone()?).ok()
     }
 
     /// That file is published again. A subscriber's request for another one starts a new hold.
-    pub fn on_returned(&self) {
+    pub fn on_missing_file_restored(&self) {
         let state = &mut *self.state.lock();
         state.is_dirty |= state.accepted.as_mut().and_then(|accepted| accepted.lacking.take()).is_some();
     }
 
     pub fn holds_deletes(&self) -> bool {
-        self.held_prefix().is_some() || self.lacking().is_some()
+        self.held_prefix().is_some() || self.missing_file().is_some()
     }
 
     /// The first prefix whose deletes are held.

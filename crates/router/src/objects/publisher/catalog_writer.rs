@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tracing::{debug, info};
 
 use crate::objects::context::Context;
-use crate::objects::publication::{BucketPublication, View};
+use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::runtime::clock::now_micros;
 use crate::status::Count;
 use crate::status::diagnostic::ErrorCode;
@@ -67,7 +67,7 @@ pub struct CatalogWriter<'a> {
     /// The append that waits for the state stream's acknowledgement. Changes collect in the scheduler meanwhile.
     appending: Option<BoxFuture<'static, Result<u64, StateError>>>,
     log: Writer,
-    view: View,
+    view: CatalogEnd,
     /// The state stream's sequence of the last operation.
     state_seq: u64,
     /// They are deleted once this epoch is complete.
@@ -116,7 +116,7 @@ impl<'a> CatalogWriter<'a> {
             server,
             appending: None,
             log: Writer::new(cx.key.clone(), log, end.head, end.total),
-            view: View {
+            view: CatalogEnd {
                 subject: cx.state.own_subject(log),
                 descriptor,
                 log,
@@ -186,7 +186,7 @@ impl<'a> CatalogWriter<'a> {
             let commit = Commit::own(operation.raw().clone());
             let expected = self.state_seq;
             let state = Arc::clone(&self.cx.state);
-            let View { descriptor, subject, .. } = self.view.clone();
+            let CatalogEnd { descriptor, subject, .. } = self.view.clone();
             let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
             self.appending = Some(Box::pin(append));
             self.source = source;

@@ -17,7 +17,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::hashing::{self, ImportError};
+use super::hashing::{self, HashError};
 use super::redirect;
 use crate::objects::context::Context;
 use crate::objects::forwarder::content;
@@ -49,15 +49,15 @@ pub enum BlobError {
     Gone,
     /// The publication is at `max_direct`, so the peer has to use a replica.
     #[error("fan-out limit reached; replicas serve this content")]
-    Crowded,
+    FanOutLimit,
     #[error(transparent)]
-    Import(#[from] ImportError),
+    Hash(#[from] HashError),
     /// Reading the request or sending the response failed.
     #[error(transparent)]
     Serve(#[from] ServeError),
     /// The bucket has the catalog's version of the object, but reading it fails.
     #[error("failed to read the object: {0}")]
-    Unread(String),
+    Unreadable(String),
     #[error("the peer cancelled the request")]
     Cancelled,
     #[error("rhio is shutting down")]
@@ -70,9 +70,9 @@ impl BlobError {
             Self::Stream(error) => error.code(),
             Self::Serve(ServeError::Request(_)) => CloseCode::Protocol,
             Self::NotFound | Self::Gone => CloseCode::Refused,
-            Self::Crowded => CloseCode::Crowded,
-            Self::Unread(_) => CloseCode::Unread,
-            Self::Import(_) | Self::Serve(_) | Self::Cancelled | Self::Stopped => CloseCode::Unavailable,
+            Self::FanOutLimit => CloseCode::Crowded,
+            Self::Unreadable(_) => CloseCode::Unread,
+            Self::Hash(_) | Self::Serve(_) | Self::Cancelled | Self::Stopped => CloseCode::Unavailable,
         }
     }
 
@@ -161,14 +161,14 @@ async fn respond(
 ) -> Result<(), BlobError> {
     let RequestOptions { priority, is_chunked } = options;
     let is_user = priority == Priority::User;
-    let mut share = Some(cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?);
+    let mut permit = Some(cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?);
     let (publication, location) = find(cx, &peer, &request.hash).await?;
     let publication = publication.as_deref();
     // A user does not wait for replicas, and the user's node does not become one.
     let fanned_out = publication.filter(|_| !is_user);
-    let _in_flight = fanned_out.map(|of| of.redirects.transfer(peer));
-    if fanned_out.is_some_and(|of| redirect::refuses(cx, of, peer, request.hash, location.size)) {
-        return Err(BlobError::Crowded);
+    let _in_flight = fanned_out.map(|it| it.redirects.transfer(peer));
+    if fanned_out.is_some_and(|it| redirect::should_redirect(cx, it, peer, request.hash, location.size)) {
+        return Err(BlobError::FanOutLimit);
     }
     let mut loading = pin!(hashing::outboard(&cx.store, &location, request.hash));
     let loaded = loop {
@@ -176,7 +176,7 @@ async fn respond(
             Ok(loaded) => break loaded,
             Err(_) if is_user => {
                 // Rehashing can take minutes, which must not block reads of other objects.
-                share = None;
+                permit = None;
                 send_status(send, &frames::HASHING).await?;
             }
             Err(_) => {}
@@ -186,8 +186,8 @@ async fn respond(
         Ok(outboard) => outboard,
         Err(error) => return Err(handle_read_error(cx, publication, &location, &request.hash, error.into()).await),
     };
-    let _share = match share {
-        Some(share) => share,
+    let _share = match permit {
+        Some(permit) => permit,
         None => cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?,
     };
     if is_user {
@@ -219,7 +219,7 @@ async fn respond(
     progress.done();
     // Subscribers beyond `max_direct` fetch from replicas. Caching the content for them would delay the hashing of
     // later objects.
-    let readers = publication.map_or(1, |of| of.readership.list().len().min(of.max_direct() as usize));
+    let readers = publication.map_or(1, |it| it.readership.list().len().min(it.max_direct() as usize));
     if !is_user {
         cx.store.content_cache.sent(&request.hash, sent.content, readers);
     }
@@ -231,7 +231,7 @@ async fn respond(
 
 /// Waits for the catalogs that may list this content. After a failover, subscribers resume their downloads at once, and a
 /// refusal would make them back off.
-async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
+async fn await_catalogs(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
     let timeout = RECOVERY_TIMEOUT.saturating_sub(Duration::from_millis(now_millis().saturating_sub(cx.started)));
     let all = async {
         for publication in publications {
@@ -247,7 +247,7 @@ async fn recovered(cx: &Context, publications: &[Arc<BucketPublication>], hash: 
 async fn access_revoked(cx: &Context, peer: &PublicKey, location: &Location) {
     let bucket = location.bucket.name();
     let key = &location.key;
-    let admits = |of: Arc<BucketPublication>| of.readership.admits(peer) && of.filter.admits(key.as_str());
+    let admits = |it: Arc<BucketPublication>| it.readership.admits(peer) && it.filter.admits(key.as_str());
     let is_reader = || cx.registry.publication(bucket).is_some_and(admits);
     while is_reader() || content::admits(cx, peer, location) {
         tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
@@ -262,10 +262,10 @@ pub(super) async fn find(
 ) -> Result<(Option<Arc<BucketPublication>>, Location), BlobError> {
     let admitted: Vec<Arc<BucketPublication>> =
         cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(peer)).collect();
-    recovered(cx, &admitted, hash).await;
+    await_catalogs(cx, &admitted, hash).await;
     let locations = admitted.iter().filter_map(|p| Some((p, p.locate(hash)?)));
     // Prefers an object without a recent read failure.
-    let best = locations.min_by_key(|(publication, location)| publication.unserved.has(location.key.as_str()));
+    let best = locations.min_by_key(|(publication, location)| publication.read_failures.has(location.key.as_str()));
     let Some((publication, location)) = best else {
         let location = content::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
         return Ok((None, location));
@@ -283,7 +283,7 @@ pub async fn handle_read_error(
     error: BlobError,
 ) -> BlobError {
     if is_damaged(&error) {
-        let span = publication.and_then(|of| of.status.span().id());
+        let span = publication.and_then(|it| it.status.span().id());
         warn!(
             parent: span,
             code = "object_hash_mismatch",
@@ -296,7 +296,7 @@ pub async fn handle_read_error(
         let _ = cx.store.outboards.remove(*hash);
     }
     let Some(publication) = publication else {
-        if is_damaged(&error) || matches!(error, BlobError::Import(ImportError::Bucket(BucketError::Changed))) {
+        if is_damaged(&error) || matches!(error, BlobError::Hash(HashError::Bucket(BucketError::Changed))) {
             for subscription in cx.registry.subscriptions() {
                 if subscription.bucket.name() == location.bucket.name()
                     && let Some(key) = subscription.keys.remote(location.key.as_str())
@@ -309,9 +309,9 @@ pub async fn handle_read_error(
     };
     let cause = match &error {
         // A rehash has found other content. If the ETag is unchanged, no listing shows that.
-        BlobError::Import(ImportError::Bucket(BucketError::Changed)) => None,
+        BlobError::Hash(HashError::Bucket(BucketError::Changed)) => None,
         error if is_damaged(error) => None,
-        BlobError::Import(error) => Some(ErrorCode::from(error)),
+        BlobError::Hash(error) => Some(ErrorCode::from(error)),
         BlobError::Serve(ServeError::Bucket(error)) => Some(ErrorCode::from(error)),
         BlobError::Serve(ServeError::Body(_)) => Some(ErrorCode::ContentFailed),
         // The peer is gone.
@@ -325,7 +325,7 @@ pub async fn handle_read_error(
         Some(true) => {
             let diagnostic = Diagnostic::new(cause, format!("failed to read '{}': {error}", location.key));
             publication.on_read_failed(&location.key, &diagnostic);
-            BlobError::Unread(error.to_string())
+            BlobError::Unreadable(error.to_string())
         }
         Some(false) => {
             // A listing finds the new version or the delete.
@@ -334,7 +334,7 @@ pub async fn handle_read_error(
         }
         None => {
             // The whole bucket is unavailable. Other objects with this content are preferred from now on.
-            publication.unserved.restart(location.key.as_str(), Instant::now());
+            publication.read_failures.restart(location.key.as_str(), Instant::now());
             error
         }
     }

@@ -67,17 +67,17 @@ async fn check(
     if is_published(cx, publication, key).await? {
         return Ok(Some(true));
     }
-    let is_deleted =
-        publication.folder.allows_delete(key).await && (is_probe(key) || allows_omission(publication, key, epoch));
+    let is_deleted = publication.folder.allows_delete(key).await
+        && (is_probe(key) || allows_unlisted_delete(publication, key, epoch));
     Ok(is_deleted.then_some(false))
 }
 
 /// Whether this node knows the folder that a subscriber's copy of `epoch` came from.
-fn allows_omission(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
+fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
     // The folder's record is loaded before the catalog becomes visible.
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
     // Released subscribers send no epoch, but only one before the current can have listed an omitted key.
-    let is_allowed = publication.folder.allows_omission(key, epoch.unwrap_or(current.saturating_sub(1)));
+    let is_allowed = publication.folder.allows_unlisted_delete(key, epoch.unwrap_or(current.saturating_sub(1)));
     if !is_allowed && !publication.status.is_waiting() {
         publication.request_listing();
     }

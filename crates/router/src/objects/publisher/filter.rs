@@ -8,13 +8,13 @@ use crate::objects::bucket::probe::is_probe;
 
 /// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
 /// and whose names the prefix gives away anyway.
-pub(super) fn may_name(filter: &KeyFilter, key: &str) -> bool {
+pub(super) fn catalog_may_contain(filter: &KeyFilter, key: &str) -> bool {
     filter.admits(key) || (key.ends_with('/') && filter.prefix.starts_with(key))
 }
 
 /// An excluded object of a page that has no published one. It shows that the bucket is there, so that the last published
 /// object can be deleted.
-pub(super) fn witness(filter: &KeyFilter, page: &Page) -> Option<Listed> {
+pub(super) fn excluded_sample(filter: &KeyFilter, page: &Page) -> Option<Listed> {
     let has_published = page.objects.iter().any(|listed| filter.admits(listed.key.as_str()));
     page.objects.first().filter(|_| !has_published).cloned()
 }
@@ -32,7 +32,7 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     }
     page.objects.retain(|listed| filter.admits(listed.key.as_str()) && !is_probe(&listed.key));
     let (hidden, unpublished): (Vec<_>, Vec<_>) =
-        page.hidden.into_iter().partition(|name| may_name(filter, &format!("{name}/")));
+        page.hidden.into_iter().partition(|name| catalog_may_contain(filter, &format!("{name}/")));
     page.hidden = hidden;
     // These names may be abbreviated, so the prefix is left to the bucket. They never leave the node.
     page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));

@@ -44,8 +44,8 @@ async fn respond(
     let _share = cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?;
     let (publication, location) = find(cx, &peer, &hash).await?;
     let publication = publication.as_deref();
-    if publication.is_some_and(|of| redirect::refuses(cx, of, peer, hash, location.size)) {
-        return Err(BlobError::Crowded);
+    if publication.is_some_and(|of| redirect::should_redirect(cx, of, peer, hash, location.size)) {
+        return Err(BlobError::FanOutLimit);
     }
     let proof = match hashing::outboard(&cx.store, &location, hash).await {
         Ok(outboard) => blocks::prove(&outboard, blocks).map_err(BlobError::from),

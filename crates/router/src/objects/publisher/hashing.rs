@@ -38,7 +38,7 @@ const MAX_INLINE_SIZE: u64 = 256 * 1024;
 
 /// Why an object could not be read.
 #[derive(Debug, Error)]
-pub enum ImportError {
+pub enum HashError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     #[error("failed to access the hash tree in 'blobs_dir': {0}")]
@@ -50,20 +50,20 @@ pub enum ImportError {
     Rebuild(Diagnostic),
 }
 
-impl From<&ImportError> for ErrorCode {
-    fn from(error: &ImportError) -> Self {
+impl From<&HashError> for ErrorCode {
+    fn from(error: &HashError) -> Self {
         match error {
-            ImportError::Bucket(error) => error.into(),
-            ImportError::Outboard(_) => Self::BlobsDir,
-            ImportError::Ended => Self::Internal,
-            ImportError::Rebuild(diagnostic) => diagnostic.cause(),
+            HashError::Bucket(error) => error.into(),
+            HashError::Outboard(_) => Self::BlobsDir,
+            HashError::Ended => Self::Internal,
+            HashError::Rebuild(diagnostic) => diagnostic.cause(),
         }
     }
 }
 
 /// The result of reading an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Imported {
+pub enum HashOutcome {
     /// It was hashed.
     Put(Put),
     /// The key has another version than the wanted one. Its content was not read.
@@ -74,33 +74,33 @@ pub enum Imported {
     Gone,
 }
 
-/// Hashes the object under a key, and returns its catalog entry. `size` is the expected size. With `wanted`, only that
+/// Hashes the object under a key, and returns its catalog entry. `size` is the expected size. With `expected`, only that
 /// version is read. With `owner`, only this node's own object is; the GET's response decides that, so that an object
 /// which is replaced after a HEAD is not misjudged.
-pub async fn import(
+pub async fn hash_object(
     store: &ObjectStore,
     bucket: &dyn Bucket,
     key: &ObjectKey,
     size: u64,
-    wanted: Option<&ScannedObject>,
+    expected: Option<&ScannedObject>,
     owner: Option<&Context>,
-) -> Result<Imported, ImportError> {
+) -> Result<HashOutcome, HashError> {
     // A large object is read in concurrent ranges, so its version has to be known first.
     let opened = match size {
         LARGE.. => describe(bucket, key).await?.0.map(|object| (object, None)),
         _ => bucket.open(key).await?.map(|(object, content)| (object, Some(content))),
     };
-    let Some((object, content)) = opened else { return Ok(Imported::Gone) };
+    let Some((object, content)) = opened else { return Ok(HashOutcome::Gone) };
     let ownership = match owner {
         Some(owner) => classify(owner, bucket.name(), key, &object).await,
         None => Ownership::Own,
     };
     if ownership == Ownership::Foreign {
-        return Ok(Imported::Foreign(object));
+        return Ok(HashOutcome::Foreign(object));
     }
     let version = (object.size, object.modified, &object.etag.0);
-    if wanted.is_some_and(|wanted| (wanted.size, wanted.modified, &wanted.etag) != version) {
-        return Ok(Imported::Other(object));
+    if expected.is_some_and(|expected| (expected.size, expected.modified, &expected.etag) != version) {
+        return Ok(HashOutcome::Other(object));
     }
     let progress = store.transfers.begin(Direction::Import, bucket.name(), key, object.size, None);
     if object.size >= LARGE {
@@ -114,7 +114,7 @@ pub async fn import(
     }
     let Digests { hashed, md5_matches } = match read(store, bucket, key, &object, content, &progress).await {
         // A read also fails if the object is replaced meanwhile, which is not a read error.
-        Err(ImportError::Bucket(error @ (BucketError::Body(_) | BucketError::Changed))) => {
+        Err(HashError::Bucket(error @ (BucketError::Body(_) | BucketError::Changed))) => {
             let has_changed = bucket.head(key).await.is_ok_and(|now| now.is_none_or(|now| now.etag != object.etag));
             return Err(match (has_changed, error) {
                 (true, _) => BucketError::Changed.into(),
@@ -139,11 +139,11 @@ pub async fn import(
             VerifiedVersion::new(bucket.name(), key, &object.etag, &hashed.hash).record(&owner.state).await;
         }
         progress.done();
-        return Ok(Imported::Foreign(object));
+        return Ok(HashOutcome::Foreign(object));
     }
     hashed.sink.keep(hashed.hash, hashed.size)?;
     progress.done();
-    Ok(Imported::Put(put(key, &object, hashed.hash)))
+    Ok(HashOutcome::Put(put(key, &object, hashed.hash)))
 }
 
 /// An object's metadata, and whether that includes its tags.
@@ -163,14 +163,15 @@ async fn read(
     object: &Object,
     content: Option<Content>,
     progress: &TransferMeter,
-) -> Result<Digests, ImportError> {
+) -> Result<Digests, HashError> {
     // Uncached content is read again when it is sent, and verified against the hash then.
     let Some(content) = content else {
-        return hash(ContentHasher::new(store, None), object.size, pieces(bucket, key, object), progress).await;
+        return hash_stream(ContentHasher::new(store, None), object.size, read_ranges(bucket, key, object), progress)
+            .await;
     };
     let Some(reservation) = store.content_cache.reserve(content.len).await else {
         let body = content.body.map_err(|error| BucketError::Body(error.0));
-        return hash(ContentHasher::new(store, None), content.len, body, progress).await;
+        return hash_stream(ContentHasher::new(store, None), content.len, body, progress).await;
     };
     let etag = (!object.is_encrypted).then_some(&object.etag);
     let (read, content) = hash_whole(ContentHasher::new(store, etag), content, progress).await?;
@@ -209,7 +210,7 @@ impl ContentHasher {
 
 /// Reads a large object with concurrent range requests. Each response is read to its end: socket buffers take only
 /// about 100 KiB of an unread one, so reading them in turn would use one connection at a time.
-fn pieces<'a>(
+fn read_ranges<'a>(
     bucket: &'a dyn Bucket,
     key: &'a ObjectKey,
     object: &'a Object,
@@ -227,11 +228,11 @@ async fn hash_whole(
     mut hasher: ContentHasher,
     content: Content,
     progress: &TransferMeter,
-) -> Result<(Digests, Arc<InMemory>), ImportError> {
+) -> Result<(Digests, Arc<InMemory>), HashError> {
     let Content { len, mut body } = content;
     let mut whole = InMemory::new(len);
     while let Some(bytes) = body.next().await {
-        let bytes = bytes.map_err(|error| ImportError::Bucket(BucketError::Body(error.0)))?;
+        let bytes = bytes.map_err(|error| HashError::Bucket(BucketError::Body(error.0)))?;
         if !whole.add(&bytes) {
             return Err(BucketError::Changed.into());
         }
@@ -245,7 +246,7 @@ async fn hash_whole(
     };
     let read = match len {
         ..=MAX_INLINE_SIZE => work(),
-        _ => tokio::task::spawn_blocking(work).await.map_err(|_| ImportError::Ended)?,
+        _ => tokio::task::spawn_blocking(work).await.map_err(|_| HashError::Ended)?,
     };
     Ok((read?, whole))
 }
@@ -263,12 +264,12 @@ pub fn put(key: &ObjectKey, object: &Object, hash: BlobHash) -> Put {
 }
 
 /// Hashes content while it streams.
-async fn hash(
+async fn hash_stream(
     mut hasher: ContentHasher,
     len: u64,
     mut body: impl Stream<Item = Result<Bytes, BucketError>> + Unpin,
     progress: &TransferMeter,
-) -> Result<Digests, ImportError> {
+) -> Result<Digests, HashError> {
     if len <= MAX_INLINE_SIZE {
         while let Some(bytes) = body.next().await {
             let bytes = bytes?;
@@ -292,12 +293,12 @@ async fn hash(
         }
     }
     drop(sender);
-    Ok(hashing.await.map_err(|_| ImportError::Ended)??)
+    Ok(hashing.await.map_err(|_| HashError::Ended)??)
 }
 
 /// The outboard of a local object. If it is not cached, a task rebuilds it, and continues if the caller is cancelled.
 /// Fails if the object cannot be read or has changed.
-pub async fn outboard(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> Result<Outboard, ImportError> {
+pub async fn outboard(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> Result<Outboard, HashError> {
     loop {
         if let Some(outboard) = store.outboards.get(hash, location.size)? {
             return Ok(outboard);
@@ -306,7 +307,7 @@ pub async fn outboard(store: &Arc<ObjectStore>, location: &Location, hash: BlobH
         // The channel closes when the task ends, and carries its error.
         while done.changed().await.is_ok() {}
         if let Some(diagnostic) = done.borrow().clone() {
-            return Err(ImportError::Rebuild(diagnostic));
+            return Err(HashError::Rebuild(diagnostic));
         }
         if store.outboards.get(hash, location.size)?.is_none() {
             return Err(BucketError::Changed.into());
@@ -326,10 +327,10 @@ fn rebuild(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> wat
     // A large object takes minutes, which must not delay a shutdown.
     store.tasks.clone().spawn(store.stop.clone().run_until_cancelled_owned(async move {
         debug!(key = %location.key, "hash tree is missing; hashing the object again");
-        if let Ok(_permit) = store.import_permit(location.size).await {
-            match import(&store, &*location.bucket, &location.key, location.size, None, None).await {
-                Ok(Imported::Put(put)) if put.hash == hash => {}
-                Ok(_) | Err(ImportError::Bucket(BucketError::Changed)) => {
+        if let Ok(_permit) = store.hashing_permit(location.size).await {
+            match hash_object(&store, &*location.bucket, &location.key, location.size, None, None).await {
+                Ok(HashOutcome::Put(put)) if put.hash == hash => {}
+                Ok(_) | Err(HashError::Bucket(BucketError::Changed)) => {
                     debug!(key = %location.key, "object content has changed");
                 }
                 Err(error) => {

@@ -11,7 +11,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
 
-use crate::objects::bucket::origin::marked_hash;
+use crate::objects::bucket::origin::origin_hash;
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::context::Context;
 
@@ -54,7 +54,7 @@ pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object
     let ownership = Ownership::of(object, cx.me);
     if ownership == Ownership::Foreign
         && object.is_as_written.is_none()
-        && let Some(hash) = marked_hash(object)
+        && let Some(hash) = origin_hash(object)
         && !VerifiedVersion::new(bucket, key, &object.etag, &hash).is_recorded(&cx.state).await
     {
         return Ownership::Unverified(hash);
@@ -63,6 +63,6 @@ pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object
 }
 
 /// Whether the original rhio fetched this content from another node.
-pub(super) fn is_inherited(side_file: &SideFile, put: &Put, me: PublicKey) -> bool {
+pub(super) fn was_fetched_by_original_rhio(side_file: &SideFile, put: &Put, me: PublicKey) -> bool {
     side_file.source(&put.key, put.size).is_some_and(|(author, _)| author != me) && side_file.has_hash(&put.hash)
 }

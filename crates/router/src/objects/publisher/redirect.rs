@@ -35,7 +35,13 @@ pub fn replicas(cx: &Context, publication: &BucketPublication, reader: PublicKey
 }
 
 /// Whether to refuse a request for content because replicas serve it.
-pub fn refuses(cx: &Context, publication: &BucketPublication, peer: PublicKey, hash: BlobHash, size: u64) -> bool {
+pub fn should_redirect(
+    cx: &Context,
+    publication: &BucketPublication,
+    peer: PublicKey,
+    hash: BlobHash,
+    size: u64,
+) -> bool {
     // Small objects are many, and never refused.
     let input = (size >= LARGE_CONTENT).then(|| policy_input(cx, publication, peer));
     let Some((request, readers)) = input.flatten() else { return false };

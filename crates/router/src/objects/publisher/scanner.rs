@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::filter;
-use super::hashing::ImportError;
+use super::hashing::HashError;
 use crate::objects::bucket::commit_markers;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::bucket::side_files::SideFiles;
@@ -60,7 +60,7 @@ pub struct Scanner<'a> {
     /// Requests that wait for a slot.
     lanes: Lanes,
     /// Requests in flight, each with its start time.
-    requests: JoinSet<(ScanRequest, Result<ScanResult, ImportError>, u64)>,
+    requests: JoinSet<(ScanRequest, Result<ScanResult, HashError>, u64)>,
     rescan: MetadataRescan,
     side_files: Arc<SideFiles>,
     /// Of the running listing.
@@ -123,8 +123,8 @@ impl<'a> Scanner<'a> {
             self.rescan.start_batch(self.publication);
         }
         let folder = &self.publication.folder;
-        if folder.lacking().is_some_and(|key| self.publication.inventory().holds(&key)) {
-            folder.on_returned();
+        if folder.missing_file().is_some_and(|key| self.publication.inventory().holds(&key)) {
+            folder.on_missing_file_restored();
             self.listings.list_now();
         }
     }
@@ -148,7 +148,7 @@ impl<'a> Scanner<'a> {
             self.requests.spawn(async move {
                 let _slot = slot;
                 let _permit = match &request {
-                    ScanRequest::Read { seen, .. } => Some(cx.store.import_permit(seen.size).await),
+                    ScanRequest::Read { seen, .. } => Some(cx.store.hashing_permit(seen.size).await),
                     ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                 };
                 let started = now_millis();
@@ -248,7 +248,7 @@ impl<'a> Scanner<'a> {
                 return publication.status.set_waiting((&error).into());
             }
         };
-        if let Some(listed) = filter::witness(&publication.filter, &page) {
+        if let Some(listed) = filter::excluded_sample(&publication.filter, &page) {
             // Counted as held, so that it is never read or announced.
             self.scheduler.see(&mut publication.inventory_mut(), requests::listed(listed), true, now);
         }
@@ -279,7 +279,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn finish_listing(&mut self) {
-        let BucketPublication { status, failures, unserved, .. } = &**self.publication;
+        let BucketPublication { status, failures, read_failures, .. } = &**self.publication;
         let volumes = self.volumes.take();
         let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
         let ended = self.scheduler.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
@@ -330,8 +330,8 @@ impl<'a> Scanner<'a> {
                  their authors"
             );
         }
-        unserved.sweep(Instant::now());
-        failures.retain(|name| reasons.contains_key(name) || unserved.has(name));
+        read_failures.sweep(Instant::now());
+        failures.retain(|name| reasons.contains_key(name) || read_failures.has(name));
         for (name, diagnostic) in &reasons {
             if failures.record(name, diagnostic) {
                 status.report_error(diagnostic);
@@ -346,7 +346,7 @@ impl<'a> Scanner<'a> {
 
     fn report_replaced(&self) {
         let BucketPublication { bucket, folder, .. } = &**self.publication;
-        let message = match folder.lacking() {
+        let message = match folder.missing_file() {
             Some(key) => format!(
                 "folder '{}/' lacks '{key}', which it published before this node lost its state; deletes of such files are \
                  held",
@@ -361,7 +361,7 @@ impl<'a> Scanner<'a> {
         self.publication.status.set_waiting(Diagnostic::new(ErrorCode::SourceReplaced, message));
     }
 
-    fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, ImportError>, started: u64) {
+    fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, HashError>, started: u64) {
         let key = request.key();
         if matches!((&request, &result), (ScanRequest::Glance(_), Ok(ScanResult::Gone))) {
             self.listings.on_deleted();
@@ -378,7 +378,7 @@ impl<'a> Scanner<'a> {
         if is_resolved {
             self.publication.failures.clear(key.as_str());
         }
-        if matches!(result, Err(ImportError::Outboard(_))) {
+        if matches!(result, Err(HashError::Outboard(_))) {
             self.uncached.insert(key.clone());
         } else if !matches!(result, Ok(ScanResult::There(_) | ScanResult::Described(..))) {
             self.uncached.remove(key);

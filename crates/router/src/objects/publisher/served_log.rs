@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::objects::context::Context;
-use crate::objects::publication::{BucketPublication, View};
+use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::replication::server::readership::Readership;
 use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedLog, bare};
 use crate::replication::session_error::SessionError;
@@ -33,7 +33,7 @@ impl ServedCatalog {
 }
 
 impl LogAccess for ServedCatalog {
-    type Watch = watch::Receiver<Option<View>>;
+    type Watch = watch::Receiver<Option<CatalogEnd>>;
 
     fn status(&self) -> &EntryStatus {
         &self.publication.status

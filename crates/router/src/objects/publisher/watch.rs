@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::redirect;
 use crate::objects::context::Context;
-use crate::objects::publication::View;
+use crate::objects::publication::CatalogEnd;
 use crate::replication::forwarding::redirect::{Introduced, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
@@ -85,7 +85,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
             }
         }
         // Empty while the catalog cannot be written.
-        let states: Vec<LogState> = views.borrow_and_update().iter().map(View::state).collect();
+        let states: Vec<LogState> = views.borrow_and_update().iter().map(CatalogEnd::state).collect();
         if sent_logs.as_ref() != Some(&states) {
             send(&mut incoming.writer, &Frame::Logs(states.clone())).await?;
             sent_logs = Some(states);

@@ -138,8 +138,8 @@ impl Buffer {
         if self.contents.values().map(|content| content.readers.len()).sum::<usize>() >= MAX_READERS {
             return None;
         }
-        let wanted = &download.wanted;
-        let id = (wanted.author, wanted.bucket.clone(), wanted.hash, wanted.size);
+        let object = &download.object;
+        let id = (object.author, object.bucket.clone(), object.hash, object.size);
         let content = self.contents.entry(id.clone()).or_insert_with(|| Content {
             download: Arc::new(download),
             segments: BTreeMap::new(),
@@ -254,7 +254,7 @@ impl Content {
             start = segment.range.end;
         }
         let next = self.segments.range(start..).next().map_or(u64::MAX, |(start, _)| *start);
-        let last = left.end.checked_next_multiple_of(GROUP as u64).unwrap_or(u64::MAX).min(self.download.wanted.size);
+        let last = left.end.checked_next_multiple_of(GROUP as u64).unwrap_or(u64::MAX).min(self.download.object.size);
         let end = start.saturating_add(align(ahead / 2).clamp(MIN_SEGMENT, MAX_SEGMENT)).min(next).min(last);
         if start <= left.start {
             return Some((start..end, Need::Now));

@@ -52,7 +52,7 @@ type Attempt<'a> = BoxFuture<'a, (Provider, Result<Delivered, Failure>)>;
 /// What the segments of one object share.
 pub struct SharedDownload {
     cx: Arc<Context>,
-    pub wanted: Wanted,
+    pub object: Wanted,
     /// The bytes that the first reader wants.
     len: u64,
     location: OnceCell<Option<Location>>,
@@ -71,10 +71,10 @@ struct Ranking {
 }
 
 impl SharedDownload {
-    pub fn new(cx: Arc<Context>, wanted: Wanted, len: u64) -> Self {
+    pub fn new(cx: Arc<Context>, object: Wanted, len: u64) -> Self {
         Self {
             cx,
-            wanted,
+            object,
             len,
             location: Default::default(),
             ranking: Default::default(),
@@ -90,7 +90,7 @@ impl SharedDownload {
 
     /// Delivers a group-aligned range in verified pieces.
     pub async fn fetch(&self, range: Range<u64>, mut deliver: impl FnMut(Bytes)) -> Result<(), CommandError> {
-        let key = &self.wanted.key;
+        let key = &self.object.key;
         let end = range.end;
         let mut download = Download::new(Race::new(self), range);
         while download.offset() < end {
@@ -107,17 +107,17 @@ impl SharedDownload {
 
     async fn open(&self, provider: Provider, range: Range<u64>) -> Result<Delivered, Failure> {
         if let Some(peer) = provider {
-            return Source::peer(&self.cx, &self.wanted, peer, range).await;
+            return Source::peer(&self.cx, &self.object, peer, range).await;
         }
         match self.location.get_or_init(|| self.locate()).await {
-            Some(location) => Source::local(&self.cx, &self.wanted, location.clone(), range).await,
+            Some(location) => Source::local(&self.cx, &self.object, location.clone(), range).await,
             None => Err(Failure::Local("it is missing or was replaced".to_owned())),
         }
     }
 
     async fn locate(&self) -> Option<Location> {
         let cx = &self.cx;
-        let Wanted { author, bucket, hash, size, .. } = &self.wanted;
+        let Wanted { author, bucket, hash, size, .. } = &self.object;
         if *author == cx.me {
             return cx.registry.publication(bucket)?.locate(hash);
         }
@@ -131,14 +131,14 @@ impl SharedDownload {
 
     fn subscriptions(&self) -> Vec<Arc<BucketSubscription>> {
         let mut subscriptions = self.cx.registry.subscriptions();
-        subscriptions.retain(|one| one.author == self.wanted.author && one.remote == self.wanted.bucket);
+        subscriptions.retain(|one| one.author == self.object.author && one.remote == self.object.bucket);
         subscriptions
     }
 
     /// Whether the author refuses this node. Replicas may not know that yet, so they are not used either.
     pub fn is_denied(&self) -> bool {
         let links = &self.cx.replication.links;
-        let author = &self.wanted.author;
+        let author = &self.object.author;
         let is_refused = |one: &Arc<BucketSubscription>| one.status.is_denied();
         (links.is_refused_by(author) && links.get(author).is_none()) || self.subscriptions().iter().any(is_refused)
     }
@@ -146,7 +146,7 @@ impl SharedDownload {
     /// The best provider that has not been tried.
     fn select(&self, tried: &BTreeSet<Provider>) -> Option<Provider> {
         let cx = &self.cx;
-        let Wanted { author, key, hash, size, is_local, .. } = &self.wanted;
+        let Wanted { author, key, hash, size, is_local, .. } = &self.object;
         let links = &cx.replication.links;
         let subscriptions = self.subscriptions();
         let mut peers = if self.is_denied() { BTreeSet::new() } else { possible_replicas(&cx.replication, *author) };
@@ -183,14 +183,14 @@ impl SharedDownload {
             ranking.failed.remove(&provider);
         }
         if provider.is_some() {
-            let Wanted { bucket, key, .. } = &self.wanted;
+            let Wanted { bucket, key, .. } = &self.object;
             let begin = || self.cx.store.transfers.begin(Direction::Receive, bucket, key, self.len, provider);
             self.meter.get_or_init(begin).add(piece.len() as u64);
         }
     }
 
     fn record_failure(&self, provider: Provider, failure: &Failure) {
-        let key = &self.wanted.key;
+        let key = &self.object.key;
         self.ranking.lock().failed.insert(provider);
         match (provider, failure) {
             (Some(peer), Failure::Invalid(error)) if self.cx.replication.log_throttle.should_log(peer, "read") => {
@@ -207,7 +207,7 @@ impl SharedDownload {
     }
 
     fn error(&self, failures: &[(Provider, Failure)]) -> CommandError {
-        let Wanted { author, bucket, key, .. } = &self.wanted;
+        let Wanted { author, bucket, key, .. } = &self.object;
         let name = |peer: &PublicKey| self.cx.replication.links.name(peer).unwrap_or_else(|| peer.short().to_string());
         if self.is_denied() {
             let reason = format!("access denied: {} does not publish bucket '{bucket}' to this node", name(author));
@@ -292,7 +292,7 @@ impl Sources for Race<'_> {
         let shared = self.shared;
         if let Some((provider, source)) = self.previous.zip(self.winner.take()) {
             self.may_redial = shared.ranking.lock().preferred;
-            self.start(provider, source.next(&shared.cx, &shared.wanted));
+            self.start(provider, source.next(&shared.cx, &shared.object));
         }
         loop {
             let due = async {

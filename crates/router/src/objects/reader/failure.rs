@@ -19,7 +19,7 @@ pub enum Failure {
     Disconnected,
     /// Peers do not distinguish content that they lack from content that this node may not read.
     #[error("does not have this version, or does not let this node read it")]
-    Refused,
+    NotFoundOrDenied,
     #[error("cannot serve it ({})", .0.reason())]
     Unavailable(CloseCode),
     #[error("timed out")]
@@ -30,7 +30,7 @@ pub enum Failure {
 
 impl From<CloseCode> for Failure {
     fn from(code: CloseCode) -> Self {
-        if code == CloseCode::Refused { Self::Refused } else { Self::Unavailable(code) }
+        if code == CloseCode::Refused { Self::NotFoundOrDenied } else { Self::Unavailable(code) }
     }
 }
 
@@ -53,7 +53,7 @@ impl From<TransferError> for Failure {
             TransferError::Stream(error) => error.into(),
             TransferError::Fetch(FetchError::Reset { code }) => CloseCode::from_code(code).into(),
             TransferError::Fetch(FetchError::Lost { .. }) => Self::Disconnected,
-            TransferError::Unread => CloseCode::Unread.into(),
+            TransferError::Unreadable => CloseCode::Unread.into(),
             TransferError::Stalled => Self::Timeout,
             error if error.is_violation() => Self::Invalid(error.to_string()),
             _ => CloseCode::Unavailable.into(),
@@ -70,12 +70,12 @@ pub fn summarize(
 ) -> CommandError {
     // Most other peers are no replicas at all.
     let is_relevant = |(peer, failure): &&(Option<PublicKey>, Failure)| {
-        peer.is_none_or(|peer| peer == author) || !matches!(failure, Failure::Refused | Failure::Unreachable)
+        peer.is_none_or(|peer| peer == author) || !matches!(failure, Failure::NotFoundOrDenied | Failure::Unreachable)
     };
     let (relevant, others): (Vec<_>, Vec<_>) = failures.iter().partition(is_relevant);
     let kind = match () {
         () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Invalid(_))) => ErrorKind::BadUpstream,
-        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Refused)) => ErrorKind::NotFound,
+        () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::NotFoundOrDenied)) => ErrorKind::NotFound,
         () if relevant.iter().any(|(_, failure)| matches!(failure, Failure::Timeout)) => ErrorKind::Timeout,
         () => ErrorKind::Unavailable,
     };

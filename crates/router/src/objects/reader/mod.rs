@@ -58,20 +58,20 @@ pub struct Reads {
 
 impl Reads {
     /// Starts a read, and waits for its first bytes. The range must be within the object.
-    pub async fn open(&self, cx: &Arc<Context>, wanted: Wanted, range: Range<u64>) -> Result<Pieces, CommandError> {
-        self.start(SharedDownload::new(Arc::clone(cx), wanted, range.end - range.start), range, Caching::Off).await
+    pub async fn open(&self, cx: &Arc<Context>, object: Wanted, range: Range<u64>) -> Result<Pieces, CommandError> {
+        self.start(SharedDownload::new(Arc::clone(cx), object, range.end - range.start), range, Caching::Off).await
     }
 
     /// Like [`open`](Self::open), through the cache. A node that the author refuses gets no hits.
     pub async fn open_cached(
         &self,
         cx: &Arc<Context>,
-        wanted: Wanted,
+        object: Wanted,
         range: Range<u64>,
     ) -> Result<Pieces, CommandError> {
-        let key = CacheKey::from(&wanted);
+        let key = CacheKey::from(&object);
         let len = range.end - range.start;
-        let download = SharedDownload::new(Arc::clone(cx), wanted, len);
+        let download = SharedDownload::new(Arc::clone(cx), object, len);
         if range.is_empty() || download.is_denied() {
             return self.start(download, range, Caching::Off).await;
         }
@@ -84,8 +84,8 @@ impl Reads {
     }
 
     /// Fetches a range into the cache. A client that wants it meanwhile shares the transfer.
-    pub async fn prefetch(&self, cx: &Arc<Context>, wanted: Wanted, range: Range<u64>) -> Result<(), CommandError> {
-        let download = SharedDownload::new(Arc::clone(cx), wanted, range.end - range.start);
+    pub async fn prefetch(&self, cx: &Arc<Context>, object: Wanted, range: Range<u64>) -> Result<(), CommandError> {
+        let download = SharedDownload::new(Arc::clone(cx), object, range.end - range.start);
         if !download.is_denied() {
             let mut pieces = self.start(download, range, Caching::Fill).await?;
             while pieces.try_next().await?.is_some() {}
@@ -93,8 +93,8 @@ impl Reads {
         Ok(())
     }
 
-    pub fn is_cached(&self, wanted: &Wanted, range: &Range<u64>) -> bool {
-        self.cache.lock().gap(wanted.into(), range).is_empty()
+    pub fn is_cached(&self, object: &Wanted, range: &Range<u64>) -> bool {
+        self.cache.lock().gap(object.into(), range).is_empty()
     }
 
     pub fn cache_stats(&self) -> CacheStats {
@@ -107,11 +107,11 @@ impl Reads {
         range: Range<u64>,
         caching: Caching,
     ) -> Result<Pieces, CommandError> {
-        let wanted = &download.wanted;
-        if wanted.size == 0 && wanted.hash != BlobHash::from_bytes(*blake3::hash(&[]).as_bytes()) {
+        let object = &download.object;
+        if object.size == 0 && object.hash != BlobHash::from_bytes(*blake3::hash(&[]).as_bytes()) {
             return Err(CommandError::new(
                 ErrorKind::BadUpstream,
-                format!("the catalog lists '{}' with an invalid hash", wanted.key),
+                format!("the catalog lists '{}' with an invalid hash", object.key),
             ));
         }
         if range.is_empty() {
@@ -127,7 +127,7 @@ impl Reads {
 
     /// Fetches one segment into the buffer.
     async fn fetch(self, download: Arc<SharedDownload>, id: SegmentId, range: Range<u64>, caching: Caching) {
-        let key = CacheKey::from(&download.wanted);
+        let key = CacheKey::from(&download.object);
         let Split { mut head, gap, tail } = match caching {
             Caching::Off => Split { head: Vec::new(), gap: range, tail: Vec::new() },
             Caching::ReadOnly | Caching::Fill => self.cache.lock().split(key, &range),

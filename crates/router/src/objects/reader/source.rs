@@ -28,6 +28,7 @@ use crate::replication::client::source_selection::CONNECT_TIMEOUT;
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An object of a catalog that this node publishes or subscribes to.
+// rename: RequestedObject
 pub struct Wanted {
     pub author: PublicKey,
     /// The author's name for the bucket.
@@ -45,38 +46,43 @@ pub type Delivered = (Source, Bytes);
 /// An open request. Dropping it cancels the request.
 pub enum Source {
     Local(Box<LocalRead>, Location),
-    Peer { connection: Connection, body: Fetch, _place: Option<StreamPermit> },
+    Peer { connection: Connection, body: Fetch, _permit: Option<StreamPermit> },
 }
 
 impl Source {
     /// Reads from a local bucket.
-    pub async fn local(cx: &Context, wanted: &Wanted, at: Location, range: Range<u64>) -> Result<Delivered, Failure> {
+    pub async fn local(
+        cx: &Context,
+        object: &Wanted,
+        location: Location,
+        range: Range<u64>,
+    ) -> Result<Delivered, Failure> {
         let opening = async {
-            let outboard = hashing::outboard(&cx.store, &at, wanted.hash).await?;
-            let bucket = Arc::clone(&at.bucket);
-            let key = at.key.clone();
-            let etag = at.etag.clone();
+            let outboard = hashing::outboard(&cx.store, &location, object.hash).await?;
+            let bucket = Arc::clone(&location.bucket);
+            let key = location.key.clone();
+            let etag = location.etag.clone();
             Ok::<_, BlobError>(LocalRead::new(&BlobLocation { bucket, key, etag, content: None, outboard }, range)?)
         };
         match opening.await {
-            Ok(read) => Self::Local(Box::new(read), at).next(cx, wanted).await,
-            Err(error) => Err(report(cx, wanted, &at, error).await),
+            Ok(read) => Self::Local(Box::new(read), location).next(cx, object).await,
+            Err(error) => Err(report(cx, object, &location, error).await),
         }
     }
 
     /// Requests the range from a peer, which is dialled if necessary.
-    pub async fn peer(cx: &Context, wanted: &Wanted, peer: PublicKey, range: Range<u64>) -> Result<Delivered, Failure> {
+    pub async fn peer(cx: &Context, object: &Wanted, peer: PublicKey, range: Range<u64>) -> Result<Delivered, Failure> {
         let connection = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&peer)).await;
         let connection = connection.map_err(|_| Failure::Unreachable)?;
         let has_status = connection.supports(content::CAPABILITY).await;
-        let _place = connection.content_permit(Priority::User).await;
-        let Wanted { hash, size, .. } = *wanted;
+        let _permit = connection.content_permit(Priority::User).await;
+        let Wanted { hash, size, .. } = *object;
         if !has_status {
             let offset = range.start;
             let mut body = fetch_range(&connection, Priority::User, hash, size, range).await?;
             let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| TransferError::Stalled)?;
             let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(TransferError::from)?;
-            return Ok((Self::Peer { connection, body, _place }, first));
+            return Ok((Self::Peer { connection, body, _permit }, first));
         }
         let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
         let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(TransferError::from)?;
@@ -87,15 +93,15 @@ impl Source {
                 break;
             }
         }
-        Self::Peer { connection, body: requested.read(response.into_body()?), _place }.next(cx, wanted).await
+        Self::Peer { connection, body: requested.read(response.into_body()?), _permit }.next(cx, object).await
     }
 
     /// The next piece. The range must have more.
-    pub async fn next(mut self, cx: &Context, wanted: &Wanted) -> Result<Delivered, Failure> {
+    pub async fn next(mut self, cx: &Context, object: &Wanted) -> Result<Delivered, Failure> {
         let piece = match &mut self {
-            Self::Local(read, at) => match read.next().await {
+            Self::Local(read, location) => match read.next().await {
                 Ok(piece) => piece,
-                Err(error) => return Err(report(cx, wanted, at, error.into()).await),
+                Err(error) => return Err(report(cx, object, location, error.into()).await),
             },
             Self::Peer { connection, body, .. } => {
                 let piece = idle_timeout().run(connection, body.next()).await.ok_or(TransferError::Stalled)?;
@@ -107,8 +113,8 @@ impl Source {
 }
 
 /// Reports a local failure like one that a peer's request has found.
-async fn report(cx: &Context, wanted: &Wanted, at: &Location, error: BlobError) -> Failure {
-    let publication = cx.registry.publication(&wanted.bucket).filter(|_| wanted.author == cx.me);
-    let error = content_server::handle_read_error(cx, publication.as_deref(), at, &wanted.hash, error).await;
+async fn report(cx: &Context, object: &Wanted, location: &Location, error: BlobError) -> Failure {
+    let publication = cx.registry.publication(&object.bucket).filter(|_| object.author == cx.me);
+    let error = content_server::handle_read_error(cx, publication.as_deref(), location, &object.hash, error).await;
     Failure::Local(error.to_string())
 }

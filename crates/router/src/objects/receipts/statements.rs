@@ -37,19 +37,19 @@ pub fn run(cx: &Arc<Context>, subscription: Arc<BucketSubscription>) -> impl Fut
     let board = &cx.replication.receipts.board;
     let posting = board.register(subscription.author, subscription.status.id(), Box::new(move || of.provider()));
     async move {
-        let task = Task { cx: &cx, subscription: &subscription, posting: Mutex::new(posting) };
+        let task = ReceiptTask { cx: &cx, subscription: &subscription, posting: Mutex::new(posting) };
         subscription.stop.run_until_cancelled(Box::pin(task.run())).await;
     }
 }
 
-struct Task<'a> {
+struct ReceiptTask<'a> {
     cx: &'a Context,
     subscription: &'a BucketSubscription,
     /// Locked from a scan to its post, so that an earlier scan never replaces a later one.
     posting: Mutex<Posting>,
 }
 
-impl Task<'_> {
+impl ReceiptTask<'_> {
     async fn run(&self) {
         let recorded = loop {
             self.loaded().await;
@@ -98,7 +98,7 @@ impl Task<'_> {
     async fn post(&self) -> Duration {
         let posting = self.posting.lock().await;
         let subscription = self.subscription;
-        let held = timeout(RECOVERY_GRACE, subscription.queries.held(Arc::clone(&subscription.losses))).await;
+        let held = timeout(RECOVERY_GRACE, subscription.queries.stored_entries(Arc::clone(&subscription.losses))).await;
         let is_copy = !same_bucket::is_detected(subscription);
         let statement = |StoredEntries { log, head, entries }| Statement {
             log,

@@ -16,10 +16,10 @@ use rhio_core::receipts::objects::{ObjectBarrier, Signed};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::objects::bucket::origin::marked_hash;
+use crate::objects::bucket::origin::origin_hash;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::context::Context;
-use crate::objects::publication::{BucketPublication, View};
+use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::objects::writer::inspect::has_content;
 use crate::replication::receipts::audit::Audits;
 use crate::replication::receipts::chain::ChainCheck;
@@ -79,9 +79,9 @@ fn publication(cx: &Context, bucket: &str) -> Result<Arc<BucketPublication>> {
 }
 
 /// Whether an object under a `backup_prefix` is an application's, and not a backup.
-async fn is_own(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
+async fn is_application_object(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
     let Some(object) = bucket.head(key).await? else { return Ok(false) };
-    let Some(hash) = marked_hash(&object) else { return Ok(true) };
+    let Some(hash) = origin_hash(&object) else { return Ok(true) };
     Ok(object.is_as_written == Some(false) && !has_content(bucket, key, &object, &hash, object.size).await?)
 }
 
@@ -154,7 +154,7 @@ impl BucketWait {
         for object in std::mem::take(&mut page.objects) {
             if cx.store.is_backup(&self.bucket, object.key.as_str()) && !publication.inventory().holds(&object.key) {
                 checks.push(Box::pin(async move {
-                    let result = is_own(source, &object.key).await;
+                    let result = is_application_object(source, &object.key).await;
                     (result, object)
                 }));
             } else {
@@ -162,8 +162,8 @@ impl BucketWait {
             }
         }
         let mut checks = stream::iter(checks).buffered(CONCURRENT_BACKUPS);
-        while let Some((is_own, Listed { key, size, etag, modified })) = checks.next().await {
-            if is_own? {
+        while let Some((is_application_object, Listed { key, size, etag, modified })) = checks.next().await {
+            if is_application_object? {
                 let name = || key.as_str().starts_with(&publication.filter.prefix).then(|| key.as_str().to_owned());
                 self.barrier.rejected.add(None, Reason::Unpublished, 1, name);
             } else {
@@ -255,7 +255,7 @@ impl BucketWait {
     }
 
     /// Applies the catalog's new entries.
-    async fn read(&mut self, cx: &Context, view: &View) -> Result<()> {
+    async fn read(&mut self, cx: &Context, view: &CatalogEnd) -> Result<()> {
         let cursor = match &mut self.cursor {
             Some(cursor) if cursor.log == view.log => cursor,
             other => {

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::objects::bucket::is_denied_by_policy;
-use crate::objects::bucket::origin::{is_replica_of, marked_hash};
+use crate::objects::bucket::origin::{is_replica_of, origin_hash};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
@@ -34,13 +34,13 @@ pub fn generation(subscription: &BucketSubscription) -> u64 {
 
 /// The object under a local key, if rhio wrote it for this subscription's author and did not adopt it. An application may
 /// still have overwritten it.
-pub async fn marked(destination: &Destination, key: &ObjectKey) -> Result<Option<Object>, TransferError> {
+pub async fn fetched_copy(destination: &Destination, key: &ObjectKey) -> Result<Option<Object>, TransferError> {
     let Destination { cx, subscription, .. } = destination;
     let Some(mut object) = destination.bucket().head(key).await? else { return Ok(None) };
-    let is_marked = is_replica_of(&object, &subscription.author)
+    let is_fetched = is_replica_of(&object, &subscription.author)
         && !adoption::resolve(cx, destination.bucket(), key, &mut object).await?
         && !destination.bucket().is_adopted(key).await?;
-    Ok(is_marked.then_some(object))
+    Ok(is_fetched.then_some(object))
 }
 
 /// Whether the object under a local key is a copy of one of the author's, fetched or adopted.
@@ -52,7 +52,10 @@ pub async fn is_copy(destination: &Destination, key: &ObjectKey) -> Result<bool,
 }
 
 /// Runs writes to the bucket unless the subscription is paused. A pause or a stop aborts them after [`DRAIN_TIMEOUT`].
-pub async fn permitted<T>(subscription: &BucketSubscription, writes: impl Future<Output = T>) -> Result<T, Diagnostic> {
+pub async fn unless_paused<T>(
+    subscription: &BucketSubscription,
+    writes: impl Future<Output = T>,
+) -> Result<T, Diagnostic> {
     let paused = || Diagnostic::new(ErrorCode::ShardPaused, "the subscription is paused");
     let control = &subscription.control;
     let _permit = control.permit().ok_or_else(paused)?;
@@ -77,7 +80,7 @@ pub async fn permitted<T>(subscription: &BucketSubscription, writes: impl Future
 pub async fn evict(destination: Arc<Destination>, key: ObjectKey, round: Round) -> Result<bool, Diagnostic> {
     // A task of its own, so that a reload does not abandon a DELETE and leave its outcome unknown.
     let task = tokio::spawn(async move {
-        permitted(&destination.subscription, delete_copy(&destination, &key, &round)).await?.map_err(|error| {
+        unless_paused(&destination.subscription, delete_copy(&destination, &key, &round)).await?.map_err(|error| {
             debug!(parent: destination.subscription.status.span(), %key, %error, "failed to delete a copy");
             failure(&error)
         })
@@ -97,8 +100,8 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) 
     let Destination { cx, subscription, .. } = destination;
     let local = subscription.keys.local(key)?;
     let stop = &subscription.stop;
-    let Some(object) = marked(destination, &local).await? else { return Ok(false) };
-    let Some(hash) = marked_hash(&object) else { return Ok(false) };
+    let Some(object) = fetched_copy(destination, &local).await? else { return Ok(false) };
+    let Some(hash) = origin_hash(&object) else { return Ok(false) };
     let mut inspection = Inspection::new(destination, &local, &object, None);
     if !inspection.decide(stop, |existing, evidence| existing.on_delete(&local, evidence)).await? {
         // An application has overwritten it.
@@ -110,7 +113,8 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) 
         return Err(TransferError::Superseded);
     }
     deleting.may_apply = true;
-    let deleted = timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::Cause::Handover, stop)).await;
+    let deleted =
+        timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::DeleteReason::Handover, stop)).await;
     let deleted = deleted.map_err(|_| TransferError::Retry("timeout"))?;
     deleting.may_apply = matches!(deleted, Err(TransferError::Bucket(BucketError::Unavailable { .. })));
     // A copy that is still there has to stay available to its owners. A new configuration may have found it in between.

@@ -21,7 +21,7 @@ use rhio_net::protocol::shard::MAX_OBJECTS;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::info;
 
-use super::eviction::{self, permitted};
+use super::eviction::{self, unless_paused};
 use super::owners::{self, Attempt};
 use super::probe;
 use crate::objects::context::Context;
@@ -286,7 +286,7 @@ impl Handover<'_> {
         let Ok(local) = self.destination.subscription.keys.local(key) else { return false };
         let found = match self.is_leaving() {
             true => eviction::is_copy(self.destination, &local).await,
-            false => eviction::marked(self.destination, &local).await.map(|object| object.is_some()),
+            false => eviction::fetched_copy(self.destination, &local).await.map(|object| object.is_some()),
         };
         // After an error it is inspected again before a delete.
         found.unwrap_or(true)
@@ -377,7 +377,7 @@ impl Handover<'_> {
             return Ok(());
         }
         // No owner should read its copies for a delete that has to wait.
-        permitted(subscription, async {}).await?;
+        unless_paused(subscription, async {}).await?;
         // The fence's journal is written only during a session.
         if destination.fence.is_some() && subscription.provider().is_none() {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
@@ -390,7 +390,7 @@ impl Handover<'_> {
             Diagnostic::from(&error)
                 .with_message(format!("failed to write a probe object before the handover: {error}"))
         };
-        let written = timeout(RESPONSE_TIMEOUT, permitted(subscription, probe::write(destination))).await;
+        let written = timeout(RESPONSE_TIMEOUT, unless_paused(subscription, probe::write(destination))).await;
         written.map_err(|_| failure(TransferError::Retry("timeout")))??.map_err(|error| failure(error.into()))?;
         owners::request_verdicts(destination, ready, true).await;
         let confirmed = ready.iter().filter(|attempt| attempt.round.may_delete(self.generation));
@@ -401,7 +401,7 @@ impl Handover<'_> {
 
     /// If it fails, the next listing finds the probe.
     async fn remove_probe(&self) {
-        let removing = permitted(&self.destination.subscription, probe::remove(self.destination));
+        let removing = unless_paused(&self.destination.subscription, probe::remove(self.destination));
         let _ = timeout(RESPONSE_TIMEOUT, removing).await;
     }
 

@@ -18,7 +18,7 @@ const MAX_MISMATCHES: usize = 1000;
 
 /// By bucket name.
 #[derive(Debug, Default)]
-pub struct Checksums(Mutex<HashMap<String, BucketState>>);
+pub struct EtagChecks(Mutex<HashMap<String, BucketState>>);
 
 #[derive(Debug, Default)]
 struct BucketState {
@@ -28,7 +28,7 @@ struct BucketState {
     mismatches: HashMap<String, (BlobHash, Instant)>,
 }
 
-impl Checksums {
+impl EtagChecks {
     /// Whether to accept a read. `version` identifies the key and the ETag. `md5_matches` is `None` if the ETag is no
     /// MD5.
     pub fn accepts(
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn an_etag_mismatch_is_accepted_once_the_content_is_stable() {
-        let checksums = Checksums::default();
+        let checksums = EtagChecks::default();
         let start = Instant::now();
         let accepts = |seconds: u64, version, fill, md5_matches| {
             let now = start + Duration::from_secs(seconds);

@@ -17,16 +17,16 @@ use rhio_nats::state::{LogSubject, RecordHandle};
 use tracing::warn;
 
 use super::error::SubscribeError;
-use crate::objects::catalog_reader::CommitReader;
+use crate::objects::catalog_reader::CatalogReader;
 use crate::objects::context::Context;
-use crate::objects::fencing::suspects::{Fence, Opened};
+use crate::objects::fencing::suspects::{Fence, JournalVersion};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
 use crate::status::{Count, LogEnd};
 
 /// The local copy of the catalog, and the plan that follows from it.
-pub(crate) type FollowedBucket = CatalogReplica<RecordHandle>;
+pub(crate) type LocalCatalog = CatalogReplica<RecordHandle>;
 
 /// A subscription's copies of the author's catalogs.
 pub(crate) struct StoredCatalogs<'a> {
@@ -62,7 +62,7 @@ impl<'a> StoredCatalogs<'a> {
 
 impl<'a> CatalogCopies for StoredCatalogs<'a> {
     type Error = SubscribeError;
-    type Commits = CommitReader<'a>;
+    type Commits = CatalogReader<'a>;
     type Note = RecordHandle;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, SubscribeError> {
@@ -73,10 +73,10 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
         Ok(self.cx.state.bucket_logs(subscription.author, &subscription.remote).await?)
     }
 
-    async fn read(&self, log: &LogDescriptor) -> Result<CommitReader<'a>, SubscribeError> {
+    async fn read(&self, log: &LogDescriptor) -> Result<CatalogReader<'a>, SubscribeError> {
         let fence = self.fence;
         let observe = move |operations: &[Operation]| fence.iter().for_each(|fence| fence.observe(operations));
-        Ok(CommitReader::begin(&self.cx.state, log.id(), &self.subject(log.id()), Box::new(observe)).await?)
+        Ok(CatalogReader::begin(&self.cx.state, log.id(), &self.subject(log.id()), Box::new(observe)).await?)
     }
 
     async fn settled(&self, log: LogId) -> Result<(RecordHandle, Option<Bytes>), SubscribeError> {
@@ -97,8 +97,8 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
             "stored copy of the author's catalog is corrupt; fetching it again"
         );
         self.subscription.held.remove(log);
-        let (mut note, _) = self.settled(log).await?;
-        self.cx.state.drop_record(&mut note).await?;
+        let (mut handle, _) = self.settled(log).await?;
+        self.cx.state.drop_record(&mut handle).await?;
         Ok(self.cx.state.prune(&self.subject(log), end + 1).await?)
     }
 }
@@ -109,7 +109,7 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     let bucket = subscription.bucket.name();
     let keys = &subscription.keys;
     let _claiming = cx.registry.slots.lock().await;
-    let (note, stored) = cx.state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
+    let (handle, stored) = cx.state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
     // A subscription with neither prefix has no record.
     let implicit = || keys.local_prefix.is_empty().then(String::new).into_iter().collect();
     let mut prefixes: Vec<String> = stored.unwrap_or_else(implicit);
@@ -132,12 +132,12 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
         }
         None => prefixes.push(keys.prefix.clone()),
     }
-    cx.state.write_record(note, &prefixes).await?;
+    cx.state.write_record(handle, &prefixes).await?;
     Ok(is_new)
 }
 
 /// Recovers the catalog and its checkpoint, and advertises the catalog to peers.
-pub async fn load(destination: &Destination) -> Result<(FollowedBucket, Option<Opened>), SubscribeError> {
+pub async fn load(destination: &Destination) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
     destination.freshness.reset().await;
     if subscription.takes_pins() {
@@ -149,11 +149,11 @@ pub async fn load(destination: &Destination) -> Result<(FollowedBucket, Option<O
         None => None,
     };
     let stored = StoredCatalogs { is_new, fence: fence.as_ref(), ..StoredCatalogs::new(cx, subscription) };
-    let mut catalog = FollowedBucket::load_with(&stored, || subscription.plan(), now_millis()).await?;
+    let mut catalog = LocalCatalog::load_with(&stored, || subscription.plan(), now_millis()).await?;
     // A new selection is recorded first: the previous checkpoint would count evicted objects as stored.
-    if let Some((mut note, payload)) = catalog.begin_checkpoint() {
-        cx.state.update_raw_record(&mut note, payload).await?;
-        catalog.end_checkpoint(note);
+    if let Some((mut handle, payload)) = catalog.begin_checkpoint() {
+        cx.state.update_raw_record(&mut handle, payload).await?;
+        catalog.end_checkpoint(handle);
     }
     let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
     cx.state.drop_other_catalog_progress(&stored.id, &logs).await?;
@@ -169,14 +169,14 @@ pub async fn bind_generation(destination: &Destination, generation: Option<&str>
     // Subscriptions to different sources can share an id, and each has its own checkpoints.
     let name = format!("{} {} {}", subscription.id(), subscription.author, subscription.remote);
     let subject = StateSubject::Generation(blake3::hash(name.as_bytes()).to_hex().to_string());
-    let (note, recorded) = cx.state.record::<String>(&subject).await?;
+    let (handle, recorded) = cx.state.record::<String>(&subject).await?;
     if recorded.as_deref() == Some(generation) {
         return Ok(false);
     }
     if recorded.is_some() {
         reset(destination).await?;
     }
-    cx.state.write_record(note, &generation).await?;
+    cx.state.write_record(handle, &generation).await?;
     Ok(recorded.is_some())
 }
 
@@ -198,7 +198,7 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
 }
 
 /// Publishes the subscription's progress and the catalog's end.
-pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut FollowedBucket) {
+pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut LocalCatalog) {
     subscription.publish_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
     let Some(copy) = catalog.copy() else { return };
     let head = copy.chain.head();

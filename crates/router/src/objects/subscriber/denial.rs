@@ -33,7 +33,7 @@ pub async fn run(state: &StateStore, status: &EntryStatus) -> Infallible {
 }
 
 async fn store(state: &StateStore, status: &EntryStatus) -> Result<(), StateError> {
-    let (note, stored) = state.record(&StateSubject::Denied(status.state_key())).await?;
+    let (handle, stored) = state.record(&StateSubject::Denied(status.state_key())).await?;
     let is_denied = status.is_denied();
-    if stored.unwrap_or(false) == is_denied { Ok(()) } else { state.write_record(note, &is_denied).await }
+    if stored.unwrap_or(false) == is_denied { Ok(()) } else { state.write_record(handle, &is_denied).await }
 }

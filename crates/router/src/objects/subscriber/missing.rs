@@ -156,7 +156,7 @@ fn is_expected(error: &TransferError, failures: u32) -> bool {
 /// `failures` is how often the task has failed before.
 pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &TransferError, failures: u32) {
     let key = task.key();
-    if let TransferError::Refused(diagnostic) = error {
+    if let TransferError::NotAttempted(diagnostic) = error {
         report(subscription, key, diagnostic);
     } else if error.is_violation() {
         // The download has logged it, with the peer.

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::checkpoint::FollowedBucket;
+use super::checkpoint::LocalCatalog;
 use super::error::SubscribeError;
 use super::missing::{self, Notices};
 use crate::objects::transfer::checkpoint::{self, MultipartCheckpoint};
@@ -34,7 +34,7 @@ use crate::replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use live::LiveQueue;
-use repair::{Checked, Repairs};
+use repair::{RepairResult, Repairs};
 use transfer::{Completed, Transfer};
 
 mod live;
@@ -56,7 +56,7 @@ enum State {
 
 pub enum Event {
     Completed(Box<Completed>),
-    Checked(Box<Checked>),
+    Repaired(Box<RepairResult>),
     /// The operator has paused or resumed the subscription.
     Command,
     DrainTimeout,
@@ -122,7 +122,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Starts the transfers that are due, up to the concurrency limit.
-    pub fn dispatch(&mut self, catalog: &mut FollowedBucket) {
+    pub fn dispatch(&mut self, catalog: &mut LocalCatalog) {
         let subscription = &self.destination.subscription;
         catalog.plan.set_backlog(self.backlog(catalog));
         self.notices.update(subscription, &mut catalog.plan);
@@ -152,7 +152,7 @@ impl<'a> Scheduler<'a> {
             }
             // The author redirects requests for large objects itself.
             let deferral = put.and_then(|put| {
-                let until = subscription.sources.spares_until(entry, plan.received())?;
+                let until = subscription.sources.defer_deadline(entry, plan.received())?;
                 (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
             });
             let superseded = CancellationToken::new();
@@ -188,7 +188,7 @@ impl<'a> Scheduler<'a> {
 
     /// Without a checkpoint, the bucket may hold replicas whose deletes were on hold. Starting on one would have its delete
     /// applied, and the mass delete guard would not count the others.
-    fn awaits_history(&mut self, catalog: &FollowedBucket) -> bool {
+    fn awaits_history(&mut self, catalog: &LocalCatalog) -> bool {
         let Some(listed) = catalog.listed() else { return false };
         let is_at_risk = self.destination.subscription.deletes == Deletes::Follow && catalog.plan.stored_objects() == 0;
         let history = self.history.get_or_insert(if is_at_risk { listed.total.items } else { 0 });
@@ -212,13 +212,13 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Starts the rechecks that are due after a failover.
-    pub fn recheck(&mut self, catalog: &FollowedBucket) {
+    pub fn recheck(&mut self, catalog: &LocalCatalog) {
         if !self.is_paused() && !self.destination.subscription.control.is_paused() {
             self.repairs.start(catalog, |key| self.in_flight.contains_key(key));
         }
     }
 
-    fn backlog(&self, catalog: &FollowedBucket) -> Backlog {
+    fn backlog(&self, catalog: &LocalCatalog) -> Backlog {
         let subscription = &self.destination.subscription;
         let Some(listed) = catalog.listed() else { return Backlog::Entries };
         match listed.total.items.cmp(&catalog.plan.received()) {
@@ -280,16 +280,16 @@ impl<'a> Scheduler<'a> {
             () = control.changed(seen) => Event::Command,
             // A panic ends the process, so a task fails to join only while the runtime shuts down.
             Some(Ok(completed)) = self.transfers.join_next() => Event::Completed(Box::new(completed)),
-            checked = self.repairs.next() => Event::Checked(Box::new(checked)),
+            checked = self.repairs.next() => Event::Repaired(Box::new(checked)),
             () = deadline => Event::DrainTimeout,
         }
     }
 
     /// Returns whether replication has advanced or resumed.
-    pub async fn handle(&mut self, event: Event, catalog: &mut FollowedBucket) -> Result<bool, SubscribeError> {
+    pub async fn handle(&mut self, event: Event, catalog: &mut LocalCatalog) -> Result<bool, SubscribeError> {
         let has_advanced = match event {
             Event::Completed(completed) => self.complete(*completed, catalog).await?,
-            Event::Checked(checked) => {
+            Event::Repaired(checked) => {
                 self.repairs.complete(*checked)?;
                 self.recheck(catalog);
                 false
@@ -335,7 +335,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Records a result in the plan and the status. Returns whether it was a success.
-    async fn complete(&mut self, completed: Completed, catalog: &mut FollowedBucket) -> Result<bool, SubscribeError> {
+    async fn complete(&mut self, completed: Completed, catalog: &mut LocalCatalog) -> Result<bool, SubscribeError> {
         let Completed { task, outcome, has_fetched } = completed;
         let key = task.key();
         let entry = task.entry();
@@ -366,7 +366,7 @@ impl<'a> Scheduler<'a> {
             Err(TransferError::Bucket(error)) if error.is_general() && subscription.bucket.check().await.is_err() => {
                 return Err(error.into());
             }
-            Err(error) if error.is_crowded() => {
+            Err(error) if error.is_fan_out_limit() => {
                 debug!(
                     parent: subscription.status.span(),
                     %key,

@@ -21,7 +21,7 @@ use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::checkpoint::{FollowedBucket, StoredCatalogs, publish_progress};
+use super::checkpoint::{LocalCatalog, StoredCatalogs, publish_progress};
 use super::error::{STALL_TIMEOUT, SubscribeError};
 use super::missing::{self, AuthorBacklog};
 use super::scheduler::Scheduler;
@@ -37,8 +37,8 @@ use crate::runtime::timeouts::FRAME_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, Lag, Rejection};
 use author_listing::AuthorListing;
-use resync::Comparison;
-use screening::Screening;
+use resync::ResyncListing;
+use screening::VerdictLookups;
 
 mod author_listing;
 mod resync;
@@ -91,11 +91,11 @@ pub struct Session<'a> {
     fence: Option<&'a Fence>,
     subscription: &'a BucketSubscription,
     provider: &'a Provider,
-    catalog: FollowedBucket,
+    catalog: LocalCatalog,
     feed: Feed,
     scheduler: Scheduler<'a>,
-    screening: Screening<'a>,
-    resync: Comparison<'a>,
+    screening: VerdictLookups<'a>,
+    resync: ResyncListing<'a>,
     /// At most one of each kind.
     writes: FuturesUnordered<BoxFuture<'static, Result<Durable, StateError>>>,
     started: Instant,
@@ -108,18 +108,18 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub fn new(destination: &'a Arc<Destination>, provider: &'a Provider, mut catalog: FollowedBucket) -> Self {
+    pub fn new(destination: &'a Arc<Destination>, provider: &'a Provider, mut catalog: LocalCatalog) -> Self {
         let now = Instant::now();
         Self {
             cx: &destination.cx,
             fence: destination.fence.as_ref(),
             subscription: &destination.subscription,
             provider,
-            screening: Screening::new(&destination.subscription, &destination.cx.validation, &mut catalog.plan),
+            screening: VerdictLookups::new(&destination.subscription, &destination.cx.validation, &mut catalog.plan),
             catalog,
             feed: Feed::Closed,
             scheduler: Scheduler::new(destination, &provider.connection),
-            resync: Comparison::new(destination),
+            resync: ResyncListing::new(destination),
             writes: FuturesUnordered::new(),
             started: now,
             last_progress: now,
@@ -153,8 +153,8 @@ impl<'a> Session<'a> {
                 Ok(()) = pins.changed() => is_outdated = subscription.is_outdated(&self.catalog.plan),
                 Some(durable) = self.writes.next() => match durable? {
                     Durable::Operations(seq) => self.on_stored(seq).await?,
-                    Durable::Checkpoint(note, resynced) => {
-                        self.catalog.end_checkpoint(note);
+                    Durable::Checkpoint(handle, resynced) => {
+                        self.catalog.end_checkpoint(handle);
                         failpoint::hit("landing-noted");
                         resynced.into_iter().for_each(|(id, missing)| subscription.resync.complete(id, missing));
                         self.drop_old_epochs().await?;
@@ -193,7 +193,7 @@ impl<'a> Session<'a> {
     }
 
     /// Stops the transfers. Writes to the state stream must have an outcome before the next session reads it.
-    pub async fn close(self) -> FollowedBucket {
+    pub async fn close(self) -> LocalCatalog {
         self.scheduler.shutdown().await;
         self.subscription.sources.end();
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.writes.count()).await;
@@ -275,11 +275,11 @@ impl<'a> Session<'a> {
                 state.append_copy(&descriptor, &subject, &commit, None, expected).await.map(Durable::Operations)
             }));
         }
-        if let Some((mut note, payload)) = self.catalog.begin_checkpoint() {
+        if let Some((mut handle, payload)) = self.catalog.begin_checkpoint() {
             let state = Arc::clone(&self.cx.state);
             let resynced = self.resync.take_result();
             self.writes.push(Box::pin(async move {
-                state.update_raw_record(&mut note, payload).await.map(|()| Durable::Checkpoint(note, resynced))
+                state.update_raw_record(&mut handle, payload).await.map(|()| Durable::Checkpoint(handle, resynced))
             }));
         }
     }

@@ -14,13 +14,13 @@ use rhio_core::objects::publisher::polling;
 use rhio_core::settings::router::Fetch;
 use rhio_core::wire::{CloseCode, Interest};
 
-use super::checkpoint::{FollowedBucket, bind_generation, load, publish_progress, reset};
+use super::checkpoint::{LocalCatalog, bind_generation, load, publish_progress, reset};
 use super::error::SubscribeError;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
 use super::{denial, lost_pins, missing, replicas};
 use crate::objects::context::Context;
-use crate::objects::fencing::suspects::Opened;
+use crate::objects::fencing::suspects::JournalVersion;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;
@@ -72,16 +72,16 @@ async fn deleted(cx: &Context, bucket: &dyn Bucket, generation: Option<String>) 
 }
 
 /// Runs the fence, if there is one, until the session has to end.
-async fn fence(destination: &Destination, opened: Option<Opened>) -> SubscribeError {
+async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> SubscribeError {
     let Some((fence, opened)) = destination.fence.as_ref().zip(opened) else { return pending().await };
     fence.run(opened).await.map_or_else(SubscribeError::State, |()| SubscribeError::Reload)
 }
 
 /// The state that a session starts from.
 struct Recovered {
-    catalog: FollowedBucket,
+    catalog: LocalCatalog,
     /// `None` without a fence.
-    opened: Option<Opened>,
+    opened: Option<JournalVersion>,
 }
 
 struct BucketSubscriber {
@@ -93,7 +93,7 @@ struct BucketSubscriber {
 
 impl BucketSubscriber {
     /// Checks the destination bucket. One that was re-created counts as missing once.
-    async fn open_bucket(&self, catalog: &FollowedBucket) -> Result<(), SubscribeError> {
+    async fn open_bucket(&self, catalog: &LocalCatalog) -> Result<(), SubscribeError> {
         let destination = &self.destination;
         let bucket = self.destination.bucket();
         bucket.check().await?;

@@ -70,12 +70,12 @@ impl Pins {
         change: impl FnOnce(&mut BTreeSet<String>) -> T,
     ) -> Result<T, StateError> {
         let _updating = self.updating.lock().await;
-        let (note, stored) = state.record::<BTreeSet<String>>(&self.subject).await?;
+        let (handle, stored) = state.record::<BTreeSet<String>>(&self.subject).await?;
         let is_recorded = *self.is_recorded.borrow();
         let mut pins = if is_recorded { self.list() } else { self.read(state).await?.unwrap_or_default() };
         let result = change(&mut pins);
         if stored.as_ref() != Some(&pins) {
-            state.write_record(note, &pins).await?;
+            state.write_record(handle, &pins).await?;
         }
         self.prefixes.send_if_modified(|before| std::mem::replace(before, pins.clone()) != pins);
         self.is_recorded.send_replace(true);

@@ -118,8 +118,8 @@ impl QueryHandle {
     }
 
     /// `None` before the catalog's first operation. It drops the losses that the author has replaced or deleted.
-    pub async fn held(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
-        let held = move |catalog: &mut CatalogReplica<RecordHandle>| {
+    pub async fn stored_entries(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
+        let query = move |catalog: &mut CatalogReplica<RecordHandle>| {
             let plan = &catalog.plan;
             let lost = &mut losses.keys.lock().lost;
             let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
@@ -129,7 +129,7 @@ impl QueryHandle {
             let entries = catalog.plan.stored_entries(lost);
             Some(StoredEntries { log: catalog.copy()?.log(), head: catalog.stored_head()?, entries })
         };
-        self.query_replica(held).await?
+        self.query_replica(query).await?
     }
 
     /// The object with this content leaves the bucket. If its key is selected, it is fetched again.

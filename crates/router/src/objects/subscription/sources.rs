@@ -42,28 +42,28 @@ struct State {
 impl Sources {
     /// Starts a session, with its provider as the only source.
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
-        let mut inner = self.state.lock();
+        let mut shared = self.state.lock();
         // A replica has nothing until it reports.
         let available = if is_author {
             Availability::All
         } else {
             Availability::Of(LogId::from_bytes([0; 32]), Progress::default())
         };
-        inner.availability = BTreeMap::from([(peer, available)]);
-        inner.connections = BTreeMap::from([(peer, connection)]);
-        inner.heads = BTreeMap::new();
-        inner.provider = Some(peer);
+        shared.availability = BTreeMap::from([(peer, available)]);
+        shared.connections = BTreeMap::from([(peer, connection)]);
+        shared.heads = BTreeMap::new();
+        shared.provider = Some(peer);
     }
 
     /// Ends the session.
     pub fn end(&self) {
-        let inner = &mut *self.state.lock();
-        inner.provider = None;
-        inner.heads = BTreeMap::new();
-        inner.referral = Referral::default();
-        inner.connections.clear();
-        inner.availability.clear();
-        inner.balancer.prune(&inner.availability, monotonic_millis());
+        let shared = &mut *self.state.lock();
+        shared.provider = None;
+        shared.heads = BTreeMap::new();
+        shared.referral = Referral::default();
+        shared.connections.clear();
+        shared.availability.clear();
+        shared.balancer.prune(&shared.availability, monotonic_millis());
     }
 
     /// The peer that serves the catalog.
@@ -73,23 +73,23 @@ impl Sources {
 
     /// Adds or updates a replica.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
-        let mut inner = self.state.lock();
+        let mut shared = self.state.lock();
         let complete_entries = state.settled.clone().unwrap_or_default();
-        inner.availability.insert(peer, Availability::Of(state.descriptor.id(), complete_entries));
-        inner.connections.insert(peer, connection.clone());
+        shared.availability.insert(peer, Availability::Of(state.descriptor.id(), complete_entries));
+        shared.connections.insert(peer, connection.clone());
         match state.head {
-            Some(head) => inner.heads.insert(peer, (state.descriptor.id(), head.seq)),
-            None => inner.heads.remove(&peer),
+            Some(head) => shared.heads.insert(peer, (state.descriptor.id(), head.seq)),
+            None => shared.heads.remove(&peer),
         };
     }
 
     /// Removes a replica, unless it is the provider.
     pub fn leave(&self, peer: &PublicKey) {
-        let mut inner = self.state.lock();
-        if inner.provider.as_ref() != Some(peer) {
-            inner.availability.remove(peer);
-            inner.connections.remove(peer);
-            inner.heads.remove(peer);
+        let mut shared = self.state.lock();
+        if shared.provider.as_ref() != Some(peer) {
+            shared.availability.remove(peer);
+            shared.connections.remove(peer);
+            shared.heads.remove(peer);
         }
     }
 
@@ -111,7 +111,7 @@ impl Sources {
     }
 
     /// The author refused an object, and so did every replica that advertises it.
-    pub fn undelivered(&self) {
+    pub fn report_undelivered(&self) {
         self.state.lock().referral.undelivered();
         self.referral_changed.notify_one();
     }
@@ -122,8 +122,8 @@ impl Sources {
 
     /// See [`Referral::falls_back`].
     pub fn falls_back(&self, dialled: &BTreeSet<PublicKey>) -> bool {
-        let inner = &mut *self.state.lock();
-        inner.referral.falls_back(&inner.availability, dialled, monotonic_millis())
+        let shared = &mut *self.state.lock();
+        shared.referral.falls_back(&shared.availability, dialled, monotonic_millis())
     }
 
     /// Whether a connected replica advertises this content.
@@ -132,16 +132,16 @@ impl Sources {
     }
 
     /// See [`Referral::deadline`].
-    pub fn spares_until(&self, entry: u64, received: u64) -> Option<u64> {
+    pub fn defer_deadline(&self, entry: u64, received: u64) -> Option<u64> {
         self.state.lock().referral.deadline(entry, received, monotonic_millis())
     }
 
     /// Waits for a replica to have content of `len` bytes, while [that is worthwhile](Referral::defers) and until `deadline`.
     pub async fn defer(&self, wanted: WantedContent, len: u64, deadline: u64) {
         let defers = || {
-            let inner = &mut *self.state.lock();
+            let shared = &mut *self.state.lock();
             let now = monotonic_millis();
-            now < deadline && inner.referral.defers(&inner.availability, wanted, len, now)
+            now < deadline && shared.referral.defers(&shared.availability, wanted, len, now)
         };
         while defers() {
             tokio::time::sleep(DEFER_POLL_INTERVAL).await;
@@ -156,17 +156,17 @@ impl Sources {
         len: u64,
     ) -> Option<ContentSource> {
         let now = monotonic_millis();
-        let inner = &mut *self.state.lock();
-        let peer = inner.balancer.choose(&inner.availability, tried, (wanted, len), now)?;
-        let connection = inner.connections.get(&peer)?.clone();
-        let request = inner.balancer.ask(peer, len, now);
-        Some(ContentSource { sources: Arc::clone(self), peer, connection, place: None, request })
+        let shared = &mut *self.state.lock();
+        let peer = shared.balancer.choose(&shared.availability, tried, (wanted, len), now)?;
+        let connection = shared.connections.get(&peer)?.clone();
+        let request = shared.balancer.ask(peer, len, now);
+        Some(ContentSource { sources: Arc::clone(self), peer, connection, permit: None, request })
     }
 
     /// Whether another source would deliver the rest much sooner.
     pub fn has_faster(&self, source: &ContentSource, tried: &BTreeSet<PublicKey>, wanted: WantedContent) -> bool {
-        let inner = self.state.lock();
-        inner.balancer.has_faster(&inner.availability, tried, (&source.request, wanted), monotonic_millis())
+        let shared = self.state.lock();
+        shared.balancer.has_faster(&shared.availability, tried, (&source.request, wanted), monotonic_millis())
     }
 
     /// Backs off from a peer that did not deliver.
@@ -191,7 +191,7 @@ pub struct ContentSource {
     pub peer: PublicKey,
     pub connection: Connection,
     /// A slot among the connection's content streams.
-    pub place: Option<StreamPermit>,
+    pub permit: Option<StreamPermit>,
     request: Request,
 }
 

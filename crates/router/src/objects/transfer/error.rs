@@ -36,10 +36,10 @@ pub enum TransferError {
     #[error(transparent)]
     Fetch(FetchError),
     #[error("the author cannot read the object (run 'rhio status' on the author)")]
-    Unread,
+    Unreadable,
     /// The bucket is expected to reject the object, so it was not downloaded.
     #[error("{0}")]
-    Refused(Diagnostic),
+    NotAttempted(Diagnostic),
     #[error("no reachable peer has the object's content")]
     NoSource,
     #[error("timeout: no object data received for {} s", stall_timeout().as_secs())]
@@ -67,8 +67,8 @@ impl From<&TransferError> for ErrorCode {
                 FetchError::Violation { .. } | FetchError::Size { .. } | FetchError::Excess => Self::Violation,
                 FetchError::Range { .. } => Self::Internal,
             },
-            TransferError::Refused(diagnostic) => diagnostic.cause(),
-            TransferError::Unread => Self::ObjectUnread,
+            TransferError::NotAttempted(diagnostic) => diagnostic.cause(),
+            TransferError::Unreadable => Self::ObjectUnread,
             TransferError::NoSource => Self::HeldByNobody,
             TransferError::Stalled => Self::NoProgress,
             TransferError::Retry(_) | TransferError::Superseded => Self::ObjectChanging,
@@ -80,7 +80,7 @@ impl From<&TransferError> for ErrorCode {
 impl From<FetchError> for TransferError {
     fn from(error: FetchError) -> Self {
         match error {
-            FetchError::Reset { code } if CloseCode::from_code(code) == CloseCode::Unread => Self::Unread,
+            FetchError::Reset { code } if CloseCode::from_code(code) == CloseCode::Unread => Self::Unreadable,
             error => Self::Fetch(error),
         }
     }
@@ -101,7 +101,7 @@ impl TransferError {
     }
 
     /// Whether the bucket has lost or corrupted what it acknowledged.
-    pub fn is_not_kept(&self) -> bool {
+    pub fn is_lost_by_bucket(&self) -> bool {
         matches!(self, Self::Bucket(BucketError::NotKept(_)))
     }
 
@@ -113,7 +113,7 @@ impl TransferError {
 
     /// Whether no peer can send the content now.
     pub fn is_unavailable(&self) -> bool {
-        matches!(self, Self::NoSource | Self::Unread)
+        matches!(self, Self::NoSource | Self::Unreadable)
             || matches!(self.reset_code(), Some(CloseCode::Unavailable | CloseCode::Refused | CloseCode::Crowded))
     }
 
@@ -123,7 +123,7 @@ impl TransferError {
     }
 
     /// Whether the author already serves `max_direct` subscribers, so that this one has to use a replica.
-    pub fn is_crowded(&self) -> bool {
+    pub fn is_fan_out_limit(&self) -> bool {
         self.reset_code() == Some(CloseCode::Crowded)
     }
 

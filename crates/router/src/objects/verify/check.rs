@@ -37,7 +37,7 @@ impl Checker<'_> {
             Expectation::Deleted => self.check_deleted(key).await,
             Expectation::InFlight => Ok(Finding::InFlight),
             Expectation::Behind => Ok(Finding::Behind),
-            Expectation::Excluded => Ok(Finding::Excused),
+            Expectation::Excluded => Ok(Finding::OutOfScope),
             Expectation::Unreadable => Ok(Finding::Unreadable),
         };
         if matches!(finding, Ok(Finding::Different(_)) | Err(_)) && self.expectation(key).await? != expected {
@@ -75,7 +75,7 @@ impl Checker<'_> {
 
     async fn check_deleted(&self, key: &ObjectKey) -> Result<Finding> {
         let local = self.subscription.keys.local(key)?;
-        Ok(if self.subscription.bucket.head(&local).await?.is_some() { EXTRA } else { Finding::Nothing })
+        Ok(if self.subscription.bucket.head(&local).await?.is_some() { EXTRA } else { Finding::AbsentOnBothSides })
     }
 
     async fn check_absent(&self, key: &ObjectKey) -> Result<Finding> {
@@ -84,9 +84,9 @@ impl Checker<'_> {
         let bucket = &*subscription.bucket;
         let local = subscription.keys.local(key)?;
         if !subscription.selects(key.as_str()) {
-            return Ok(Finding::Excused);
+            return Ok(Finding::OutOfScope);
         }
-        let Some(mut object) = bucket.head(&local).await? else { return Ok(Finding::Nothing) };
+        let Some(mut object) = bucket.head(&local).await? else { return Ok(Finding::AbsentOnBothSides) };
         adoption::resolve(cx, bucket, &local, &mut object).await?;
         let is_copy_of = |of: &BucketSubscription| is_replica_of(&object, &of.author);
         let belongs_to = |other: &Arc<BucketSubscription>| {
@@ -100,7 +100,7 @@ impl Checker<'_> {
         let is_published =
             cx.registry.publishes(bucket.name(), &local) && (!is_own || object.is_as_written == Some(false));
         if is_published || cx.registry.subscriptions().iter().any(belongs_to) {
-            return Ok(Finding::Excused);
+            return Ok(Finding::OutOfScope);
         }
         Ok(if is_own && subscription.deletes == Deletes::Keep { Finding::Kept } else { EXTRA })
     }

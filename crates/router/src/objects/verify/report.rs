@@ -17,13 +17,13 @@ pub enum Finding {
     /// A change before the cut has not arrived.
     Behind,
     /// The subscription is not responsible for the object.
-    Excused,
+    OutOfScope,
     /// A copy that `deletes: keep` retains.
     Kept,
     /// The author cannot read the object.
     Unreadable,
     /// Neither side has an object.
-    Nothing,
+    AbsentOnBothSides,
 }
 
 pub struct Report {
@@ -56,10 +56,10 @@ impl Report {
             }
             Ok(Finding::InFlight) => self.verification.in_flight += 1,
             Ok(Finding::Behind) => self.behind += 1,
-            Ok(Finding::Excused) => self.verification.excused += 1,
+            Ok(Finding::OutOfScope) => self.verification.excused += 1,
             Ok(Finding::Kept) => self.kept += 1,
             Ok(Finding::Unreadable) => self.inconclusive(format!("the author cannot read '{key}'")),
-            Ok(Finding::Nothing) => {}
+            Ok(Finding::AbsentOnBothSides) => {}
             Err(error) => {
                 let reason = format!("failed to check '{}{key}': {error}", self.local_prefix);
                 match self.unknown {

@@ -54,8 +54,8 @@ pub async fn record(
     let Origin { hash, author, attributes } = origin.clone();
     let record =
         Record { etag: object.etag.0.clone(), size: object.size, modified: object.modified, hash, author, attributes };
-    let (note, _) = cx.state.record::<Record>(&subject(bucket, key)).await?;
-    cx.state.write_record(note, &record).await
+    let (handle, _) = cx.state.record::<Record>(&subject(bucket, key)).await?;
+    cx.state.write_record(handle, &record).await
 }
 
 /// Sets an adopted object's origin from its record. Returns whether it has one.
@@ -93,9 +93,9 @@ pub async fn forget_other(
     key: &ObjectKey,
     etag: &Etag,
 ) -> Result<(), TransferError> {
-    let (mut note, Some(record)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(()) };
+    let (mut handle, Some(record)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(()) };
     if bucket.head(key).await?.is_some_and(|object| object.etag == *etag && !record.is_of(&object)) {
-        cx.state.drop_record(&mut note).await?;
+        cx.state.drop_record(&mut handle).await?;
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ pub async fn forget_other(
 /// Deletes the record of an object that has been replaced or deleted.
 pub async fn forget(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), StateError> {
     match cx.state.record::<Record>(&subject(bucket, key)).await? {
-        (mut note, Some(_)) => cx.state.drop_record(&mut note).await,
+        (mut handle, Some(_)) => cx.state.drop_record(&mut handle).await,
         (_, None) => Ok(()),
     }
 }

@@ -12,7 +12,7 @@ use crate::objects::transfer::error::TransferError;
 
 /// Why a replica is deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum DeleteReason {
     /// The author has deleted the object.
     Author,
     /// Its shard owners have it, so it needs no backup.
@@ -23,7 +23,7 @@ pub enum Cause {
 pub async fn delete(
     destination: &Destination,
     key: &ObjectKey,
-    cause: Cause,
+    reason: DeleteReason,
     stop: &CancellationToken,
 ) -> Result<(), TransferError> {
     let bucket = destination.bucket();
@@ -39,7 +39,7 @@ pub async fn delete(
     let is_adopted = adoption::resolve(&destination.cx, bucket, key, &mut object).await?;
     let mut inspection = Inspection::new(destination, key, &object, None);
     if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
-        let needs_backup = cause == Cause::Author && destination.subscription.keys.backup_prefix.is_some();
+        let needs_backup = reason == DeleteReason::Author && destination.subscription.keys.backup_prefix.is_some();
         if needs_backup {
             backup::keep(destination, key, &object, None).await?;
         }

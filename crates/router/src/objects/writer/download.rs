@@ -31,7 +31,7 @@ const MAX_SWITCHES: u32 = 4;
 
 /// An object's content at its sources.
 #[derive(Clone)]
-pub(super) struct Remote {
+pub(super) struct RemoteContent {
     pub subscription: Arc<BucketSubscription>,
     /// The catalog entry that needs it.
     pub wanted: WantedContent,
@@ -41,7 +41,7 @@ pub(super) struct Remote {
 
 /// The sources of one range.
 pub(super) struct BalancedSources {
-    remote: Remote,
+    remote: RemoteContent,
     /// A replica advertised the content before the first request.
     was_advertised: bool,
     current: Option<(ContentSource, Fetch)>,
@@ -54,7 +54,7 @@ pub(super) struct BalancedSources {
     checked: Instant,
 }
 
-impl Remote {
+impl RemoteContent {
     /// Returns once a source has accepted the request.
     pub(super) async fn download(&self, range: Range<u64>) -> Result<Download<BalancedSources>, TransferError> {
         let sources = BalancedSources {
@@ -81,8 +81,8 @@ impl Sources for BalancedSources {
     }
 
     async fn request(&mut self, mut source: ContentSource, remaining: &Range<u64>) -> bool {
-        let Remote { put, priority, .. } = &self.remote;
-        source.place = source.connection.content_permit(*priority).await;
+        let RemoteContent { put, priority, .. } = &self.remote;
+        source.permit = source.connection.content_permit(*priority).await;
         match fetch_range(&source.connection, *priority, put.hash, put.size, remaining.clone()).await {
             Ok(body) => self.current = Some((source, body)),
             Err(error) => self.record_failure(source.peer, error),
@@ -119,8 +119,8 @@ impl Sources for BalancedSources {
     }
 
     fn exhausted(&mut self, _: &Range<u64>) -> TransferError {
-        if self.was_advertised && self.failure.as_ref().is_some_and(TransferError::is_crowded) {
-            self.remote.subscription.sources.undelivered();
+        if self.was_advertised && self.failure.as_ref().is_some_and(TransferError::is_fan_out_limit) {
+            self.remote.subscription.sources.report_undelivered();
         }
         self.take_failure()
     }
@@ -146,7 +146,7 @@ impl BalancedSources {
         let key = &self.remote.put.key;
         let is_author = peer == subscription.author;
         let is_gone = is_author && error.is_not_found();
-        if !error.is_crowded() && !is_gone {
+        if !error.is_fan_out_limit() && !is_gone {
             subscription.sources.failed(peer);
         }
         if error.is_violation() {

@@ -18,7 +18,7 @@ use tracing::debug;
 
 use super::delta::{Basis, DeltaReader};
 use super::destination::Destination;
-use super::download::{BalancedSources, Remote};
+use super::download::{BalancedSources, RemoteContent};
 use crate::objects::store::transfers::{Counter, TransferMeter};
 use crate::objects::transfer::download::Download;
 use crate::objects::transfer::error::TransferError;
@@ -67,13 +67,13 @@ impl Source {
 impl Fetcher<'_> {
     /// Offers the object that is about to be overwritten as the basis of a delta transfer. That takes many requests, so
     /// volatile content cannot use it.
-    pub fn replaces(&self, copy: &Object) {
+    pub fn set_delta_basis(&self, copy: &Object) {
         self.basis.get_or_init(|| Basis::new(self.remote(), copy).filter(|_| !self.is_volatile).map(Arc::new));
     }
 
-    fn remote(&self) -> Remote {
+    fn remote(&self) -> RemoteContent {
         let subscription = Arc::clone(&self.destination.subscription);
-        Remote { subscription, wanted: self.wanted, put: self.put.clone(), priority: self.priority }
+        RemoteContent { subscription, wanted: self.wanted, put: self.put.clone(), priority: self.priority }
     }
 
     async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, TransferError> {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::destination::Destination;
-use crate::objects::bucket::origin::marked_hash;
+use crate::objects::bucket::origin::origin_hash;
 use crate::objects::transfer::checkpoint;
 use crate::objects::transfer::error::TransferError;
 
@@ -74,7 +74,7 @@ impl<'a> Inspection<'a> {
             Check::KeepsStaleMetadata => Ok(bucket.keeps_stale_metadata(key).await?),
             Check::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
             Check::MatchesOrigin => {
-                let Some(hash) = marked_hash(object) else { return Ok(false) };
+                let Some(hash) = origin_hash(object) else { return Ok(false) };
                 if let Some(matches) = destination.hashes.get(key, &object.etag, &hash) {
                     return Ok(matches);
                 }

@@ -92,7 +92,7 @@ async fn run(
     failpoint::hit("upload-completed");
     let etag = match verify_upload(content, &upload, written.what).await {
         // Any part may be the corrupt one.
-        Err(error) if error.is_not_kept() => {
+        Err(error) if error.is_lost_by_bucket() => {
             upload.abort().await?;
             return Err(error);
         }

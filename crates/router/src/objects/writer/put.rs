@@ -192,7 +192,7 @@ impl<'a> ObjectWriter<'a> {
             destination.check_freshness().await?;
         }
         if replaces {
-            self.content.replaces(&object);
+            self.content.set_delta_basis(&object);
         }
         Ok(match action {
             PutAction::Conflict => {
@@ -249,7 +249,7 @@ impl<'a> ObjectWriter<'a> {
     async fn repair(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let verified = match verify::by_reading(destination, put, object).await {
-            Err(error) if error.is_not_kept() => {
+            Err(error) if error.is_lost_by_bucket() => {
                 let message = format!("failed to verify '{}': {error}; fetching it again", put.key);
                 destination.subscription.status.report_error(&Diagnostic::from(&error).with_message(message));
                 None
@@ -278,12 +278,12 @@ impl<'a> ObjectWriter<'a> {
                 Ok(Some(etag)) => return Ok(etag),
                 Ok(None) => {}
                 // The copy was corrupt, and is deleted.
-                Err(error) if error.is_not_kept() => condition = Condition::Absent,
+                Err(error) if error.is_lost_by_bucket() => condition = Condition::Absent,
                 Err(error) => return Err(error),
             }
         }
         if let Some(rejection) = self.rejection {
-            return Err(TransferError::Refused(rejection.clone()));
+            return Err(TransferError::NotAttempted(rejection.clone()));
         }
         let name = destination.bucket().name();
         let provider = subscription.provider();

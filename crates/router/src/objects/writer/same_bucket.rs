@@ -94,7 +94,7 @@ pub async fn check_object(
 /// Fails if the author would publish the copies again, or if any probe has found its bucket.
 pub async fn check_nesting(cx: &Context, subscription: &BucketSubscription) -> Result<(), TransferError> {
     if let Some(diagnostic) = subscription.notices.get(NOTICE) {
-        return Err(TransferError::Refused(diagnostic));
+        return Err(TransferError::NotAttempted(diagnostic));
     }
     if subscription.keys.local_prefix.is_empty() || subscription.bucket.name() != subscription.remote {
         return Ok(());
@@ -137,7 +137,7 @@ impl Probe<'_> {
             subscription.status.report_error(&diagnostic);
             subscription.queries.notify();
         }
-        Err(TransferError::Refused(diagnostic))
+        Err(TransferError::NotAttempted(diagnostic))
     }
 
     /// `None` if the author cannot be queried. A site that only reaches replicas must replicate too, and is never

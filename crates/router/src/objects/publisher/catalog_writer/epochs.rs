@@ -17,7 +17,7 @@ use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, re
 use rhio_nats::state::StateError;
 
 use super::scope_marks::{ScopeMarks, Tombstones};
-use crate::objects::catalog_reader::CommitReader;
+use crate::objects::catalog_reader::CatalogReader;
 use crate::objects::context::Context;
 use crate::objects::publisher::filter;
 
@@ -48,7 +48,8 @@ pub(super) async fn recover(
     }
     let History { scope, other_scope, tombstones, .. } = history.into_inner();
     let Resumed { descriptor, end, inventory, remembered, older, .. } = &mut resumed;
-    let outside: Vec<_> = remembered.keys().filter(|key| !filter::may_name(filter, key.as_str())).cloned().collect();
+    let outside: Vec<_> =
+        remembered.keys().filter(|key| !filter::catalog_may_contain(filter, key.as_str())).cloned().collect();
     outside.into_iter().for_each(|key| remembered.apply(&CatalogEntry::Delete(key)));
     inventory.expect(remembered.len());
     let Some(scope) = scope else { return Ok(Recovered { resumed, marks: None, oldest_epoch: 0 }) };
@@ -75,7 +76,7 @@ impl History {
         for (index, entry) in (operation.before().items..).zip(operation.entries()) {
             let mark = ScopeMark::of(entry);
             let key = entry.key().filter(|_| mark.is_none());
-            let is_outside = key.is_some_and(|key| !filter::may_name(&self.filter, key.as_str()));
+            let is_outside = key.is_some_and(|key| !filter::catalog_may_contain(&self.filter, key.as_str()));
             if is_outside || (index == 0 && mark != self.scope.as_deref().map(ScopeMark::Begin)) {
                 self.other_scope.insert(epoch);
             }
@@ -99,7 +100,7 @@ struct OwnCatalogs<'a> {
 
 impl<'a> Catalogs for OwnCatalogs<'a> {
     type Error = StateError;
-    type Commits = CommitReader<'a>;
+    type Commits = CatalogReader<'a>;
 
     async fn known(&self) -> Result<Vec<LogDescriptor>, StateError> {
         self.cx.state.bucket_logs(self.cx.me, self.bucket).await
@@ -115,7 +116,7 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
         let epoch = log.epoch;
         let observe =
             move |operations: &[Operation]| operations.iter().for_each(|one| history.lock().observe(epoch, one));
-        CommitReader::begin(state, log.id(), &state.own_subject(log.id()), Box::new(observe)).await
+        CatalogReader::begin(state, log.id(), &state.own_subject(log.id()), Box::new(observe)).await
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), StateError> {

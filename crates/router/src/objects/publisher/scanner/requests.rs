@@ -7,8 +7,8 @@ use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject
 use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
-use crate::objects::publisher::hashing::{self, ImportError, Imported};
-use crate::objects::publisher::ownership::{Ownership, classify, is_inherited};
+use crate::objects::publisher::hashing::{self, HashError, HashOutcome};
+use crate::objects::publisher::ownership::{Ownership, classify, was_fetched_by_original_rhio};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 pub(super) fn listed(listed: Listed) -> ScannedObject {
@@ -34,7 +34,7 @@ pub(super) async fn run(
     side_files: &SideFiles,
     request: &ScanRequest,
     tagged: bool,
-) -> Result<ScanResult, ImportError> {
+) -> Result<ScanResult, HashError> {
     let bucket = &*publication.bucket;
     let key = request.key();
     if let ScanRequest::Glance(_) = request {
@@ -68,20 +68,20 @@ pub(super) async fn run(
     };
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;
-    match hashing::import(&cx.store, bucket, key, size, wanted, Some(cx)).await {
-        Ok(Imported::Foreign(object)) => Ok(foreign(object, publication)),
-        Ok(Imported::Put(put)) if side_file.is_some_and(|file| is_inherited(&file, &put, cx.me)) => {
+    match hashing::hash_object(&cx.store, bucket, key, size, wanted, Some(cx)).await {
+        Ok(HashOutcome::Foreign(object)) => Ok(foreign(object, publication)),
+        Ok(HashOutcome::Put(put)) if side_file.is_some_and(|file| was_fetched_by_original_rhio(&file, &put, cx.me)) => {
             Ok(ScanResult::Foreign(put.etag))
         }
-        Ok(Imported::Put(put)) => {
+        Ok(HashOutcome::Put(put)) => {
             failpoint::hit("object-hashed");
             Ok(ScanResult::Put(put))
         }
-        Ok(Imported::Other(object)) => Ok(ScanResult::Changed(Some(seen(key, object)))),
-        Ok(Imported::Gone) => Ok(ScanResult::Gone),
-        Err(ImportError::Bucket(BucketError::Changed)) => Ok(ScanResult::Changed(None)),
+        Ok(HashOutcome::Other(object)) => Ok(ScanResult::Changed(Some(seen(key, object)))),
+        Ok(HashOutcome::Gone) => Ok(ScanResult::Gone),
+        Err(HashError::Bucket(BucketError::Changed)) => Ok(ScanResult::Changed(None)),
         // An archived replica cannot be verified, and its key must not be published as unreadable.
-        Err(error @ ImportError::Bucket(BucketError::Archived(_))) => match bucket.head(key).await? {
+        Err(error @ HashError::Bucket(BucketError::Archived(_))) => match bucket.head(key).await? {
             Some(object) if Ownership::of(&object, cx.me) == Ownership::Foreign => {
                 Ok(ScanResult::Foreign(object.etag.0))
             }
@@ -97,7 +97,7 @@ async fn describe(
     publication: &BucketPublication,
     key: &ObjectKey,
     tagged: bool,
-) -> Result<ScanResult, ImportError> {
+) -> Result<ScanResult, HashError> {
     let bucket = &*publication.bucket;
     let (object, mut all) = hashing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(ScanResult::Gone) };

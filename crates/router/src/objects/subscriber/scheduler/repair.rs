@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::transfer::Transfer;
-use crate::objects::subscriber::checkpoint::FollowedBucket;
+use crate::objects::subscriber::checkpoint::LocalCatalog;
 use crate::objects::subscriber::error::SubscribeError;
 use crate::objects::subscriber::missing;
 use crate::objects::transfer::error::TransferError;
@@ -28,7 +28,7 @@ use crate::runtime::clock::now_millis;
 const MAX_CONCURRENT: usize = 8;
 
 /// The result of a check: what it has repaired, if anything.
-pub struct Checked(Recheck, Result<Option<Damage>, TransferError>);
+pub struct RepairResult(Recheck, Result<Option<Damage>, TransferError>);
 
 struct Running {
     stop: CancellationToken,
@@ -40,7 +40,7 @@ struct Running {
 pub struct Repairs<'a> {
     destination: &'a Arc<Destination>,
     running: HashMap<ObjectKey, Running>,
-    tasks: JoinSet<Checked>,
+    tasks: JoinSet<RepairResult>,
 }
 
 impl<'a> Repairs<'a> {
@@ -49,7 +49,7 @@ impl<'a> Repairs<'a> {
     }
 
     /// Starts the checks that are due. `is_busy`: a transfer has the key.
-    pub fn start(&mut self, catalog: &FollowedBucket, is_busy: impl Fn(&ObjectKey) -> bool) {
+    pub fn start(&mut self, catalog: &LocalCatalog, is_busy: impl Fn(&ObjectKey) -> bool) {
         let Some(fence) = &self.destination.fence else { return };
         let is_idle = |Expected { key, log, entry, .. }: &Expected| {
             catalog.copy().map(CatalogCopy::log) == Some(*log)
@@ -68,7 +68,7 @@ impl<'a> Repairs<'a> {
             self.tasks.spawn(async move {
                 let _ended = ended.drop_guard();
                 let outcome = run(destination, &check, stop).await;
-                Checked(check, outcome)
+                RepairResult(check, outcome)
             });
         }
     }
@@ -81,7 +81,7 @@ impl<'a> Repairs<'a> {
     }
 
     /// Cancel-safe.
-    pub async fn next(&mut self) -> Checked {
+    pub async fn next(&mut self) -> RepairResult {
         match self.tasks.join_next().await {
             Some(Ok(checked)) => checked,
             _ => pending().await,
@@ -89,8 +89,8 @@ impl<'a> Repairs<'a> {
     }
 
     /// Records a result.
-    pub fn complete(&mut self, checked: Checked) -> Result<(), SubscribeError> {
-        let Checked(check, outcome) = checked;
+    pub fn complete(&mut self, checked: RepairResult) -> Result<(), SubscribeError> {
+        let RepairResult(check, outcome) = checked;
         let Destination { cx, subscription, fence, .. } = &**self.destination;
         let key = &check.expected.key;
         let is_superseded = self.running.remove(key).is_some_and(|running| running.stop.is_cancelled());

@@ -124,7 +124,7 @@ impl Transfer {
                     Box::pin(omitted::confirm(&destination.cx, &destination.subscription, self.task.key(), epoch));
                 stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
             }
-            return delete::delete(destination, &key, delete::Cause::Author, stop).await.map(|()| Outcome::Done);
+            return delete::delete(destination, &key, delete::DeleteReason::Author, stop).await.map(|()| Outcome::Done);
         };
         let put = &Put { key: keys.local(&put.key)?, ..put.clone() };
         let copy_from = self.copy_from.as_ref().and_then(|key| keys.local(key).ok());

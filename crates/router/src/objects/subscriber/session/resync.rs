@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use rhio_blobs::bucket::{BucketError, Page};
 use tracing::info;
 
-use crate::objects::subscriber::checkpoint::FollowedBucket;
+use crate::objects::subscriber::checkpoint::LocalCatalog;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::Diagnostic;
@@ -19,7 +19,7 @@ use crate::status::diagnostic::Diagnostic;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 enum State {
-    /// Waits for a request after `Comparison::id`.
+    /// Waits for a request after `ResyncListing::id`.
     Idle,
     Listing(BoxFuture<'static, Result<Page, BucketError>>),
     /// This many objects are missing. The reply waits for the next checkpoint, so that the result survives a crash.
@@ -32,14 +32,14 @@ pub enum Event {
 }
 
 /// Compares the destination bucket with the plan.
-pub struct Comparison<'a> {
+pub struct ResyncListing<'a> {
     destination: &'a Destination,
     /// The latest request that it has started.
     id: u64,
     state: State,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> ResyncListing<'a> {
     pub fn new(destination: &'a Destination) -> Self {
         Self { destination, id: 0, state: State::Idle }
     }
@@ -53,7 +53,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    pub fn handle(&mut self, event: Event, catalog: &mut FollowedBucket) {
+    pub fn handle(&mut self, event: Event, catalog: &mut LocalCatalog) {
         let subscription = &self.destination.subscription;
         self.state = match event {
             Event::Requested(id) => {
@@ -86,7 +86,7 @@ impl<'a> Comparison<'a> {
         }))
     }
 
-    fn finish(&self, catalog: &mut FollowedBucket) -> State {
+    fn finish(&self, catalog: &mut LocalCatalog) -> State {
         let subscription = &self.destination.subscription;
         let missing = catalog.plan.end_check().objects;
         info!(

@@ -33,7 +33,7 @@ pub enum Event {
     Checked(Checked),
 }
 
-pub struct Screening<'a> {
+pub struct VerdictLookups<'a> {
     subscription: &'a BucketSubscription,
     validation: &'a Validation,
     source: watch::Receiver<Option<Arc<dyn Verdicts>>>,
@@ -44,7 +44,7 @@ pub struct Screening<'a> {
     listed: Option<Instant>,
 }
 
-impl<'a> Screening<'a> {
+impl<'a> VerdictLookups<'a> {
     pub fn new(subscription: &'a BucketSubscription, validation: &'a Validation, plan: &mut TransferPlan) -> Self {
         // No session has followed the verdicts since the last one ended.
         plan.recheck_admission(None);

@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 use super::destination::Destination;
 use super::inspect::has_content;
 use crate::objects::bucket::is_denied_by_policy;
-use crate::objects::bucket::origin::marked_hash;
+use crate::objects::bucket::origin::origin_hash;
 use crate::objects::transfer::error::TransferError;
 use crate::runtime::clock::now_millis;
 use copier::Copier;
@@ -41,7 +41,7 @@ pub async fn keep(
         return Ok(());
     }
     // A replica of the original rhio has no mark, so the inspection has hashed it.
-    let hash = marked_hash(object).or_else(|| hashes.content(key, &object.etag));
+    let hash = origin_hash(object).or_else(|| hashes.content(key, &object.etag));
     let hash = hash.ok_or(TransferError::Retry("the replica has to be hashed again for its backup"))?;
     if successor == Some(hash) {
         return Ok(());
@@ -73,7 +73,7 @@ fn is_name_unusable(error: &TransferError) -> bool {
     )
 }
 
-fn taken(name: &ObjectKey) -> TransferError {
+fn name_in_use(name: &ObjectKey) -> TransferError {
     BucketError::Unsuitable(format!("'{name}' has other content")).into()
 }
 
@@ -124,13 +124,13 @@ impl Backups<'_> {
     async fn store_latest(&self, version: Version<'_>, name: &ObjectKey) -> Result<Outcome, TransferError> {
         let found = self.bucket.head(name).await?;
         if let Some(object) = &found
-            && let Some(hash) = marked_hash(object)
+            && let Some(hash) = origin_hash(object)
             && hash != version.hash
         {
             let previous = Version { key: name, object, hash, backed_up: Some(object.modified) };
             return match self.store_versioned(previous).await? {
                 Outcome::Stored => self.write(version, name, Condition::Is(object.etag.clone())).await,
-                Outcome::CorruptSource => Err(taken(name)),
+                Outcome::CorruptSource => Err(name_in_use(name)),
             };
         }
         self.store_at(version, name).await
@@ -159,8 +159,8 @@ impl Backups<'_> {
         if is_copy && is_current {
             return Ok(Outcome::Stored);
         }
-        if marked_hash(&found) != Some(version.hash) {
-            return Err(taken(name));
+        if origin_hash(&found) != Some(version.hash) {
+            return Err(name_in_use(name));
         }
         // An intact backup is copied onto itself, because the replica may be corrupt.
         let source = if is_copy { Version { key: name, object: &found, ..version } } else { version };
@@ -179,8 +179,8 @@ impl Backups<'_> {
         let Version { key: from, object, hash, .. } = version;
         let copier = Copier { destination, bucket, from, object, to, labels: self.labels(version).await? };
         let written = Box::pin(copier.run(&condition)).await?;
-        let not_kept = || BucketError::NotKept(format!("'{to}' is missing or corrupt after a successful write"));
-        let copy = bucket.head(to).await?.ok_or_else(not_kept)?;
+        let lost = || BucketError::NotKept(format!("'{to}' is missing or corrupt after a successful write"));
+        let copy = bucket.head(to).await?.ok_or_else(lost)?;
         let is_written = copy.etag == written.what;
         if (is_written && written.checked && copy.size == object.size) || self.is_copy(version, to, &copy).await? {
             return Ok(Outcome::Stored);
@@ -191,7 +191,7 @@ impl Backups<'_> {
             debug!(parent: span, key = %to, %error, "failed to delete a corrupt backup");
         }
         let is_intact = has_content(bucket, from, object, &hash, object.size).await?;
-        if is_intact { Err(not_kept().into()) } else { Ok(Outcome::CorruptSource) }
+        if is_intact { Err(lost().into()) } else { Ok(Outcome::CorruptSource) }
     }
 
     /// The version's metadata and tags, and an origin mark.
@@ -219,7 +219,7 @@ impl Backups<'_> {
     async fn is_copy(&self, version: Version<'_>, name: &ObjectKey, found: &Object) -> Result<bool, TransferError> {
         let Version { object, hash, .. } = version;
         let hashes = &self.destination.hashes;
-        let has_same_etag = marked_hash(found) == Some(hash) && found.size == object.size && found.etag == object.etag;
+        let has_same_etag = origin_hash(found) == Some(hash) && found.size == object.size && found.etag == object.etag;
         if has_same_etag || hashes.content(name, &found.etag) == Some(hash) {
             return Ok(true);
         }

@@ -14,7 +14,7 @@ use rhio_core::objects::writer::delta::Planner;
 use tracing::debug;
 
 use super::hashes::{self, Window};
-use crate::objects::writer::download::Remote;
+use crate::objects::writer::download::RemoteContent;
 
 /// A read of the copy ends after this long with the blocks that it has, so that the upload that waits does not time out.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const CACHED_WINDOWS: usize = 4;
 
 /// The copy, and what the parts of one transfer have found out about it.
 pub struct Basis {
-    pub(super) remote: Remote,
+    pub(super) remote: RemoteContent,
     etag: Etag,
     pub(super) planner: Mutex<Planner>,
     /// By first block. `None` if no source delivered it.
@@ -32,7 +32,7 @@ pub struct Basis {
 
 impl Basis {
     /// `None` if a delta transfer is disabled or cannot gain enough.
-    pub(in crate::objects::writer) fn new(remote: Remote, copy: &Object) -> Option<Self> {
+    pub(in crate::objects::writer) fn new(remote: RemoteContent, copy: &Object) -> Option<Self> {
         let planner = Planner::new(copy.size, remote.put.size, BLOCK).filter(|_| remote.subscription.delta)?;
         Some(Self { remote, etag: copy.etag.clone(), planner: Mutex::new(planner), windows: Default::default() })
     }
@@ -74,7 +74,7 @@ impl Basis {
         blocks: Range<u64>,
         read: &mut Vec<Option<Bytes>>,
     ) -> Result<(), BucketError> {
-        let Remote { subscription, put, .. } = &self.remote;
+        let RemoteContent { subscription, put, .. } = &self.remote;
         let mut body = subscription.bucket.read(&put.key, &self.etag, self.bytes(&blocks)).await?.body;
         let mut chunk = Bytes::new();
         for block in blocks {

@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::objects::transfer::content_stream::idle_timeout;
 use crate::objects::transfer::error::TransferError;
-use crate::objects::writer::download::{Remote, reject_content};
+use crate::objects::writer::download::{RemoteContent, reject_content};
 
 const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
@@ -25,8 +25,8 @@ pub(super) struct Window {
 }
 
 /// Tries each source that has the capability. `None` if none delivers.
-pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window> {
-    let Remote { subscription, wanted, put, priority } = remote;
+pub(super) async fn fetch(remote: &RemoteContent, blocks: Range<u64>) -> Option<Window> {
+    let RemoteContent { subscription, wanted, put, priority } = remote;
     let mut tried = BTreeSet::new();
     loop {
         let mut source = subscription.sources.select(&tried, *wanted, (blocks.end - blocks.start) * 32)?;
@@ -34,7 +34,7 @@ pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window>
         if !source.connection.supports(delta::CAPABILITY).await {
             continue;
         }
-        source.place = source.connection.content_permit(*priority).await;
+        source.permit = source.connection.content_permit(*priority).await;
         match request(remote, &source.connection, blocks.clone()).await {
             Ok(hashes) => return Some(Window { hashes, savings: source.connection.savings().clone() }),
             Err(error) if error.is_violation() => reject_content(subscription, source.peer, &put.key, &error),
@@ -50,7 +50,11 @@ pub(super) async fn fetch(remote: &Remote, blocks: Range<u64>) -> Option<Window>
     }
 }
 
-async fn request(remote: &Remote, connection: &Connection, blocks: Range<u64>) -> Result<BlockHashes, TransferError> {
+async fn request(
+    remote: &RemoteContent,
+    connection: &Connection,
+    blocks: Range<u64>,
+) -> Result<BlockHashes, TransferError> {
     let request = HashRequest { hash: remote.put.hash, blocks, priority: remote.priority };
     let Proof(proof) =
         idle_timeout().run(connection, rpc::call(connection, &request)).await.ok_or(TransferError::Stalled)??;

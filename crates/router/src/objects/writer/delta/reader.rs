@@ -18,10 +18,10 @@ use super::hashes::Window;
 use crate::objects::store::transfers::Counter;
 use crate::objects::transfer::download::Download;
 use crate::objects::transfer::error::TransferError;
-use crate::objects::writer::download::{BalancedSources, Remote};
+use crate::objects::writer::download::{BalancedSources, RemoteContent};
 
 /// Where the next bytes come from.
-enum Piece {
+enum Span {
     /// A verified block of the copy.
     Local(Bytes, Arc<Window>),
     /// A range within a segment. Those of one segment download concurrently, into memory.
@@ -36,45 +36,40 @@ pub struct DeltaReader {
     counter: Counter,
     /// The blocks that have no piece yet.
     left: Range<u64>,
-    pieces: VecDeque<Piece>,
+    spans: VecDeque<Span>,
 }
 
 impl DeltaReader {
     /// `None` unless the range starts at a block, and ends at one or at the object's end.
     pub fn new(basis: &Arc<Basis>, range: &Range<u64>, counter: Counter) -> Option<Self> {
         let left = range.start / BLOCK..range.end.div_ceil(BLOCK);
-        (basis.bytes(&left) == *range).then(|| Self {
-            basis: Arc::clone(basis),
-            counter,
-            left,
-            pieces: VecDeque::new(),
-        })
+        (basis.bytes(&left) == *range).then(|| Self { basis: Arc::clone(basis), counter, left, spans: VecDeque::new() })
     }
 
     /// The next verified bytes; `None` at the end. Not cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, TransferError> {
         loop {
-            let downloaded = match self.pieces.front_mut() {
+            let downloaded = match self.spans.front_mut() {
                 None if self.left.is_empty() => return Ok(None),
                 None => {
                     self.plan().await?;
                     continue;
                 }
-                Some(Piece::Local(bytes, window)) => {
+                Some(Span::Local(bytes, window)) => {
                     let bytes = std::mem::take(bytes);
                     window.savings.add(Method::Delta, bytes.len() as u64);
                     self.counter.reuse(bytes.len() as u64);
-                    self.pieces.pop_front();
+                    self.spans.pop_front();
                     return Ok(Some(bytes));
                 }
-                Some(Piece::Buffered { chunks, .. }) => chunks.recv().await.transpose()?,
-                Some(Piece::Streamed(download)) => download.next().await?,
+                Some(Span::Buffered { chunks, .. }) => chunks.recv().await.transpose()?,
+                Some(Span::Streamed(download)) => download.next().await?,
             };
             if let Some(bytes) = downloaded {
                 self.counter.add(bytes.len() as u64);
                 return Ok(Some(bytes));
             }
-            self.pieces.pop_front();
+            self.spans.pop_front();
         }
     }
 
@@ -82,20 +77,20 @@ impl DeltaReader {
     async fn plan(&mut self) -> Result<(), TransferError> {
         let basis = Arc::clone(&self.basis);
         let step = basis.planner.lock().step(self.left.clone());
-        let (span, samples) = match step {
+        let (blocks, samples) = match step {
             Step::Fetch(blocks) => return self.stream(blocks).await,
             Step::Compare(blocks) => (blocks, Vec::new()),
-            Step::Sample { span, samples } => (span, samples),
+            Step::Sample { span: blocks, samples } => (blocks, samples),
         };
-        let Some(window) = basis.window(span.start).await else { return self.stream(span).await };
+        let Some(window) = basis.window(blocks.start).await else { return self.stream(blocks).await };
         if !samples.is_empty() {
             let read = join_all(samples.into_iter().map(|block| basis.read(&window, block..block + 1))).await;
             if read.iter().flatten().all(Option::is_none) {
                 basis.planner.lock().compared(false);
-                return self.stream(span).await;
+                return self.stream(blocks).await;
             }
         }
-        let segment = first_segment(span);
+        let segment = first_segment(blocks);
         // In a task, so that the parts of one object are hashed in parallel.
         let reading = tokio::spawn({
             let basis = Arc::clone(&basis);
@@ -114,7 +109,7 @@ impl DeltaReader {
 
     async fn stream(&mut self, blocks: Range<u64>) -> Result<(), TransferError> {
         let download = self.basis.remote.download(self.basis.bytes(&blocks)).await?;
-        self.pieces.push_back(Piece::Streamed(Box::new(download)));
+        self.spans.push_back(Span::Streamed(Box::new(download)));
         self.left.start = blocks.end;
         Ok(())
     }
@@ -125,17 +120,17 @@ impl DeltaReader {
         let ranges = requests(first, read.iter().map(Option::is_some));
         self.left.start += read.len() as u64;
         for (block, content) in (first..).zip(read) {
-            self.pieces.extend(match ranges.iter().find(|range| range.contains(&block)) {
+            self.spans.extend(match ranges.iter().find(|range| range.contains(&block)) {
                 Some(range) if range.start == block => Some(buffer(self.basis.remote.clone(), self.basis.bytes(range))),
                 Some(_) => None,
-                None => content.map(|bytes| Piece::Local(bytes, Arc::clone(window))),
+                None => content.map(|bytes| Span::Local(bytes, Arc::clone(window))),
             });
         }
     }
 }
 
 /// The channel can buffer the whole range, so a download never holds the provider's permit while it waits for another.
-fn buffer(remote: Remote, range: Range<u64>) -> Piece {
+fn buffer(remote: RemoteContent, range: Range<u64>) -> Span {
     let (sender, chunks) = mpsc::channel((range.end - range.start) as usize / GROUP + 2);
     let task = tokio::spawn(async move {
         let downloading = async {
@@ -149,5 +144,5 @@ fn buffer(remote: Remote, range: Range<u64>) -> Piece {
             let _ = sender.send(Err(error)).await;
         }
     });
-    Piece::Buffered { chunks, _task: AbortOnDropHandle::new(task) }
+    Span::Buffered { chunks, _task: AbortOnDropHandle::new(task) }
 }

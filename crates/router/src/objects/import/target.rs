@@ -17,26 +17,26 @@ use crate::objects::publisher::hashing;
 use crate::objects::store::transfers::TransferMeter;
 
 /// The bucket that an import is written to.
-pub(crate) struct Place {
+pub(crate) struct ImportTarget {
     pub(crate) bucket: Arc<dyn Bucket>,
     /// Set if the bucket is published.
     pub(crate) publication: Option<Arc<BucketPublication>>,
 }
 
-impl Place {
-    fn of(publication: Arc<BucketPublication>) -> Self {
+impl ImportTarget {
+    fn published(publication: Arc<BucketPublication>) -> Self {
         Self { bucket: Arc::clone(&publication.bucket), publication: Some(publication) }
     }
 }
 
-/// The published bucket that is `wanted`, else the configured one, else the first.
-pub(crate) fn find(cx: &Context, config: &Import, wanted: Option<&str>) -> Result<Place, CommandError> {
-    let Some(name) = wanted.or(config.bucket.as_deref()) else {
+/// The published bucket that is `requested`, else the configured one, else the first.
+pub(crate) fn find(cx: &Context, config: &Import, requested: Option<&str>) -> Result<ImportTarget, CommandError> {
+    let Some(name) = requested.or(config.bucket.as_deref()) else {
         let first = cx.registry.publications().into_iter().next();
         let message = "this node publishes no bucket; if several nodes share a NATS account, address the one that does";
-        return first.map(Place::of).ok_or_else(|| CommandError::not_found(message));
+        return first.map(ImportTarget::published).ok_or_else(|| CommandError::not_found(message));
     };
-    cx.registry.publication(name).map(Place::of).ok_or_else(|| {
+    cx.registry.publication(name).map(ImportTarget::published).ok_or_else(|| {
         CommandError::not_found(format!(
             "bucket '{name}' is not published by this node; import into a published bucket"
         ))
@@ -47,18 +47,18 @@ pub(crate) fn find(cx: &Context, config: &Import, wanted: Option<&str>) -> Resul
 /// is one.
 pub(crate) async fn store(
     cx: &Context,
-    place: &Place,
+    target: &ImportTarget,
     key: &ObjectKey,
     source: Source,
     labels: &Labels,
     condition: &Condition,
     progress: &TransferMeter,
 ) -> Result<Put, CommandError> {
-    let bucket = &place.bucket;
+    let bucket = &target.bucket;
     if cx.store.is_backup(bucket.name(), key.as_str()) {
         return Err(CommandError::invalid(format!("key '{key}' is under a 'backup_prefix'; use another key")));
     }
-    let catalog = place.publication.as_ref().filter(|_| labels.origin.is_none());
+    let catalog = target.publication.as_ref().filter(|_| labels.origin.is_none());
     if let Some(filter) = catalog.map(|publication| &publication.filter).filter(|filter| !filter.admits(key.as_str())) {
         let reason = match key.as_str().starts_with(&filter.prefix) {
             _ if is_side_file(key.as_str()) => "is reserved for a side file of the original rhio".to_owned(),
@@ -68,7 +68,7 @@ pub(crate) async fn store(
         let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{}' publishes", bucket.name());
         return Err(CommandError::invalid(message));
     }
-    let guard = place.publication.as_ref().map(|publication| publication.begin_import(key));
+    let guard = target.publication.as_ref().map(|publication| publication.begin_import(key));
     if matches!(guard, Some(None)) {
         let message = format!(
             "another import to key '{key}' in bucket '{}' is in progress; retry when it has finished",
@@ -86,7 +86,7 @@ pub(crate) async fn store(
     let object = object.filter(|object| object.size == size);
     let object = object
         .ok_or_else(|| CommandError::conflict("another client overwrote or deleted the object during the import"))?;
-    if place.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
+    if target.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
         // Without its mark the next listing would publish it.
         bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
         let message = format!(

@@ -15,9 +15,9 @@ const MAX_KEYS: usize = 10_000;
 
 /// The times of the first and the last failed read, by key.
 #[derive(Debug, Default)]
-pub struct Unserved(Mutex<BTreeMap<String, (Instant, Instant)>>);
+pub struct ReadFailures(Mutex<BTreeMap<String, (Instant, Instant)>>);
 
-impl Unserved {
+impl ReadFailures {
     /// Records a failed read. Returns whether the failure is persistent.
     pub fn add(&self, key: &str, now: Instant) -> bool {
         let mut all = self.0.lock();
@@ -58,18 +58,18 @@ mod tests {
 
     #[test]
     fn a_failure_is_kept_while_reads_keep_failing() {
-        let unserved = Unserved::default();
+        let read_failures = ReadFailures::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert!(!unserved.add("x", at(0)) && !unserved.add("x", at(0)), "two parts at once");
-        assert!(unserved.add("x", at(1)) && unserved.add("x", at(301)));
-        unserved.sweep(at(900));
-        assert!(unserved.has("x") && !unserved.has("y"));
-        unserved.sweep(at(901));
-        assert!(!unserved.has("x"));
-        assert!(!unserved.add("x", at(901)) && unserved.remove("x") && !unserved.remove("x"));
-        unserved.add("x", at(902));
-        unserved.restart("x", at(950));
-        assert!(unserved.has("x") && !unserved.add("x", at(950)), "the bucket was unavailable");
+        assert!(!read_failures.add("x", at(0)) && !read_failures.add("x", at(0)), "two parts at once");
+        assert!(read_failures.add("x", at(1)) && read_failures.add("x", at(301)));
+        read_failures.sweep(at(900));
+        assert!(read_failures.has("x") && !read_failures.has("y"));
+        read_failures.sweep(at(901));
+        assert!(!read_failures.has("x"));
+        assert!(!read_failures.add("x", at(901)) && read_failures.remove("x") && !read_failures.remove("x"));
+        read_failures.add("x", at(902));
+        read_failures.restart("x", at(950));
+        assert!(read_failures.has("x") && !read_failures.add("x", at(950)), "the bucket was unavailable");
     }
 }
