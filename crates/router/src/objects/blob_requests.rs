@@ -1,7 +1,8 @@
-//! The queue of blobs that replicated messages reference and that are not stored yet, with their retries.
+//! The retry queue for blobs: objects that a replicated message references by content hash, and that are not stored
+//! yet.
 //!
-//! A request is recorded in the state stream before its message is written to the destination stream. So even after a
-//! crash, a consumer of that message gets the blob or a failure event.
+//! A request is recorded in the state stream (rhio's own JetStream stream) before its message is written to the
+//! destination stream. So even after a crash, a consumer of that message gets the blob or a failure event.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tracing::warn;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Recent, summarize};
 
-/// From this many pending requests on, each new one expires the oldest that has failed, which is reported as failed.
+/// With this many pending requests, each new one expires the oldest that has had a failed attempt.
 const EXPIRY_THRESHOLD: usize = 1_000;
 /// Further requests are dropped and logged.
 const MAX_PENDING: usize = 4_000;
@@ -39,10 +40,8 @@ const VERSION: u8 = 1;
 /// The stored record of a referenced blob.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobRequest {
-    /// Format version.
     version: u8,
     pub hash: BlobHash,
-    /// The message's subject.
     pub subject: String,
     /// The node that signed the message.
     pub author: PublicKey,
@@ -57,7 +56,6 @@ struct Pending {
     due: u64,
     attempts: u32,
     running: bool,
-    /// Why the last attempt failed.
     failure: Option<Diagnostic>,
 }
 
@@ -68,7 +66,6 @@ pub struct BlobRequests {
     changed: Notify,
     /// Requests that were dropped because the queue was full.
     dropped: AtomicU64,
-    /// Requests that were abandoned recently.
     abandoned: Mutex<Recent>,
     /// Peers that sent invalid data or stalled, most recent last.
     demoted: Mutex<Vec<PublicKey>>,
@@ -174,7 +171,6 @@ impl BlobRequests {
         self.changed.notified().await;
     }
 
-    /// The number of failed attempts.
     pub fn attempts(&self, hash: &BlobHash) -> u32 {
         self.pending.lock().get(hash).map_or(0, |pending| pending.attempts)
     }
@@ -194,7 +190,6 @@ impl BlobRequests {
         self.demoted.lock().iter().rev().position(|one| one == peer).unwrap_or(usize::MAX)
     }
 
-    /// Records why an attempt failed.
     pub fn record_failure(&self, hash: &BlobHash, diagnostic: Diagnostic) {
         if let Some(pending) = self.pending.lock().get_mut(hash) {
             let message = format!("failed to store blob {hash}: {diagnostic}");

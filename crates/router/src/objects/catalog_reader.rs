@@ -1,4 +1,5 @@
-//! Reads a catalog from the state stream, this node's own or a copy of another's.
+//! Reads a catalog, the signed log of a bucket's changes, from the state stream (rhio's own JetStream stream). Each
+//! stream message is a commit of one or more operations. Publishers and subscribers replay it when they start.
 
 use rhio_core::id::LogId;
 use rhio_core::log::operation::Operation;
@@ -13,7 +14,7 @@ type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
 pub(crate) struct CatalogReader<'a> {
     reader: StateReader,
     state: &'a StateStore,
-    /// Set for a catalog in format 1.
+    /// Set for a catalog in format 1, which earlier releases wrote.
     converter: Option<Converter>,
     observer: Observer<'a>,
 }

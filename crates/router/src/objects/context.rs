@@ -20,6 +20,7 @@ pub struct Context {
     pub key: SigningKey,
     /// For events and bucket notifications.
     pub client: Client,
+    /// The JetStream stream that holds rhio's logs and checkpoints.
     pub state: Arc<StateStore>,
     pub lease: Lease,
     pub replication: Arc<replication::context::Context>,

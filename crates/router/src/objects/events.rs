@@ -1,4 +1,4 @@
-//! Publishes events about objects and blobs to local applications, over NATS.
+//! Publishes JSON events about stored objects to local applications, over NATS.
 
 use std::time::Duration;
 
@@ -10,10 +10,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::context::Context;
 
-/// How long NATS may take to confirm an event.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The current time in RFC 3339.
 pub(crate) fn now() -> String {
     OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! The objects of a publication or subscription that fail to replicate, each with its diagnostic. The status lists a
-//! failure for as long as it lasts; the log has it once.
+//! Tracks the objects of a publication or subscription that fail to replicate, each with its error code and message.
+//! The status lists a failure for as long as it lasts; the log has it once.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,23 +13,20 @@ use crate::status::summarize;
 /// Further failures are only logged.
 const MAX_FAILURES: usize = 10_000;
 
-/// An object that fails to replicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectFailure {
     /// Its key, or the printable name of an entry that cannot be an object.
     pub name: String,
-    /// The latest error.
     pub diagnostic: Diagnostic,
     /// When it first failed.
     pub since: SystemTime,
 }
 
-/// The failures of one bucket, by name.
 #[derive(Debug, Default)]
 pub struct ObjectFailures(Mutex<BTreeMap<String, (Diagnostic, SystemTime)>>);
 
 impl ObjectFailures {
-    /// Records a failure. Returns whether it should be logged: it is new, or its cause has changed.
+    /// Records a failure. Returns whether it should be logged: it is new, or its error code has changed.
     pub fn record(&self, name: &str, diagnostic: &Diagnostic) -> bool {
         let mut all = self.0.lock();
         if let Some((before, _)) = all.get_mut(name) {
@@ -66,10 +63,10 @@ impl ObjectFailures {
         self.0.lock().len()
     }
 
-    /// The failures that degrade health, one for each cause. A pipe or a link is not expected to replicate, and an
-    /// object that is being rewritten needs no operator. A held marker's data has an entry of its own, and a missed
-    /// object may have been a temporary one. Holding an object back for its verdict is what the subscription is
-    /// configured to do.
+    /// The failures that degrade health, one for each error code. The exceptions: a pipe or a link is not expected to
+    /// replicate; an object that is being rewritten needs no operator; the data that a commit marker waits for has an
+    /// entry of its own; an object that was deleted before it arrived may have been temporary; and waiting for a
+    /// validation verdict is what the subscription is configured to do.
     pub fn conditions(&self) -> Vec<Diagnostic> {
         let degrades = |diagnostic: &&Diagnostic| {
             !matches!(

@@ -1,4 +1,5 @@
-//! Read-only checks of a destination bucket against its catalog, for audits and `rhio verify`.
+//! Read-only checks of a replicated object against the version that its author has published, for audits and `rhio
+//! verify`. The expected versions come from the subscription's [`TransferPlan`], its in-memory state of each key.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub fn fingerprint(key: &ObjectKey, known: &ObjectVersion) -> [u8; 16] {
     bytes
 }
 
-/// Reads the plan, with a timeout.
+/// Runs a query on the plan, which the subscription's worker owns.
 pub async fn query<T: Send + 'static>(
     subscription: &BucketSubscription,
     read: impl FnOnce(&TransferPlan) -> T + Send + 'static,
@@ -60,8 +61,10 @@ pub async fn check_copy(
     }
     let version = VerifiedVersion::new(bucket.name(), &key, &object.etag, &known.hash());
     if !rehash {
+        // An object that was in the bucket before replication may have its origin recorded outside the bucket.
         adoption::resolve(cx, bucket, &key, &mut object).await?;
         let is_marked = object.own_origin().is_some_and(|origin| origin.hash == known.hash().to_string());
+        // `is_as_written` is `None` if the metadata does not record the ETag, as after a multipart upload.
         let is_unchanged = match object.is_as_written {
             Some(is_as_written) => is_marked && is_as_written,
             None => version.is_recorded(&cx.state).await,

@@ -1,6 +1,6 @@
-//! Replicates buckets.
+//! Replicates buckets. A bucket's catalog is the log of its puts and deletes, signed by its author.
 //!
-//! The [`publisher`] signs a bucket's catalog and serves its content. The [`subscriber`] copies a catalog and has the
+//! The [`publisher`] signs the catalog and serves the content. The [`subscriber`] copies a catalog and has the
 //! [`writer`] store each object; the [`forwarder`] serves both to other subscribers. The [`reader`] fetches ranges on
 //! demand. [`import`] stores local files, and blobs that messages reference. All of them move content with
 //! [`transfer`]. [`fencing`] keeps a former leader from writing. [`verify`] compares a destination with its catalog.

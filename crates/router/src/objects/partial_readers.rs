@@ -1,5 +1,6 @@
-//! Both ends of the notice that a subscriber stores only part of a bucket. It keeps the author from redirecting readers
-//! to that subscriber, which would otherwise look like a full replica that has not advertised the catalog yet.
+//! Sends and receives the notice that a subscriber stores only part of a bucket. The notice holds for as long as its
+//! QUIC stream is open. A busy author redirects readers to other subscribers, and must skip such a one, which would
+//! otherwise look like a full replica that has not advertised its progress yet.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 
-/// The open notices, by reader and bucket. The limit on a peer's streams bounds them.
+/// The number of open notices, by reader and bucket. The limit on a peer's streams bounds them.
 #[derive(Debug, Default)]
 pub struct PartialReaders(Mutex<BTreeMap<(PublicKey, String), usize>>);
 

@@ -1,4 +1,7 @@
-//! A published bucket: its settings, and the state that its worker shares with the tasks that serve it.
+//! A bucket that this node publishes: its settings, and the state that its worker shares with the tasks that serve it.
+//!
+//! The worker lists the bucket and signs the changes into the catalog, a log that is kept in rhio's JetStream state
+//! stream. An epoch is one generation of that log. The inventory is the set of objects that results from it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -39,7 +42,6 @@ use source_folder::SourceFolder;
 pub mod read_failures;
 pub mod source_folder;
 
-/// Requests that wait for the publication's worker.
 const QUEUE_LEN: usize = 64;
 /// The most pending tag change notifications. Further ones are logged and dropped.
 const MAX_HINTS: usize = 10_000;
@@ -81,7 +83,6 @@ impl CatalogEnd {
 pub enum Request {
     /// Add an imported object to the catalog, and signal when its entry is durable.
     Announce(Put, oneshot::Sender<()>),
-    /// List the bucket now.
     List,
     /// Check these objects for changes now.
     Check(Vec<ObjectKey>),
@@ -106,7 +107,8 @@ pub struct BucketPublication {
     pub folder: SourceFolder,
     /// The keys that are published. Changing it takes a new publication.
     pub filter: KeyFilter,
-    /// The keys that are published after the data written before them. `None`: the defaults.
+    /// Patterns of commit markers: objects, such as `_SUCCESS`, that are published after the data written before them.
+    /// `None`: the defaults.
     pub commit_markers: Option<KeyPatterns>,
     /// The oldest epoch that was written under this filter, once the catalog is recovered.
     pub oldest_epoch: OnceLock<u64>,
@@ -116,13 +118,14 @@ pub struct BucketPublication {
     requests: mpsc::Sender<Request>,
     importing: Mutex<HashSet<ObjectKey>>,
     hints: Mutex<BTreeSet<ObjectKey>>,
-    /// There are [hints](Self::take_hints).
+    /// Signalled when [`Self::take_hints`] has keys whose tags may have changed.
     pub hinted: Notify,
     /// A subscriber has operations that this node has lost, so a new epoch must start.
     pub log_lost: Notify,
     /// The allowed and the connected subscribers.
     pub readership: Readership,
     pub redirects: Redirector,
+    /// The authors of replicated objects in this bucket, which this node does not publish.
     pub foreign_authors: Arc<ForeignAuthors>,
     max_direct: AtomicU32,
     /// Unreadable objects, and listing entries that cannot be objects.
@@ -130,7 +133,6 @@ pub struct BucketPublication {
     /// The failures that only subscribers' requests reveal.
     pub read_failures: ReadFailures,
     pub status: EntryStatus,
-    /// Stops its worker.
     pub stop: CancellationToken,
 }
 
@@ -197,14 +199,13 @@ impl BucketPublication {
         self.view.subscribe()
     }
 
-    /// The validation candidate for a put entry.
+    /// Describes a put entry for the content validator.
     pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
         let CatalogEntry::Put(put) = entry else { return None };
         let bucket = self.bucket.name();
         Some(Candidate::of(me, bucket, put, Some((bucket.to_owned(), put.key.to_string()))))
     }
 
-    /// Whether this is its current catalog.
     pub fn has_log(&self, log: LogId) -> bool {
         self.view.borrow().as_ref().is_some_and(|view| view.log == log)
     }
@@ -246,7 +247,6 @@ impl BucketPublication {
         tokio::time::timeout(ANNOUNCE_TIMEOUT, announced).await.unwrap_or(false)
     }
 
-    /// Schedules a listing.
     pub fn request_listing(&self) {
         // With a full queue, the worker is about to run anyway.
         let _ = self.requests.try_send(Request::List);
@@ -297,7 +297,6 @@ impl BucketPublication {
         self.hinted.notify_one();
     }
 
-    /// The keys whose metadata has to be checked.
     pub fn take_hints(&self) -> BTreeSet<ObjectKey> {
         std::mem::take(&mut *self.hints.lock())
     }

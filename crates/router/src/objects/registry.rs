@@ -1,4 +1,5 @@
-//! The running publications and subscriptions of buckets.
+//! Looks up the node's running bucket publications and subscriptions. A `LogId` names a catalog, the signed log of a
+//! bucket's changes. A full replica stores all of a bucket's objects, and a shard member only its share.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::replication::logs::replica::LogReplica;
 pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
-    /// Held while a subscription claims its slot in the state stream.
+    /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
     pub partial_readers: PartialReaders,
     pub shard_copies: ShardCopies,
@@ -40,7 +41,6 @@ impl Registry {
         self.subscriptions.send_replace(subscriptions);
     }
 
-    /// The publication of a bucket.
     pub fn publication(&self, bucket: &str) -> Option<Arc<BucketPublication>> {
         self.publications.borrow().iter().find(|publication| publication.bucket.name() == bucket).cloned()
     }
@@ -50,12 +50,11 @@ impl Registry {
         self.publication(bucket).is_some_and(|publication| publication.filter.admits(key.as_str()))
     }
 
-    /// The publication that has this catalog.
     pub fn publisher_of(&self, log: LogId) -> Option<Arc<BucketPublication>> {
         self.publications.borrow().iter().find(|publication| publication.has_log(log)).cloned()
     }
 
-    /// The subscriptions that are offered to other readers.
+    /// The subscriptions that other readers may fetch from.
     pub fn full_replicas(&self) -> Vec<Arc<BucketSubscription>> {
         self.subscriptions.borrow().iter().filter(|one| one.is_full_replica()).cloned().collect()
     }

@@ -1,4 +1,7 @@
-//! The local copies that a shard handover is deleting or has verified. This outlives a change of configuration.
+//! Tracks the deletes and read-backs of shard handovers, across configuration reloads.
+//!
+//! The members of a shard divide a bucket's keys among themselves. In a handover, a member deletes a copy that it no
+//! longer owns, once the owners have read theirs back. An owner must not confirm a copy that it may be deleting itself.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,10 +20,9 @@ const DELETE_WINDOW: Duration = Duration::from_secs(15 * 60);
 const MAX_REQUESTS: usize = 16;
 const MAX_REQUESTS_PER_PEER: usize = 2;
 const MAX_READS: usize = 16;
-/// The results are dropped when there are this many.
+/// The cached results of read-backs are dropped when there are this many.
 const MAX_RESULTS: usize = 10_000;
 
-/// A local bucket and key.
 pub type LocalKey = (String, ObjectKey);
 /// A version of an object, and the content that it should have.
 pub type ExpectedContent = (LocalKey, Etag, BlobHash);
@@ -41,7 +43,6 @@ struct State {
     results: HashMap<ExpectedContent, Option<bool>>,
 }
 
-/// The state of a read-back.
 pub enum Verification {
     /// The caller has to read the object, and [report](ShardCopies::verified) the result.
     Started,

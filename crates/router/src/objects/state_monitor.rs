@@ -1,7 +1,8 @@
-//! Marks bucket entries as waiting while the state stream does not respond.
+//! Polls the state stream, the JetStream stream with rhio's logs and checkpoints, and shows an outage in the status of
+//! all bucket publications and subscriptions.
 //!
-//! An idle bucket makes no request to NATS, so its worker does not notice. It is not restarted for this, because it would
-//! have to reload its catalog.
+//! An idle bucket makes no request to NATS, so its worker does not notice. It is not restarted for this, because it
+//! would have to reload its log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs until it is dropped.
 pub async fn run(cx: Arc<Context>) {
     let mut has_failed = false;
     loop {

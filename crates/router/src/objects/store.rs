@@ -1,4 +1,5 @@
-//! The node's local buckets and hash trees, with the limits on concurrent hashing, uploads, serving and memory.
+//! What all object tasks of a node share: the local buckets, the caches, and the limits on concurrent hashing, uploads,
+//! serving and memory.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -47,18 +48,16 @@ const MAX_SMALL_KIB: u32 = 16 * 1024;
 /// How many writes of one subscription may use the reserve concurrently: large ones, and small ones.
 pub const RESERVED_WRITES: [usize; 2] = [1, 2];
 
-/// The local buckets, and the caches and limits that all tasks share.
 #[derive(Debug)]
 pub struct ObjectStore {
     buckets: Buckets,
     lease: Lease,
-    /// Hash trees of published and replicated objects.
+    /// The BLAKE3 hash trees (outboards) of published and replicated objects, with which peers verify ranges.
     pub outboards: OutboardStore,
     /// Content that was just hashed and is about to be sent.
     pub content_cache: ContentCache,
     /// Detects reads that do not match their ETag.
     pub checksums: EtagChecks,
-    /// The transfers in progress.
     pub transfers: Transfers,
     /// One permit for each object that is read and hashed.
     hashing: Semaphore,
@@ -113,13 +112,12 @@ impl ObjectStore {
         }
     }
 
-    /// Its buckets refuse mutations once this lease is lost, and its tasks end with `stop`.
+    /// For one term as leader: its buckets refuse mutations once this lease is lost, and its tasks end with `stop`.
     #[must_use]
     pub fn for_term(self, lease: Lease, stop: CancellationToken) -> Self {
         Self { lease, stop, ..self }
     }
 
-    /// The client for the local buckets.
     pub fn buckets(&self) -> &Buckets {
         &self.buckets
     }
@@ -134,12 +132,11 @@ impl ObjectStore {
             .ok()
     }
 
-    /// A bucket, fenced by the lease. Fails if the configuration has no `s3`, or the name is invalid for the server.
+    /// A bucket that only the leader can change. Fails without an `s3` section, or if the name is invalid.
     pub fn find_bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         self.buckets.find(name).map(|bucket| fenced(bucket, &self.lease, None))
     }
 
-    /// Sets the bucket and the local key prefix of each configured subscription.
     pub fn set_destinations(&self, buckets: BTreeSet<(String, String)>) {
         *self.destinations.write() = buckets;
     }
@@ -149,7 +146,6 @@ impl ObjectStore {
         self.destinations.read().iter().any(|(name, prefix)| name == bucket && matches(prefix))
     }
 
-    /// Sets the bucket and the `backup_prefix` of each configured subscription that has one.
     pub fn set_backups(&self, prefixes: BTreeSet<(String, String)>) {
         *self.backups.write() = prefixes;
     }

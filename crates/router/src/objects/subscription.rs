@@ -1,4 +1,8 @@
-//! A subscription to a bucket: its settings, and what its worker shares with other tasks.
+//! A subscription to another node's bucket: its settings, and what its worker shares with other tasks.
+//!
+//! The worker follows the catalog, the author's signed log of the bucket's changes, and keeps a [`TransferPlan`] of the
+//! outstanding work. `fetch` selects all keys, pinned prefixes, or this node's share of a shard (a group that divides
+//! the keys).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +55,7 @@ pub mod sources;
 pub struct BucketSubscription {
     /// The source bucket's name.
     pub remote: String,
-    /// The destination bucket. It takes local keys, and lists only this subscription's. A light subscription has
+    /// The destination bucket. It takes local keys, and lists only this subscription's. Without `local_bucket` it is
     /// [`no_bucket::NoBucket`].
     pub bucket: Arc<dyn Bucket>,
     pub keys: KeyMap,
@@ -79,15 +83,17 @@ pub struct BucketSubscription {
     pub backlog: watch::Sender<Lag>,
     pub queries: QueryHandle,
     pub resync: Resync,
+    /// Stored objects that have vanished from the destination.
     pub losses: Arc<Losses>,
+    /// The deletion of copies that other shard members now own.
     pub handover: Handover,
     /// Objects that are not replicated, with the reasons.
     pub failures: ObjectFailures,
     /// Findings about the whole subscription, by the setting that they concern.
     pub notices: ObjectFailures,
-    /// The probes for the author's bucket that have run, and whether each found it. Locked during a probe.
+    /// The checks whether the destination is the author's own bucket, and whether each found it. Locked during a check.
     pub overlaps: tokio::sync::Mutex<Vec<(Overlap, bool)>>,
-    /// Locked while its [marker](super::bucket::probe::marker_name) is in the bucket.
+    /// Locked while the probe object that another subscriber checks for is in the bucket.
     pub marker: tokio::sync::Mutex<()>,
     pub control: Control,
     pub status: EntryStatus,
@@ -98,7 +104,7 @@ pub struct BucketSubscription {
 /// The worker's state, as it last published it.
 #[derive(Debug, Default)]
 pub struct Snapshot {
-    /// See [`rhio_core::objects::subscriber::slots`].
+    /// The number under which its state is stored, among the subscriptions with its bucket and local prefix.
     pub slot: usize,
     stored: Count,
     screened: Screened,
@@ -250,12 +256,10 @@ impl BucketSubscription {
         Candidate::of(self.author, &self.remote, put, is_stored.then(local))
     }
 
-    /// Whether deletes wait for the operator's confirmation.
     pub fn holds_deletes(&self) -> bool {
         self.snapshot.lock().holds_deletes
     }
 
-    /// The newest known catalog.
     pub fn catalog(&self) -> Option<LogId> {
         self.snapshot.lock().progress.as_ref().map(|(log, _)| *log)
     }

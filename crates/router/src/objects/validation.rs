@@ -1,4 +1,6 @@
-//! The interface to the content validator: the router receives verdicts, and reports the objects that need one.
+//! The interface to content validation, in which nodes vote on whether an object's content is valid. The router reports
+//! the objects that need a vote (candidates), and receives the verdicts that subscriptions with `require: valid` wait
+//! for.
 
 use std::sync::Arc;
 
@@ -22,7 +24,6 @@ pub enum Verdict {
     Undecided,
 }
 
-/// The source of verdicts.
 pub trait Verdicts: Send + Sync {
     /// One verdict per hash, or why they are unavailable.
     fn verdicts(&self, hashes: Vec<BlobHash>) -> BoxFuture<'static, Result<Vec<Verdict>, String>>;
@@ -42,13 +43,11 @@ pub struct Candidate {
     pub hash: BlobHash,
     /// Its size in bytes.
     pub size: u64,
-    /// Its media type.
     pub content_type: Option<String>,
     /// The local bucket and key; `None` while it is held back.
     pub local: Option<(String, String)>,
 }
 
-/// The channels to and from the validator.
 pub struct Validation {
     pub verdicts: watch::Sender<Option<Arc<dyn Verdicts>>>,
     pub candidates: broadcast::Sender<Option<Arc<Candidate>>>,
@@ -68,7 +67,8 @@ impl Validation {
         }
     }
 
-    /// A catalog was loaded, with candidates that are not reported one by one.
+    /// Sends `None`, which makes listeners scan: a bucket's list of objects was loaded, and they are not reported one
+    /// by one.
     pub fn catalog_loaded(&self) {
         let _ = self.candidates.send(None);
     }

@@ -1,9 +1,9 @@
-//! Collects the limits and quirks of a bucket's server into [`BucketCapabilities`].
+//! Converts the limits and quirks that a bucket's client has detected into the input for choosing a write strategy.
 
 use rhio_blobs::bucket::Bucket;
 use rhio_core::objects::writer::bucket::BucketCapabilities;
 
-/// The capabilities that the bucket's client knows of. A subscription's writer detects the rest.
+/// `conditional_put` and `matching_etags` stay `None`: a subscription detects them when it writes.
 pub fn of(bucket: &dyn Bucket) -> BucketCapabilities {
     let limits = bucket.limits();
     let server = bucket.behavior();

@@ -1,16 +1,17 @@
-//! The names of the empty objects with which a subscriber detects that it writes to its author's or another subscriber's bucket.
+//! Names the probe objects that detect whether two nodes use the same physical bucket. A subscriber writes an empty
+//! probe to its destination, and the author or another subscriber checks for it with a HEAD in its own bucket.
 
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 
 const PREFIX: &str = ".rhio-probe-bucket-";
 
-/// How a destination can coincide with its source.
+/// How a subscription's destination can overlap with its source bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlap {
-    /// Each copy is the source's object itself.
+    /// Each destination key is the source's object itself.
     Same,
-    /// The copies are under a `local_prefix` that the author publishes too.
+    /// The copies are in the source bucket under a `local_prefix`, where the author would publish them again.
     Nested,
 }
 

@@ -1,4 +1,5 @@
-//! Reads the [side files](SideFile) that the original rhio has left in a bucket. They are never written or deleted.
+//! Reads side files: the JSON objects in which the original rhio, this project's predecessor, stored each object's hash
+//! and author. They identify the replicas in a migrated bucket, and are never written or deleted.
 //!
 //! One listing finds out whether there are any, so other buckets cost no request per object.
 
@@ -17,7 +18,7 @@ use crate::objects::store::ObjectStore;
 /// The side files of one bucket's objects. The default has none.
 #[derive(Default)]
 pub struct SideFiles {
-    /// Lists only their folder.
+    /// The bucket, with listings limited to the folder of side files.
     bucket: Option<Arc<dyn Bucket>>,
     /// Whether there are any, according to the publisher's listings.
     listed: Mutex<Option<bool>>,
@@ -58,7 +59,7 @@ impl SideFiles {
         let list_folder = || async {
             match bucket.list(None).await {
                 Ok(page) => Ok(page.next.is_some() || page.objects.iter().any(|one| is_side_file(one.key.as_str()))),
-                // A policy for a prefix denies it.
+                // A bucket policy that is limited to a prefix denies this listing.
                 Err(error) if is_permanent(&error) => Ok(false),
                 Err(error) => Err(error),
             }
@@ -67,7 +68,6 @@ impl SideFiles {
     }
 }
 
-/// Whether a retry would fail too.
 fn is_permanent(error: &BucketError) -> bool {
     is_denied_by_policy(error) || matches!(error, BucketError::Archived(_) | BucketError::Unsuitable(_))
 }

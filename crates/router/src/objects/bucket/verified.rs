@@ -1,9 +1,10 @@
-//! Remembers the ETags of verified replicas whose metadata cannot name them.
+//! Remembers the ETags of replicated objects whose content was verified, so that later checks need not read them.
 //!
-//! A multipart upload or a streamed PUT sends its metadata before its ETag is known, and an application may keep that metadata
-//! when it overwrites the object. So such an object counts as intact only if its ETag is recorded here, or after it was read.
+//! rhio normally stores the expected ETag in an object's metadata. A multipart upload or a streamed PUT sends its
+//! metadata before the ETag is known, and an application may keep that metadata when it overwrites the object.
 //!
-//! This is a cache in the state stream: an entry that is evicted, or lost to a concurrent write, costs one read of the object.
+//! This is a cache in the state stream (rhio's own JetStream stream). An entry that is evicted, or lost to a concurrent
+//! write, costs one read of the object.
 
 use rhio_blobs::bucket::Etag;
 use rhio_core::id::BlobHash;
@@ -18,7 +19,7 @@ const SHARD_DIGITS: usize = 3;
 const RECORD_LEN: usize = 256;
 const ENTRY_DIGITS: usize = 16;
 
-/// The claim that a version of an object has a content hash.
+/// The cache entry that states that an object with this key and ETag has this content hash.
 pub struct VerifiedVersion {
     subject: StateSubject,
     entry: String,

@@ -1,4 +1,6 @@
-//! A bucket that only the leader can change.
+//! Wraps a bucket so that only the leader can change it. With high availability, several processes of one node compete
+//! for a lease. Reads pass through. Writes and deletes fail once the lease is lost, and are first recorded in a
+//! write-ahead journal, so that the next leader knows which were in flight.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -29,8 +31,7 @@ struct FencedBucket {
     journal: Option<Arc<Journal>>,
 }
 
-/// Refuses mutations once the lease is lost, and records those of objects in the journal, if there is one. Without high
-/// availability the bucket is returned as it is.
+/// Without high availability the lease's term is 0, and the bucket is returned as it is.
 pub fn fenced(inner: Arc<dyn Bucket>, lease: &Lease, journal: Option<Arc<Journal>>) -> Arc<dyn Bucket> {
     match lease.term() {
         0 => inner,
@@ -54,7 +55,7 @@ impl FencedBucket {
         let Some(journal) = &self.journal else { return self.as_leader(request).await };
         let entry = journal.begin(kind(key_id(&[key.as_str()]))).await;
         let result = self.as_leader(request).await;
-        // These stand for lost responses too.
+        // These errors may hide a lost response, so the request may still take effect.
         if !matches!(result, Err(BucketError::Unavailable { .. } | BucketError::NotAtOnce(_))) {
             entry.resolve();
         }

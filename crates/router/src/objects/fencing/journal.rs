@@ -1,8 +1,9 @@
-//! A write-ahead record of the mutations that a subscription has in flight.
+//! A write-ahead record of the PUTs and DELETEs that a subscription has in flight, for failover between processes.
 //!
-//! A session reads the record before it loads the catalog, and replaces it by compare-and-set before each mutation is sent.
-//! Once a successor has written it, the old leader can start no further mutation, and the successor knows all that it has
-//! started. Their preconditions were read before that, so none names a version that the successor wrote.
+//! The leader reads the record when it connects to a peer (a session), and replaces it by compare-and-set before each
+//! mutation is sent. Once a successor has written it, the old leader can start no further mutation, and the successor
+//! knows all that it has started. Their preconditions were read before that, so none names a version that the successor
+//! wrote.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
 const MAX_ABANDONED: usize = concurrency::MAX_CONCURRENCY;
 
-/// The id of a local key, given in parts.
+/// A 64-bit hash of a key in the local bucket, which is given in parts.
 pub fn key_id(parts: &[&str]) -> KeyId {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
@@ -32,7 +33,6 @@ pub fn key_id(parts: &[&str]) -> KeyId {
     KeyId::from_le_bytes(id)
 }
 
-/// The journal's record in the state stream.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Record {
     pub in_flight: BTreeSet<Mutation>,
@@ -40,7 +40,7 @@ pub struct Record {
 
 #[derive(Debug, Default)]
 struct State {
-    /// By ticket.
+    /// The mutations in flight, by a ticket number that counts up.
     active: BTreeMap<u64, Mutation>,
     next_ticket: u64,
     /// Mutations that ended without a response, oldest first.
@@ -118,7 +118,7 @@ impl Journal {
         self.state.lock().recorded.clone()
     }
 
-    /// Forgets the previous session's mutations, once they are stored as suspects.
+    /// Forgets the previous session's mutations, once their keys are stored for a recheck.
     pub fn clear(&self) {
         let mut state = self.state.lock();
         state.abandoned.clear();
@@ -126,7 +126,7 @@ impl Journal {
     }
 
     /// Writes the record for one session. The first write fences the previous leader. Fails with
-    /// [`StateError::Refused`] if another process has written it since `handle` was read.
+    /// [`StateError::Conflict`] if another process has written it since `handle` was read.
     pub async fn run(
         &self,
         store: &StateStore,

@@ -1,4 +1,4 @@
-//! Keeps an instance that has lost the lease from damaging a bucket.
+//! Keeps a process that has lost the leader lease from damaging a bucket.
 //!
 //! [`bucket`] refuses every mutation once the lease has expired. That relies on the clock, so the [`journal`] also
 //! records each mutation by compare-and-set before it is sent. A request that was in flight at a takeover can still

@@ -1,5 +1,6 @@
-//! Stores the keys on which a request of an earlier leader or session may still take effect. [`Rechecks`] schedules
-//! their checks.
+//! Stores a subscription's suspects: the keys on which a PUT or DELETE of an earlier leader or connection may still
+//! take effect. They come from the write-ahead [`Journal`], and are kept in the state stream (rhio's own JetStream
+//! stream). [`Rechecks`] schedules a comparison of each with the catalog, the author's log of the bucket.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a former leader tries to store its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The journal and the suspects of one subscription.
+/// The journal and the suspects of one subscription. It exists only with high availability.
 pub struct Fence {
     pub journal: Arc<Journal>,
     store: Arc<StateStore>,
@@ -52,7 +53,7 @@ impl Fence {
         Ok(JournalVersion { subscription, journal })
     }
 
-    /// Takes operations of the catalog, in order.
+    /// Passes the catalog's operations, in order, to the rechecks, which learn what each suspect should contain.
     pub fn observe(&self, operations: &[Operation]) {
         let mut rechecks = self.rechecks.lock();
         for operation in operations {
@@ -62,7 +63,7 @@ impl Fence {
         }
     }
 
-    /// Runs beside a session. Returns when another replica has written the journal or reported new suspects; the session
+    /// Runs beside a session. Returns when another process has written the journal or reported new suspects; the session
     /// then has to start again.
     pub async fn run(&self, opened: JournalVersion) -> Result<(), StateError> {
         let outcome = tokio::select! {

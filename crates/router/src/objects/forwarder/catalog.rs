@@ -1,4 +1,6 @@
-//! Forwards this node's copy of another author's catalog. Its operations have no separate payloads.
+//! Serves this node's copy of another author's catalog (the signed log of a bucket's changes) to a third node. The
+//! author's forwarding grant, a signed list of readers, decides who may read it. Object content is requested
+//! separately.
 
 use std::sync::Arc;
 
@@ -17,7 +19,6 @@ use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, 
 use crate::replication::session_error::SessionError;
 use crate::status::Count;
 
-/// One reader's view of the catalog.
 struct Forwarded {
     subscription: Arc<BucketSubscription>,
     granted: GrantedLog,

@@ -1,4 +1,5 @@
-//! Finds a replicated object by its content hash, and checks that this node may forward it to a peer.
+//! Finds a replicated object by its content hash, and checks that this node may forward it to a peer. That needs the
+//! author's forwarding grant, a signed statement of who may read the bucket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,11 +40,11 @@ fn may_forward(cx: &Context, reader: &PublicKey, subscription: &BucketSubscripti
             || !cx.replication.grants.governing(subscription.author, &interest, reader).is_empty())
 }
 
-/// A subscription's stored replica with this content.
 pub async fn find(cx: &Context, subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {
     tokio::time::timeout(LOOKUP_TIMEOUT, look_up(cx, subscription, hash)).await.ok()?
 }
 
+/// A copy that turns out to be missing or overwritten is reported as a suspect, which a later audit checks.
 async fn look_up(cx: &Context, subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {
     let hash = *hash;
     let remote = subscription.queries.read(move |plan| plan.find(&hash).cloned()).await??;
@@ -52,6 +53,7 @@ async fn look_up(cx: &Context, subscription: &BucketSubscription, hash: &BlobHas
         subscription.losses.suspect(remote);
         return None;
     };
+    // An object that was in the bucket before replication may have its origin recorded outside the bucket.
     adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
     // An application may have overwritten it.
     let origin = object.own_origin().filter(|origin| origin.hash == hash.to_string());

@@ -1,6 +1,7 @@
-//! Downloads a blob of which only the hash is known, from whichever connected peer has it.
+//! Downloads a blob, an object of which only the content hash is known, from whichever connected peer has it.
 //!
-//! Peers that have not misbehaved go first, and among equals the message's author. The first response supplies the size.
+//! Peers that have not misbehaved go first, and among equals the author of the message that references it. The first
+//! response supplies the size. The content arrives in pieces, each verified against the hash.
 
 use std::ops::Range;
 
@@ -19,10 +20,9 @@ use crate::objects::transfer::content_stream::{self, fetch_range, idle_timeout};
 use crate::objects::transfer::download::{Download, Event, Sources};
 use crate::objects::transfer::error::TransferError;
 
-/// Pieces that wait for the upload.
+/// How many pieces may wait for the upload.
 const QUEUE_LEN: usize = 16;
 
-/// The connected peers, as the sources of one blob.
 pub(super) struct BlobSources<'a> {
     cx: &'a Context,
     hash: BlobHash,
@@ -46,7 +46,6 @@ struct Response {
 }
 
 impl BlobSources<'_> {
-    /// The peer that is sending the blob.
     pub(super) fn peer(&self) -> Option<PublicKey> {
         self.current.as_ref().map(|response| response.peer)
     }

@@ -1,6 +1,7 @@
-//! Fetches the blobs that messages reference into the import bucket, and publishes an event with each outcome.
+//! Fetches the blobs that replicated messages reference by content hash. It stores each in the import bucket with the
+//! hash as its key, retries for a day, and publishes a NATS event with the outcome.
 //!
-//! A blob is stored with an origin mark, so it stays out of the catalog if that bucket is published.
+//! A blob's metadata names its author, so this node does not publish it as its own if that bucket is published.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,7 @@ use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{BoxedTask, MAX_BACKOFF, retry};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// The subject of the event.
 pub const SUBJECT: &str = "rhio.events.blob";
-/// Blobs that are fetched concurrently.
 const MAX_CONCURRENT: usize = 4;
 /// How long a failing fetch is retried: a link may be down for the night.
 const RETRY_TIMEOUT_MS: u64 = 24 * 3_600_000;
@@ -46,7 +45,6 @@ struct BlobEvent<'a> {
     bucket: Option<&'a str>,
     key: Option<&'a str>,
     size: Option<u64>,
-    /// Why it is not stored.
     reason: Option<&'a str>,
     /// The subject and the author of the message that references it.
     subject: &'a str,
@@ -55,13 +53,11 @@ struct BlobEvent<'a> {
     time: String,
 }
 
-/// The object that has the blob.
 struct StoredBlob {
     key: ObjectKey,
     size: u64,
 }
 
-/// Runs the pending blob requests until stopped.
 pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> BoxedTask {
     Box::pin(async move {
         let import = Arc::new(import);

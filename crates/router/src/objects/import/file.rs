@@ -1,4 +1,5 @@
-//! `rhio.import`: stores a file from the node's own file system in a published bucket.
+//! Serves `rhio.import`, which stores a file from the node's own file system in a published bucket. Only files below
+//! the directories in `import.dirs` can be read.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -24,12 +25,11 @@ use crate::objects::store::transfers::{Direction, TransferMeter};
 
 /// Bytes per read.
 const PIECE_SIZE: u64 = 1024 * 1024;
-/// Pieces that wait for the upload.
+/// How many reads may wait for the upload.
 const QUEUE_LEN: usize = 4;
 /// How often a long import is logged.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A request to import a file.
 #[derive(Clone, Debug)]
 pub struct FileImport {
     /// An absolute path below one of `import.dirs`.
@@ -40,7 +40,7 @@ pub struct FileImport {
     pub key: Option<String>,
 }
 
-/// Imports a file. On success the object is in the bucket and in the catalog.
+/// On success the object is in the bucket and in its catalog, the signed log that subscribers follow.
 pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Result<Put, CommandError> {
     let target = target::find(cx, config, request.bucket.as_deref())?;
     let path = PathBuf::from(&request.path);
@@ -174,7 +174,6 @@ fn source(mut file: File, size: u64) -> Source {
     }
 }
 
-/// Logs the progress of a long import.
 async fn log_progress(path: &str, progress: &TransferMeter) -> Infallible {
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! `rhio put`: streams a client's content into a published bucket.
+//! Serves `rhio put`, which streams a client's content into a published bucket and adds it to the catalog, the signed
+//! log that subscribers follow.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use super::upload::write_error;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::Direction;
 
-/// Listings hide the names of probe objects, so an upload with one would leave the catalog again.
+/// rhio's own probe objects start with this. Listings hide them, so an upload with such a name would leave the catalog
+/// again.
 const RESERVED_PREFIX: &str = ".rhio-probe";
 /// How long an upload waits for others to finish.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,11 +34,11 @@ pub struct PutRequest {
     /// A published bucket. `None`: `import.bucket`, else the first.
     pub bucket: Option<String>,
     pub key: String,
-    /// The size. Content of another size is not stored.
+    /// In bytes. Content of another size is not stored.
     pub size: Option<u64>,
     /// `None`: guessed from the key.
     pub content_type: Option<String>,
-    /// The hash. Other content is not stored.
+    /// Content with another hash is not stored.
     pub hash: Option<BlobHash>,
 }
 

@@ -1,4 +1,5 @@
-//! The content of an upload: hashed while it is read, and checked against its announced size and hash.
+//! Reads the content of an upload, hashes it on the way, and checks it against its announced size and BLAKE3 hash.
+//! Hashing also builds the outboard: the hash tree with which peers verify ranges of the content.
 
 use std::io;
 use std::time::Duration;
@@ -23,7 +24,6 @@ pub struct Source {
     pub wrong_size: CommandError,
 }
 
-/// Reads a [`Source`] once.
 pub struct SourceReader {
     source: Source,
     hasher: Hasher<OutboardDraft>,

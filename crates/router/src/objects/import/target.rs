@@ -1,4 +1,5 @@
-//! Selects the bucket of an import, writes the object and adds it to the catalog.
+//! Selects the bucket for a file import, an upload or a fetched blob, and writes the object. In a published bucket,
+//! this node's own content is also added to the catalog, the signed log that subscribers follow.
 
 use std::sync::Arc;
 
@@ -16,7 +17,6 @@ use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
 use crate::objects::store::transfers::TransferMeter;
 
-/// The bucket that an import is written to.
 pub(crate) struct ImportTarget {
     pub(crate) bucket: Arc<dyn Bucket>,
     /// Set if the bucket is published.
@@ -43,8 +43,8 @@ pub(crate) fn find(cx: &Context, config: &Import, requested: Option<&str>) -> Re
     })
 }
 
-/// Writes an object. Unless the labels have an origin mark it is this node's own, and is added to the catalog if there
-/// is one.
+/// Writes an object. `labels` are its metadata and tags. If they name an origin, the content is another node's, and
+/// stays out of the catalog.
 pub(crate) async fn store(
     cx: &Context,
     target: &ImportTarget,
@@ -76,18 +76,18 @@ pub(crate) async fn store(
         );
         return Err(CommandError::conflict(message));
     }
-    let Hashed { hash, size, sink: draft } =
+    let Hashed { hash, size, sink: hash_tree } =
         upload::store(cx, bucket, key, source, labels, condition, progress).await?;
     progress.done();
     if catalog.is_some() {
-        draft.keep(hash, size).map_err(cache_error)?;
+        hash_tree.keep(hash, size).map_err(cache_error)?;
     }
     let object = bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
     let object = object.filter(|object| object.size == size);
     let object = object
         .ok_or_else(|| CommandError::conflict("another client overwrote or deleted the object during the import"))?;
     if target.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
-        // Without its mark the next listing would publish it.
+        // The bucket has dropped the origin metadata, so the next listing would publish the object as this node's own.
         bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
         let message = format!(
             "published bucket '{}' does not preserve the metadata that marks an object as replicated; set \

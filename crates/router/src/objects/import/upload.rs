@@ -1,4 +1,5 @@
-//! Streams a [`Source`] into an object, with one PUT or a multipart upload. After a failure the key is unchanged.
+//! Streams an imported file or a client's upload into an object, with one PUT or a multipart upload, and verifies what
+//! the bucket has stored. After a failure the key is unchanged.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -22,14 +23,13 @@ use crate::objects::transfer::checkpoint::CheckpointedUpload;
 use crate::objects::transfer::multipart::PartUploads;
 use crate::objects::writer::inspect::has_content;
 
-/// Parts in flight.
 const CONCURRENT_PARTS: usize = 3;
-/// Pieces that wait for a part's request.
+/// How many chunks may wait for a part's request.
 const QUEUE_LEN: usize = 4;
 /// Content of unknown size gets the part size of an object of this size. Some servers require parts of equal size.
 const NOMINAL_SIZE: u64 = 8 << 30;
 
-/// Writes the object, and returns its hash.
+/// Writes the object with these metadata and tags (`labels`). Returns its hash, size and hash tree (`OutboardDraft`).
 pub async fn store(
     cx: &Context,
     bucket: &Arc<dyn Bucket>,

@@ -1,5 +1,5 @@
 //! Tracks published objects that could not be read for a subscriber: they were archived, access is denied, or a disk
-//! fails. No listing shows that.
+//! fails. No listing shows that, so this decides when to report such an object and when to forget it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +42,6 @@ impl ReadFailures {
         self.0.lock().remove(key).is_some()
     }
 
-    /// Drops the failures that have expired.
     pub fn sweep(&self, now: Instant) {
         self.0.lock().retain(|_, (_, last)| now.saturating_duration_since(*last) < RETENTION);
     }

@@ -1,10 +1,9 @@
-//! Holds a publication's deletes while its folder, or a drive below it, is not the one that the catalog describes.
+//! Keeps an unmounted or swapped drive in a published folder from being replicated as a mass delete.
 //!
-//! The mount point of an unmounted drive lacks every file, and one new file in it makes those look deleted. So the identities of
-//! the [`Volumes`] are recorded in the state stream. Another volume takes the place of one only if it lacks no published file, or
-//! if the operator confirms it. A copy of the record in `blobs_dir` outlasts the state stream.
-//!
-//! After a loss of both, only subscribers know the earlier files. Their query before a delete starts the hold.
+//! The identities of the folder's [`Volumes`] are recorded in the state stream (rhio's own JetStream stream), with a
+//! copy in `blobs_dir`. While a volume differs, deletes below it are held, until it lacks no published file or the
+//! operator confirms it. After a loss of both records, the catalog (the log of published files) starts a new epoch, and
+//! only subscribers know the earlier files. They query this node before they delete one, which starts the hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -32,7 +31,8 @@ struct Record {
     /// The volumes of the epochs before this one are unknown.
     #[serde(default)]
     first_epoch: u64,
-    /// A file that a subscriber has from such an epoch, and that the folder lacks. While it is set, no omission is confirmed.
+    /// A file that a subscriber has from such an epoch, and that the folder lacks. While it is set, subscribers may not
+    /// delete files that the new epoch does not list.
     #[serde(default)]
     lacking: Option<String>,
 }
@@ -136,8 +136,8 @@ impl SourceFolder {
         self.location.get()?.folder.volumes(None).await.ok()
     }
 
-    /// Whether a listing of these volumes may count as complete. After a loss of the catalog, the first one that does ends the new
-    /// epoch's snapshot, which deletes whatever it omits. If not, deletes are held.
+    /// Whether a listing of these volumes may count as complete; if not, deletes are held. After a loss of the catalog,
+    /// the first complete listing makes subscribers delete every file that it lacks.
     pub fn allows_snapshot(&self, listed: Option<&Volumes>) -> bool {
         let state = &mut *self.state.lock();
         let Some(accepted) = state.accepted.as_mut().filter(|accepted| accepted.is_catalog_lost) else { return true };
@@ -201,7 +201,7 @@ impl SourceFolder {
         accepted.lacking.is_none()
     }
 
-    /// The file for which [omissions](Self::allows_unlisted_delete) are held.
+    /// The file because of which [`Self::allows_unlisted_delete`] refuses.
     pub fn missing_file(&self) -> Option<ObjectKey> {
         ObjectKey::new(self.state.lock().accepted.as_ref()?.lacking.clone()?).ok()
     }
@@ -216,7 +216,6 @@ impl SourceFolder {
         self.held_prefix().is_some() || self.missing_file().is_some()
     }
 
-    /// The first prefix whose deletes are held.
     pub fn held_prefix(&self) -> Option<String> {
         self.state.lock().held.keys().next().cloned()
     }

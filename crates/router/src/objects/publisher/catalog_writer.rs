@@ -1,8 +1,9 @@
-//! Signs a bucket's catalog and appends it to the state stream.
+//! Signs a bucket's changes into its catalog, a log in the state stream (rhio's own JetStream stream). Each signed
+//! operation holds a batch of entries. It is appended by compare-and-set, and leaves the node only once that is
+//! acknowledged.
 //!
-//! An operation leaves the node only after the state stream has acknowledged it (see [`rhio_core::log::writer`]), and each append
-//! is conditional on the previous one. If the log's end is in doubt, because NATS restarted or a subscriber has more, a new epoch
-//! announces every object again, and so it does when the filter has changed. It reuses the old log's hashes for unchanged objects.
+//! If the log's end is in doubt, because NATS restarted or a subscriber has more, or if the key filter has changed, a
+//! new epoch (generation) of the log announces every object again. It reuses the old hashes for unchanged objects.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -33,12 +34,10 @@ use scope_marks::ScopeMarks;
 mod epochs;
 mod scope_marks;
 
-/// Why writing the catalog stopped.
 #[derive(Debug, Error)]
 pub enum PublishError {
     #[error(transparent)]
     State(#[from] StateError),
-    /// The end of the log is in doubt.
     #[error("{0}; starting a new catalog epoch")]
     LogUncertain(&'static str),
 }
@@ -62,7 +61,7 @@ enum Source {
 pub struct CatalogWriter<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
-    /// The NATS server run that the log was recovered from.
+    /// Identifies the run of the NATS server that the log was recovered from.
     server: String,
     /// The append that waits for the state stream's acknowledgement. Changes collect in the scheduler meanwhile.
     appending: Option<BoxFuture<'static, Result<u64, StateError>>>,
@@ -72,9 +71,10 @@ pub struct CatalogWriter<'a> {
     state_seq: u64,
     /// They are deleted once this epoch is complete.
     old_epochs: Vec<LogDescriptor>,
-    /// `None` without a filter.
+    /// The extra entries that begin and end the initial listing of a catalog with a key filter. `None` without a
+    /// filter.
     marks: Option<ScopeMarks>,
-    /// Of the last operation that was signed.
+    /// The source of the last operation that was signed.
     source: Source,
     /// Entries taken from the scheduler.
     taken: u64,
@@ -136,7 +136,6 @@ impl<'a> CatalogWriter<'a> {
         Ok((writer, ScanScheduler::new(remembered, end.complete, min_age)))
     }
 
-    /// The oldest epoch in the state stream.
     pub fn oldest_epoch(&self) -> u64 {
         self.old_epochs.first().unwrap_or(&self.view.descriptor).epoch
     }
@@ -225,6 +224,7 @@ impl<'a> CatalogWriter<'a> {
         let is_complete = {
             let mut inventory = publication.inventory_mut();
             let is_complete = scheduler.on_committed(&mut inventory, changes);
+            // Receipts refer to objects by the numbers of their entries.
             inventory.number(&operation, self.state_seq);
             is_complete
         };

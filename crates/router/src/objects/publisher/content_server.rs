@@ -1,4 +1,8 @@
-//! Serves a peer's request for content by hash, over the iroh-blobs protocol.
+//! Serves a peer's request for ranges of an object by content hash, over the iroh-blobs protocol.
+//!
+//! The object is in a published bucket, or is a replica that this node may forward. The response includes parts of its
+//! outboard, the BLAKE3 hash tree that lets the peer verify each range. If that is not cached, the object is hashed
+//! first.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -29,14 +33,12 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often a read on demand gets a status frame while the object is being hashed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a peer may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a peer's access is checked during a transfer.
 const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the router's start a request may wait for the catalogs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why content was not sent.
 #[derive(Debug, Error)]
 pub enum BlobError {
     /// The stream failed, or the peer broke the protocol before its request.
@@ -52,7 +54,6 @@ pub enum BlobError {
     FanOutLimit,
     #[error(transparent)]
     Hash(#[from] HashError),
-    /// Reading the request or sending the response failed.
     #[error(transparent)]
     Serve(#[from] ServeError),
     /// The bucket has the catalog's version of the object, but reading it fails.
@@ -91,7 +92,7 @@ pub struct RequestOptions {
 }
 
 impl RequestOptions {
-    /// Those of `Frame::Blob`.
+    /// The options of a request that starts with `Frame::Blob`, which carries none.
     pub const PLAIN: Self = Self { priority: Priority::History, is_chunked: false };
 }
 
@@ -164,7 +165,7 @@ async fn respond(
     let mut permit = Some(cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?);
     let (publication, location) = find(cx, &peer, &request.hash).await?;
     let publication = publication.as_deref();
-    // A user does not wait for replicas, and the user's node does not become one.
+    // A user's read is never redirected to replicas, and does not make the user's node one.
     let fanned_out = publication.filter(|_| !is_user);
     let _in_flight = fanned_out.map(|it| it.redirects.transfer(peer));
     if fanned_out.is_some_and(|it| redirect::should_redirect(cx, it, peer, request.hash, location.size)) {
@@ -229,8 +230,8 @@ async fn respond(
     Ok(())
 }
 
-/// Waits for the catalogs that may list this content. After a failover, subscribers resume their downloads at once, and a
-/// refusal would make them back off.
+/// Waits until the publications have loaded their catalogs, which map hashes to keys. After a failover, subscribers
+/// resume their downloads at once, and a refusal would make them back off.
 async fn await_catalogs(cx: &Context, publications: &[Arc<BucketPublication>], hash: &BlobHash) {
     let timeout = RECOVERY_TIMEOUT.saturating_sub(Duration::from_millis(now_millis().saturating_sub(cx.started)));
     let all = async {

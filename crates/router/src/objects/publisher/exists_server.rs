@@ -1,5 +1,8 @@
-//! Serves a subscriber's request to check whether an object that the catalog omits, or its
-//! [probe](crate::objects::bucket::probe), is in the bucket.
+//! Responds to a subscriber's query whether a key exists in a published bucket.
+//!
+//! A subscriber sends it before it deletes an object that a new epoch (generation) of the bucket's catalog no longer
+//! lists. It also sends it for an empty probe object that it has written, to detect that both nodes use the same
+//! bucket.
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
@@ -72,7 +75,7 @@ async fn check(
     Ok(is_deleted.then_some(false))
 }
 
-/// Whether this node knows the folder that a subscriber's copy of `epoch` came from.
+/// Whether a subscriber may delete its copy from `epoch`. In a folder, this node must know which drives that epoch had.
 fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
     // The folder's record is loaded before the catalog becomes visible.
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };

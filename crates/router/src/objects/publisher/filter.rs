@@ -1,4 +1,7 @@
-//! Applies a publication's `prefix` and `exclude`, and leaves out the side files of the original rhio.
+//! Applies a publication's `prefix` and `exclude` to listing pages. It also leaves out rhio's probe objects, and side
+//! files: the metadata objects of the original rhio, this project's predecessor.
+//!
+//! A page's `hidden` names are links and unreadable folders, below which absent keys must not count as deleted.
 
 use rhio_blobs::bucket::{Listed, Page};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
@@ -6,8 +9,8 @@ use rhio_core::objects::keys::KeyFilter;
 
 use crate::objects::bucket::probe::is_probe;
 
-/// Whether a catalog may contain this key. That includes the folders above the prefix, which can hide published objects
-/// and whose names the prefix gives away anyway.
+/// Whether the catalog, which subscribers read, may contain this key. That includes the folders above the prefix, which
+/// can hide published objects and whose names the prefix discloses anyway.
 pub(super) fn catalog_may_contain(filter: &KeyFilter, key: &str) -> bool {
     filter.admits(key) || (key.ends_with('/') && filter.prefix.starts_with(key))
 }
@@ -19,14 +22,13 @@ pub(super) fn excluded_sample(filter: &KeyFilter, page: &Page) -> Option<Listed>
     page.objects.first().filter(|_| !has_published).cloned()
 }
 
-/// Whether a listing page has a side file.
 pub(super) fn has_side_files(page: &Page) -> bool {
     page.objects.iter().any(|listed| is_side_file(listed.key.as_str()))
 }
 
-/// Removes what is not published from a listing page.
 pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
-    // Earlier releases published side files. Their subscribers delete what a new epoch omits, unless its folder is hidden.
+    // Earlier releases published side files. Their subscribers delete what is no longer listed, unless its folder is
+    // hidden.
     if has_side_files(&page) {
         page.hidden.push(SIDE_FILE_FOLDER.trim_end_matches('/').to_owned());
     }
@@ -40,8 +42,8 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     page
 }
 
-/// The id of a filter in [scope marks](rhio_core::log::catalog::scope); `None` for one that admits every key. It is keyed,
-/// so that readers cannot guess the patterns.
+/// The id by which the catalog names a filter; `None` for one that admits every key. It is a keyed hash, so that
+/// readers cannot guess the patterns.
 pub(super) fn scope(filter: &KeyFilter, secret: &[u8; 32]) -> Option<String> {
     if *filter == KeyFilter::default() {
         return None;

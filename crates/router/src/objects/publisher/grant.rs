@@ -1,7 +1,8 @@
-//! Issues a bucket's forwarding grant: who may read it, until when replicas may serve it, and which catalog is current.
+//! Issues and renews a bucket's forwarding grant: the author's signed statement of who may read the bucket, until when
+//! other subscribers (replicas) may serve it, and which epoch (generation) of its catalog is current.
 //!
-//! A new epoch lists every object again. Until it is complete, replicas can only serve the previous one, so the grant
-//! names that, unless it was written under another filter.
+//! A new epoch lists every object again. Until that is complete, replicas can only serve the previous one, so the grant
+//! names that, unless it was written under another key filter.
 
 use std::sync::Arc;
 
@@ -13,7 +14,6 @@ use crate::objects::publication::BucketPublication;
 use crate::replication::forwarding::grant_issuer::{GrantIssuer, Terms};
 use crate::runtime::supervisor::BoxedTask;
 
-/// Keeps the grant up to date until the publication stops.
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
     Box::pin(async move { _ = publication.stop.run_until_cancelled(maintain(&cx, &publication)).await })
 }

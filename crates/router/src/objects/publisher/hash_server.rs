@@ -1,4 +1,6 @@
-//! Sends the hashes of an object's blocks, for a delta transfer. Access and limits are those of its content.
+//! Sends a peer the hashes of an object's blocks, with a proof against the object's hash. The peer compares them with
+//! its older version, and fetches only the changed blocks (a delta transfer). The hashes come from the outboard, the
+//! object's BLAKE3 hash tree. Access and limits are those of the content.
 
 use rhio_blobs::blocks;
 use rhio_core::id::PublicKey;

@@ -1,4 +1,6 @@
-//! Reads an object once to compute its BLAKE3 hash and its outboard, and rebuilds outboards that are missing.
+//! Reads an object once to compute its BLAKE3 hash and its outboard, the hash tree with which peers verify ranges of
+//! it. This runs for each new object of a published bucket, and when a request finds the outboard missing from the
+//! cache.
 
 use std::sync::Arc;
 
@@ -27,7 +29,7 @@ use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::store::{LARGE, ObjectStore};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// Pieces that wait for the hashing thread. Those of a large object are large, so it queues fewer.
+/// How many chunks may wait for the hashing thread. Those of a large object are large, so it queues fewer.
 const SMALL_QUEUE_LEN: usize = 32;
 const LARGE_QUEUE_LEN: usize = 2;
 /// The size of a large object's range requests, and how many are in flight.
@@ -36,7 +38,6 @@ const CONCURRENT_RANGES: usize = 4;
 /// Content up to this size is hashed without a blocking thread.
 const MAX_INLINE_SIZE: u64 = 256 * 1024;
 
-/// Why an object could not be read.
 #[derive(Debug, Error)]
 pub enum HashError {
     #[error(transparent)]
@@ -61,22 +62,19 @@ impl From<&HashError> for ErrorCode {
     }
 }
 
-/// The result of reading an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HashOutcome {
-    /// It was hashed.
     Put(Put),
-    /// The key has another version than the wanted one. Its content was not read.
+    /// The key has another version than the expected one. Its content was not read.
     Other(Object),
     /// This version was fetched from another node, and is not to be published.
     Foreign(Object),
-    /// The key has no object.
     Gone,
 }
 
-/// Hashes the object under a key, and returns its catalog entry. `size` is the expected size. With `expected`, only that
-/// version is read. With `owner`, only this node's own object is; the GET's response decides that, so that an object
-/// which is replaced after a HEAD is not misjudged.
+/// Hashes the object under a key, and returns its catalog entry. `size` is from the listing. With `expected`, only that
+/// version is read. With `owner`, objects that this node has replicated from others are skipped; the GET's response
+/// decides that, so that an object which is replaced after a HEAD is not misjudged.
 pub async fn hash_object(
     store: &ObjectStore,
     bucket: &dyn Bucket,
@@ -251,7 +249,6 @@ async fn hash_whole(
     Ok((read?, whole))
 }
 
-/// The catalog entry for an object.
 pub fn put(key: &ObjectKey, object: &Object, hash: BlobHash) -> Put {
     Put {
         key: key.clone(),
@@ -263,7 +260,6 @@ pub fn put(key: &ObjectKey, object: &Object, hash: BlobHash) -> Put {
     }
 }
 
-/// Hashes content while it streams.
 async fn hash_stream(
     mut hasher: ContentHasher,
     len: u64,

@@ -1,4 +1,4 @@
-//! Lists and hashes a bucket, signs its catalog, and serves catalog and content.
+//! Lists and hashes a bucket, signs its changes into a log (the catalog), and serves catalog and content to peers.
 
 pub mod catalog_writer;
 pub mod content_server;

@@ -51,7 +51,6 @@ struct Key {
     key: String,
 }
 
-/// A change that a notification reports.
 #[derive(Debug, PartialEq, Eq)]
 struct Change {
     bucket: String,
@@ -87,7 +86,6 @@ fn parse(payload: &[u8]) -> Result<Vec<Change>, String> {
     Ok(changes)
 }
 
-/// Listens until stopped.
 pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> BoxedTask {
     Box::pin(async move { _ = stop.run_until_cancelled(listen(&cx, &subject)).await })
 }

@@ -1,9 +1,9 @@
-//! Decides whether an object in a published bucket is this node's own.
+//! Decides whether an object in a published bucket is this node's own, or foreign: replicated from another node.
 //!
-//! The invariant: content that was fetched from another node is never published as this node's own. rhio writes an origin
-//! mark with everything that it fetches, and that mark alone decides. The configuration and the state stream do not: the
-//! subscription that fetched an object may have been removed since, and the state may be lost. The original rhio wrote
-//! a side file in place of the mark.
+//! Foreign content must never be published as this node's own. rhio writes origin metadata (author, content hash and,
+//! if known, the ETag) with everything that it fetches, and that alone decides: the subscription may have been removed
+//! since, and rhio's state may be lost. This project's predecessor, the original rhio, wrote a separate side file
+//! instead.
 
 use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
@@ -15,13 +15,13 @@ use crate::objects::bucket::origin::origin_hash;
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::context::Context;
 
-/// An object's origin according to its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ownership {
     Own,
     /// Fetched from another node, and unchanged since.
     Foreign,
-    /// Fetched with this content hash. An app may have overwritten it and kept the metadata.
+    /// Fetched with this content hash, but its ETag has changed. An application may have overwritten it and kept the
+    /// metadata.
     ForeignIf(String),
     /// Fetched with this content hash, and its metadata does not name its ETag. It stays foreign if it is archived.
     Unverified(BlobHash),

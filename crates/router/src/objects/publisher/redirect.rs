@@ -1,4 +1,6 @@
-//! Redirects bucket readers to replicas, as [`rhio_core::sources::redirect`] decides.
+//! Limits how many subscribers fetch a bucket's objects from its author. Beyond `max_direct`, a subscriber is
+//! redirected to replicas: other subscribers that have the objects. [`rhio_core::sources::redirect`] decides; this
+//! gathers its input and logs its decisions.
 
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::sources::fan_out::LARGE_CONTENT;
@@ -11,7 +13,8 @@ use crate::objects::publication::BucketPublication;
 use crate::replication::forwarding::redirect::candidates;
 use crate::runtime::clock::now_millis;
 
-/// The input of the redirect policy; `None` while there is no catalog.
+/// The policy's request, and the other subscribers with their progress. `None` while the bucket's catalog is not
+/// loaded.
 fn policy_input(
     cx: &Context,
     publication: &BucketPublication,

@@ -1,4 +1,9 @@
-//! Detects the changes of a source bucket. [`ScanScheduler`] decides which objects to request; this runs the listings and requests.
+//! Detects the changes of a published bucket, for its catalog (the signed log that subscribers follow). This file runs
+//! the listings and the HEAD and GET requests; [`ScanScheduler`] compares them with the inventory of published objects.
+//!
+//! A commit marker is an object, such as `_SUCCESS`, that is published only after the data in its folder (its table),
+//! which gets a listing of its own. Of the requests, `Read` hashes an object, `Find` confirms a delete, `Glance`
+//! follows a notification, and `Witness` checks a known object to prove that the bucket is available.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,6 +53,7 @@ struct Skipped {
     reasons: BTreeMap<String, Diagnostic>,
     /// How many of them count as lag.
     missing: u64,
+    /// The bucket has metadata objects of the original rhio, this project's predecessor.
     has_side_files: bool,
 }
 
@@ -63,13 +69,13 @@ pub struct Scanner<'a> {
     requests: JoinSet<(ScanRequest, Result<ScanResult, HashError>, u64)>,
     rescan: MetadataRescan,
     side_files: Arc<SideFiles>,
-    /// Of the running listing.
+    /// What the running listing has skipped.
     skipped: Skipped,
-    /// Of the folder, when the running listing started. `None` on S3.
+    /// The drives of a folder bucket when the running listing started. `None` on S3.
     volumes: Option<Volumes>,
     /// [`Skipped::missing`] of the last complete listing.
     unreplicable: u64,
-    /// The objects whose last request failed on `blobs_dir`, not on the bucket.
+    /// The objects whose last request failed to write their hash tree to `blobs_dir`.
     uncached: BTreeSet<ObjectKey>,
     has_logged_replicas: bool,
 }
@@ -100,7 +106,7 @@ impl<'a> Scanner<'a> {
         self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
-    /// These objects may have changed.
+    /// Schedules a check of objects that may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
             if self.publication.filter.admits(key.as_str())
@@ -249,7 +255,7 @@ impl<'a> Scanner<'a> {
             }
         };
         if let Some(listed) = filter::excluded_sample(&publication.filter, &page) {
-            // Counted as held, so that it is never read or announced.
+            // It proves that the bucket is not empty. `true` keeps it from being read or published.
             self.scheduler.see(&mut publication.inventory_mut(), requests::listed(listed), true, now);
         }
         self.skipped.has_side_files |= filter::has_side_files(&page);
@@ -297,7 +303,8 @@ impl<'a> Scanner<'a> {
         }
         if let (Some(volumes), ListingOutcome::Gone(gone)) = (volumes, &ended) {
             self.publication.folder.on_listed(volumes, |prefix| {
-                // A new epoch repeats the entries of held deletes, and what is logged during a listing counts as listed.
+                // A new catalog repeats the entries whose deletes are held, and those count as listed, so they are
+                // added here.
                 let held = self.scheduler.unread().filter(|(_, reason)| *reason == REASON_REPLACED).map(|(key, _)| key);
                 let mut lacking = gone.iter().chain(self.scheduler.remembered().keys()).chain(held);
                 lacking.any(|key| key.as_str().starts_with(prefix))

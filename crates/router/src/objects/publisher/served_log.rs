@@ -1,4 +1,6 @@
-//! Serves this node's own catalog to a subscriber. Its operations have no separate payloads.
+//! Adapts this node's catalog of a bucket, the signed log of its changes, to the generic log server, for one
+//! subscriber. The operations are read from the state stream (rhio's own JetStream stream). Object content is requested
+//! separately.
 
 use std::sync::Arc;
 
@@ -19,7 +21,6 @@ use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedL
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
 
-/// One subscriber's view of the catalog.
 pub struct ServedCatalog {
     publication: Arc<BucketPublication>,
     log: LogId,
@@ -76,7 +77,8 @@ impl ServedLog for ServedCatalog {
     const PRIORITY: i32 = LIVE_PRIORITY;
     const IS_PRUNED: bool = false;
 
-    /// A new epoch lists every object again, so no mismatch is permanent.
+    /// A new generation of the catalog lists every object again, so no mismatch with the subscriber's copy is
+    /// permanent.
     fn refuse(&self, _: Mismatch) -> CloseCode {
         CloseCode::Unavailable
     }

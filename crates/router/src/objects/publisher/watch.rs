@@ -1,4 +1,6 @@
-//! Sends a subscriber the state of a bucket's catalog, its grant, and the replicas to fetch objects from.
+//! Serves the control stream that a subscriber keeps open for a bucket. It sends each change of three things: the end
+//! of the catalog (the signed log of the bucket's changes); the forwarding grant, which states who may read it
+//! (`Frame::Charter`); and the referral, which names other subscribers to fetch objects from when this node is busy.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The worker of one publication: passes the [`Scanner`]'s changes to the [`CatalogWriter`], and restarts both after a failure.
+//! The task that publishes one bucket. The [`Scanner`] detects changes, and the [`CatalogWriter`] signs them into the
+//! catalog, the log that subscribers follow. The supervisor restarts both after a failure. If the stored log may have
+//! lost entries, the next attempt starts a new epoch (generation) of it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +20,6 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 /// How often the NATS server's identity is checked, and the metadata rescan advances.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Publishes a bucket until stopped.
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
     let conflicts = WriteConflicts::default();
     Box::pin(supervisor::run(BucketPublisher { cx, publication, requests, needs_new_epoch: false, conflicts }))

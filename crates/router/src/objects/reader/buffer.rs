@@ -1,7 +1,8 @@
-//! The segments that readers share, within one memory limit for the node.
+//! Buffers object content for users' reads, with readahead and one memory limit for the node.
 //!
-//! A segment stays until memory is needed or the content's last reader leaves, so a reader that starts later finds it. A
-//! reader whose segment was evicted fetches it again.
+//! A segment is a byte range that one task fetches. It fills with pieces, the verified chunks that arrive. Boundaries
+//! are aligned to `GROUP`, the 16 KiB unit of verification. Readers of the same content share its segments, which stay
+//! until memory is needed or the last reader leaves. A reader whose segment was evicted fetches it again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -115,7 +116,7 @@ impl Window {
     }
 }
 
-/// How much a segment is needed, in ascending order.
+/// A segment's priority against eviction, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     None,

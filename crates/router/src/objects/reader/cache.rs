@@ -1,4 +1,5 @@
-//! An LRU cache of verified chunk groups. Entries are keyed by content, so they are never stale.
+//! An LRU cache of object content for reads on demand. Its unit is the group: the 16 KiB that BLAKE3 verifies at a
+//! time. Entries are keyed by content hash, so they are never stale.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,10 +15,8 @@ const MAX_BYTES: u64 = 64 << 20;
 const OVERHEAD: u64 = 384;
 const GROUP_LEN: u64 = GROUP as u64;
 
-/// The size and the counters of the block cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CacheStats {
-    /// The memory in use.
     pub bytes: u64,
     /// Requested bytes that were cached.
     pub hit_bytes: u64,
@@ -25,7 +24,7 @@ pub struct CacheStats {
     pub miss_bytes: u64,
 }
 
-/// A digest of author, bucket, hash and size. A catalog that lists another bucket's hash gets none of its content.
+/// A digest of author, bucket, hash and size. An author that lists a hash from another bucket gets none of its content.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CacheKey([u8; 32]);
 

@@ -1,7 +1,8 @@
-//! Fetches ranges of one object from the best source: the local bucket, then the author, then replicas.
+//! Fetches ranges of one object for a user's read, from the best provider: the local bucket, then the author, then
+//! other subscribers (replicas). Content arrives in pieces, each verified against the object's hash.
 //!
-//! A source that fails is replaced at the next unverified byte. One that is silent is raced against the next, because it
-//! may be frozen as well as rehashing the object.
+//! A provider that fails is replaced at the next unverified byte. One that is silent is raced against the next (a
+//! hedged request), because it may be frozen as well as rehashing the object.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -36,7 +37,7 @@ use crate::replication::client::source_selection::possible_replicas;
 const LOCAL_HEDGE_DELAY: Duration = Duration::from_secs(3);
 const PEER_HEDGE_DELAY: Duration = Duration::from_secs(1);
 const DIAL_HEDGE_DELAY: Duration = Duration::from_millis(100);
-/// The same for a peer whose connection carries other data. On a slow link, one piece takes seconds.
+/// The hedge delay for a peer whose connection carries other data. On a slow link, one piece takes seconds.
 const BUSY_HEDGE_DELAY: Duration = Duration::from_secs(10);
 /// Fewer bytes than this within the hedge delay are only control traffic.
 const BUSY_BYTES: u64 = 4096;
@@ -49,7 +50,7 @@ const MAX_SOURCES: usize = 64;
 type Provider = Option<PublicKey>;
 type Attempt<'a> = BoxFuture<'a, (Provider, Result<Delivered, Failure>)>;
 
-/// What the segments of one object share.
+/// The state that all range requests for one object share.
 pub struct SharedDownload {
     cx: Arc<Context>,
     pub object: Wanted,
@@ -59,7 +60,7 @@ pub struct SharedDownload {
     ranking: Mutex<Ranking>,
     /// Starts with the first bytes from a peer.
     meter: OnceLock<TransferMeter>,
-    /// A segment has grown or failed.
+    /// Signalled when a range has received more bytes or has failed.
     pub changed: Notify,
 }
 
@@ -88,7 +89,7 @@ impl SharedDownload {
         self.meter.get().into_iter().for_each(TransferMeter::done);
     }
 
-    /// Delivers a group-aligned range in verified pieces.
+    /// Delivers a range that is aligned to the 16 KiB unit of verification.
     pub async fn fetch(&self, range: Range<u64>, mut deliver: impl FnMut(Bytes)) -> Result<(), CommandError> {
         let key = &self.object.key;
         let end = range.end;
@@ -161,7 +162,7 @@ impl SharedDownload {
             let is_preferred = ranking.preferred == Some(*provider);
             let order = match provider {
                 None if ranking.preferred.is_none() || matches!(cx.store.outboards.get(*hash, *size), Ok(Some(_))) => 0,
-                // It is still being rehashed.
+                // The local copy's hash tree is still being rebuilt.
                 None => 2,
                 Some(peer) if links.get(peer).is_none() => 5 + u8::from(peer != author),
                 Some(_) if is_preferred => 1,
@@ -217,7 +218,7 @@ impl SharedDownload {
     }
 }
 
-/// The requests for the next piece of one segment. The first to deliver wins, and the others are cancelled.
+/// The requests for the next piece of one range. The first to deliver wins, and the others are cancelled.
 struct Race<'a> {
     shared: &'a SharedDownload,
     attempts: FuturesUnordered<Attempt<'a>>,

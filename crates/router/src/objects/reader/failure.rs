@@ -1,4 +1,5 @@
-//! Why a source did not deliver a range, and the error that the user gets once all have failed.
+//! Why a peer or the local bucket did not deliver a range for a user's read, and the error that the user gets once all
+//! of them have failed. Each message continues a sentence that names the source.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::fetch::FetchError;

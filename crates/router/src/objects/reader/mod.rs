@@ -1,8 +1,9 @@
-//! Reads ranges of objects for users.
+//! Reads ranges of objects on demand, for `rhio get` and the S3 gateway, from the local bucket or from peers.
 //!
-//! Content is fetched in segments, each by a task that drains its source into the shared [`buffer`]. So a slow client never
-//! holds a stream, a flow-control window or a provider's permit, and readers of the same content share its segments.
-//! A read can also use the [`cache`], which outlives it.
+//! Content is fetched in segments (byte ranges), each by a task that drains its source into the shared [`buffer`]. So a
+//! slow client never holds a stream, a flow-control window or a provider's permit, and readers of the same content
+//! share its segments. Clients get it in pieces, which are verified chunks. A read can also use the [`cache`], which
+//! outlives it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -36,12 +37,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A longer read does not fill the cache, because one scan would evict everything else.
 const MAX_CACHED_READ: u64 = 16 << 20;
-/// What a cache hit copies at a time.
+/// How many bytes a cache hit copies at a time.
 const HIT_PIECE: u64 = 128 << 10;
 
 type Pieces = BoxStream<'static, Result<Bytes, CommandError>>;
 
-/// How a read uses the cache.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Caching {
     Off,
@@ -49,7 +49,6 @@ enum Caching {
     Fill,
 }
 
-/// The reads in flight, and the cache.
 #[derive(Clone, Default)]
 pub struct Reads {
     buffer: Arc<Mutex<Buffer>>,
@@ -154,7 +153,7 @@ impl Reads {
     }
 }
 
-/// A read whose range was cached when it started. It pins no groups, so a slow client holds no memory.
+/// A read whose range was cached when it started. It pins no cache entries, so a slow client holds no memory.
 struct Hit {
     reads: Reads,
     download: SharedDownload,

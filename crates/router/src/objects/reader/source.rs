@@ -1,4 +1,6 @@
-//! One request for a range, to the local bucket or to a peer.
+//! One request for a range of an object, to the local bucket or to a peer, for a user's read. It yields pieces: chunks
+//! that are verified against the object's hash. The serving side needs the object's hash tree (outboard) for that, and
+//! a peer sends status frames while it rebuilds one.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use crate::replication::client::source_selection::CONNECT_TIMEOUT;
 /// How long an older peer may take for its first bytes. It cannot report that it rehashes the object.
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// An object of a catalog that this node publishes or subscribes to.
+/// An object of a bucket that this node publishes or subscribes to.
 // rename: RequestedObject
 pub struct Wanted {
     pub author: PublicKey,

@@ -1,5 +1,6 @@
-//! Compares a destination bucket with what the plan counts as stored, and records the
-//! [losses](crate::objects::subscription::losses). It changes no object.
+//! Audits a subscription's destination bucket: checks that the objects which its [`TransferPlan`] counts as stored are
+//! still there and intact. It runs when the author requests it, and after a read of a copy has failed. Lost objects are
+//! recorded, so that receipts (signed statements of what this node stores) leave them out. It changes no object.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ const MAX_CONCURRENT: usize = 16;
 struct Candidate {
     key: ObjectKey,
     known: ObjectVersion,
-    /// Only its content can clear it.
+    /// It was lost or a read of it has failed, so only hashing its content can clear it.
     is_suspect: bool,
 }
 
@@ -68,8 +69,8 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
             let key = object.key;
             let known = stored(&object)?;
             let is_suspect = keys.lost.get(key) == Some(&known.hash()) || keys.suspects.contains(key);
-            let is_open = is_suspect || !matching.contains(&fingerprint(key, known));
-            is_open.then(|| Candidate { key: key.clone(), known: known.clone(), is_suspect })
+            let needs_check = is_suspect || !matching.contains(&fingerprint(key, known));
+            needs_check.then(|| Candidate { key: key.clone(), known: known.clone(), is_suspect })
         });
         candidates.collect()
     };

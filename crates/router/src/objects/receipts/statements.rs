@@ -1,5 +1,7 @@
-//! Reports which catalog entries a subscription has stored, so that the node signs receipts for them, and runs the
-//! subscription's audits.
+//! The task that keeps a bucket subscription's receipts current. A receipt is this node's signed statement of which
+//! entries of the author's catalog (the log of the bucket's changes) it has stored. This task posts those entries to
+//! the node's receipt board, which signs them. It also runs audits, which find lost objects so that receipts leave them
+//! out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How many lost keys the record names. Their content is checked after a restart.
 const MAX_RECORDED: usize = 100;
 
-/// Runs until the subscription stops.
 pub fn run(cx: &Arc<Context>, subscription: Arc<BucketSubscription>) -> impl Future<Output = ()> + Send + use<> {
     let cx = Arc::clone(cx);
     let of = Arc::clone(&subscription);
@@ -67,14 +68,13 @@ impl ReceiptTask<'_> {
         tokio::join!(self.follow_changes(), self.serve_audits(recorded));
     }
 
-    /// Waits for the catalog to load.
     async fn loaded(&self) {
         while timeout(RECOVERY_GRACE, self.subscription.queries.read(|_| ())).await.is_err() {
             self.posting.lock().await.post(Vec::new());
         }
     }
 
-    /// The record that exists while objects are lost. It belongs to the checkpoint, which counts them as stored.
+    /// The subject of the record of lost keys in rhio's state stream. The checkpoint still counts them as stored.
     fn subject(&self) -> StateSubject {
         StateSubject::Coverage(self.subscription.id())
     }
@@ -94,7 +94,7 @@ impl ReceiptTask<'_> {
         Ok(recorded)
     }
 
-    /// Returns how long to wait before the next post.
+    /// Posts the stored entries, and returns how long to wait before the next post.
     async fn post(&self) -> Duration {
         let posting = self.posting.lock().await;
         let subscription = self.subscription;

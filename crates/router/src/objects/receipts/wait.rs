@@ -1,4 +1,8 @@
-//! `rhio wait` for buckets: compares the objects under a prefix with the subscribers' receipts.
+//! Serves `rhio wait` for buckets, on the author: waits until subscribers have stored the objects under a prefix.
+//!
+//! It lists the prefix into an [`ObjectBarrier`], finds each object's entry in the catalog (the signed log of the
+//! bucket's changes), and compares those with the receipts, in which subscribers sign the entries that they store.
+//! Foreign objects were replicated from other nodes, and are not waited for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +32,7 @@ use crate::replication::receipts::chain::ChainCheck;
 pub const MAX_OBJECTS: usize = 1_000_000;
 /// How long the publication may take to retry an object that it could not read.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
-/// How often objects that the catalog lacks are probed, and how many at a time.
+/// How often objects that the catalog lacks get a HEAD, and how many at a time.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_PROBES: usize = 8;
 /// The most objects that the publication checks one by one. For more, it lists the bucket.
@@ -65,9 +69,11 @@ pub struct BucketWait {
     /// The listed objects that the catalog did not have, in case they are other authors'.
     unknown: Vec<Listed>,
     cursor: Option<Cursor>,
-    /// The catalog's end at the call, as long as the inventory has supplied every listed key's state before it.
+    /// The catalog's end at the call, if the inventory (the current objects in memory) has supplied each listed key's
+    /// entry up to there. The earlier part of the catalog then need not be read.
     seeded: Option<CatalogPosition>,
     has_requested_listing: bool,
+    /// Checks that each receipt refers to this catalog.
     chain: ChainCheck,
     listed_at: Instant,
     probed_at: Instant,

@@ -1,4 +1,7 @@
-//! Deletes a shard member's surplus copy of an object, once the object's owners have confirmed theirs.
+//! Deletes a shard member's surplus copy of an object. The members of a shard divide a bucket's keys among themselves.
+//! After a change of members, a copy is deleted once its new owners have confirmed theirs in a [`Round`].
+//!
+//! Only objects that rhio fetched are deleted, never adopted ones, which were in the bucket before replication.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +30,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.
 const MAX_CHECKED: usize = 10_000;
 
-/// A subscription's selection is fixed: a reload that changes it stops the subscription.
+/// The configuration's generation, for [`Round`]: 0, and 1 once a reload has stopped the subscription.
 pub fn generation(subscription: &BucketSubscription) -> u64 {
     subscription.stop.is_cancelled().into()
 }
@@ -128,7 +131,7 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) 
     deleted.map(|()| true)
 }
 
-/// After a timeout, [`forget_absent`] catches up.
+/// Records in the subscription's plan that the copy is gone. After a timeout, [`forget_absent`] catches up.
 async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHash) {
     let _ = timeout(RESPONSE_TIMEOUT, subscription.queries.evicted(key.clone(), hash)).await;
 }

@@ -1,7 +1,8 @@
-//! Hands over the copies that a shard member stores but does not own. [`rhio_core::objects::shard::handover`] decides.
+//! Hands over objects between the members of a shard, which divide a bucket's keys among themselves.
 //!
-//! The [`worker`] finds them, has their [`owners`] verify theirs, and [evicts](eviction) each confirmed one. The
-//! [`server`] is the owner's side.
+//! The [`worker`] finds the copies that this node stores but no longer owns, has their [`owners`] verify theirs, and
+//! [evicts](eviction) each confirmed one. The [`server`] is the owner's side. [`rhio_core::objects::shard::handover`]
+//! decides.
 
 mod eviction;
 mod owners;

@@ -1,5 +1,6 @@
-//! The client side of a shard handover. Before this node deletes an object that it no longer owns, it requests each
-//! owner's verdict on that owner's copy.
+//! The client side of a shard handover. The members of a shard divide a bucket's keys among themselves. Before this
+//! node deletes an object that it no longer owns, it requests each owner's verdict on that owner's copy. A [`Round`]
+//! collects the verdicts for one object.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,12 +43,11 @@ impl Attempt {
     }
 }
 
-/// The owners of these copies.
 pub fn of(attempts: &[&mut Attempt]) -> BTreeSet<PublicKey> {
     attempts.iter().flat_map(|attempt| attempt.round.owners()).collect()
 }
 
-/// Sends one request to each owner, and records the verdicts.
+/// Sends one request to each owner, and records the verdicts. With `verify`, the owners read their copies back.
 pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut Attempt], verify: bool) {
     let Destination { subscription, .. } = destination;
     let is_of = |attempt: &Attempt, owner: PublicKey| attempt.round.owners().any(|one| one == owner);

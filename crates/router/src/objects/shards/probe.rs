@@ -1,6 +1,7 @@
-//! Detects members that write to one bucket. There, an owner would confirm the very object that is about to be deleted.
+//! Detects shard members that write to the same bucket. A member deletes an object once its owner has confirmed a copy,
+//! and there the owner would confirm the very object that is about to be deleted.
 //!
-//! A member writes an empty object before it has copies verified. An owner that finds it in its own bucket confirms nothing.
+//! So a member first writes an empty probe object. An owner that finds it in its own bucket confirms nothing.
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Labels};
@@ -19,10 +20,10 @@ pub fn key(subscription: &BucketSubscription, writer: &PublicKey) -> Result<Obje
         .map_err(|error| BucketError::Unsuitable(error.to_string()))
 }
 
-/// A full bucket does without a probe: the handover may be what frees it.
+/// A full bucket gets no probe, because the handover may be what frees space in it.
 pub async fn write(destination: &Destination) -> Result<(), BucketError> {
     let Destination { cx, subscription, .. } = destination;
-    // The origin keeps it out of a publication of this bucket.
+    // Origin metadata marks it as replicated, which keeps it out of a publication of this bucket.
     let labels =
         Labels::of_author(Attributes::default(), blake3::hash(&[]).to_string(), subscription.author.to_string());
     let key = key(subscription, &cx.me)?;
@@ -40,7 +41,6 @@ pub async fn remove(destination: &Destination) {
     }
 }
 
-/// Whether a peer's probe is in this node's bucket.
 pub async fn is_visible(subscription: &BucketSubscription, peer: &PublicKey) -> Result<bool, BucketError> {
     Ok(subscription.bucket.head(&key(subscription, peer)?).await?.is_some())
 }

@@ -1,5 +1,6 @@
-//! The owner's side of a shard handover: confirms that this node stores the objects that another member is about to
-//! delete.
+//! The owner's side of a shard handover. The members of a shard divide a bucket's keys among themselves, and one that
+//! no longer owns an object deletes it only after the owners have confirmed their copies. This returns a verdict for
+//! each object: from the subscription's state, and with `verify` by reading the object back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming) -> Result<(), SessionEr
 
 async fn respond(cx: &Context, incoming: &mut Incoming) -> Result<(), SessionError> {
     let peer = incoming.peer;
-    let _share =
+    let _permit =
         timeout(CHECK_TIMEOUT, cx.registry.shard_copies.requests.acquire(peer)).await.map_err(|_| PeerTimeout)?;
     let request = within::<Request, SessionError>(RESPONSE_TIMEOUT, rpc::receive(&mut incoming.reader)).await?;
     // The refusal is the same whether or not this node has the bucket.
@@ -53,6 +54,7 @@ async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Vec<Verd
     let deadline = Instant::now() + CHECK_TIMEOUT;
     let mut subscriptions = cx.registry.subscriptions();
     subscriptions.retain(|one| one.author == author && one.remote == bucket && one.shard().is_some());
+    // If the requester's probe object is visible here, both nodes use one bucket and there is only one copy.
     for subscription in subscriptions.iter().filter(|_| verify) {
         match timeout_at(deadline, probe::is_visible(subscription, peer)).await {
             Ok(Ok(false)) => {}
@@ -109,8 +111,8 @@ async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: Ob
     if object.size == 0 {
         return Verdict::Stored.verified(hash.as_bytes() == blake3::hash(&[]).as_bytes());
     }
-    let subject = ((subscription.bucket.name().to_owned(), key.clone()), object.etag.clone(), hash);
-    let matches = match cx.registry.shard_copies.verify(&subject) {
+    let expected = ((subscription.bucket.name().to_owned(), key.clone()), object.etag.clone(), hash);
+    let matches = match cx.registry.shard_copies.verify(&expected) {
         Verification::Busy => return Verdict::Verifying,
         Verification::Done(matches) => matches,
         Verification::Started => {
@@ -123,7 +125,7 @@ async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: Ob
                     debug!(parent: subscription.status.span(), %key, %error, "failed to verify a copy for a member");
                 }
                 let matches = result.and_then(Result::ok);
-                registry.shard_copies.verified(subject, matches);
+                registry.shard_copies.verified(expected, matches);
                 matches
             });
             reading.await.ok().flatten()

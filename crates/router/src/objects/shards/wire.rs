@@ -1,4 +1,5 @@
-//! The payloads of [`rhio_net::protocol::shard`]. Unknown fields are skipped.
+//! The JSON request and response of a shard handover, in which a node has the owners of some objects confirm their
+//! copies before it deletes its own. Unknown fields are skipped.
 
 use bytes::Bytes;
 use rhio_core::id::{BlobHash, PublicKey};
@@ -14,7 +15,7 @@ use crate::objects::context::Context;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
     pub author: PublicKey,
-    /// The author's name for it.
+    /// The bucket's name at the author.
     pub bucket: String,
     /// Whether to read the content back. Without it, no object is confirmed.
     pub verify: bool,
@@ -66,7 +67,7 @@ impl rpc::Message for Response {
     }
 }
 
-/// Whether the author's grant lets a peer read the bucket. Requests name keys, so both sides check this.
+/// Whether the author's signed list of readers admits a peer. Requests name keys, so both sides check this.
 pub fn may_read(cx: &Context, peer: &PublicKey, author: PublicKey, bucket: &str) -> bool {
     !cx.replication.grants.governing(author, &Interest::Bucket(bucket.to_owned()), peer).is_empty()
 }

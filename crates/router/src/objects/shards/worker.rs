@@ -1,7 +1,9 @@
-//! Finds the copies that a member stores but does not select, and retries their handover until none is left.
+//! Runs the handover for a member of a shard, whose members divide a bucket's keys among themselves. It finds the
+//! copies that this node stores but no longer owns, has the owners verify theirs, deletes its own, and retries until
+//! none is left.
 //!
-//! The bucket is listed when the subscription starts, so this works after the state is lost. Without such copies the
-//! worker sends no request.
+//! The bucket is listed when the subscription starts, so this works after rhio's state is lost. The catalog is the
+//! author's log of the bucket's objects. A probe object detects an owner that uses the same bucket as this node.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -34,9 +36,9 @@ use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
-/// While retries cost only requests to the owners.
+/// The limit while retries cost only requests to the owners.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// While retries cost requests to buckets. Also the interval between listings while copies are untracked.
+/// The limit while retries cost requests to buckets. Also the interval between listings while copies are untracked.
 const MAX_BUCKET_BACKOFF: Duration = Duration::from_secs(300);
 /// How long no copy may be handed over before health is degraded.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -280,8 +282,8 @@ impl Handover<'_> {
         !self.shard.members().contains(&self.destination.cx.me)
     }
 
-    /// Whether the object under an unselected key has to reach its owners. An adopted one is never deleted, so it matters only
-    /// at a leaving member.
+    /// Whether the object under a key that this node does not own has to reach its owners. One that was in the bucket
+    /// before replication is never deleted, so it matters only at a leaving member.
     async fn needs_handover(&self, key: &ObjectKey) -> bool {
         let Ok(local) = self.destination.subscription.keys.local(key) else { return false };
         let found = match self.is_leaving() {
@@ -378,7 +380,7 @@ impl Handover<'_> {
         }
         // No owner should read its copies for a delete that has to wait.
         unless_paused(subscription, async {}).await?;
-        // The fence's journal is written only during a session.
+        // With high availability a delete must be journaled first, which works only while a peer serves the catalog.
         if destination.fence.is_some() && subscription.provider().is_none() {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
         }

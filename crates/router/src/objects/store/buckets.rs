@@ -1,4 +1,5 @@
-//! The client for the local buckets: an S3 server, a folder, or neither.
+//! Creates the client for the node's own storage from the `s3` section, and opens buckets by name. The storage is an S3
+//! server, a directory with one folder for each bucket, or absent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,6 @@ impl Buckets {
         matches!(self.0, Some(Backend::Folder(_)))
     }
 
-    /// A bucket, if it is a folder.
     pub(crate) fn folder(&self, name: &str) -> Option<FolderBucket> {
         let Some(Backend::Folder(root)) = &self.0 else { return None };
         root.bucket(name).ok()

@@ -1,5 +1,5 @@
-//! Detects a corrupt read by comparing the content's MD5 with its ETag. Otherwise a transient fault of a server, disk
-//! or proxy would be signed, and replicated as verified content.
+//! Detects a corrupt read of an object that is about to be published, by comparing the content's MD5 with its ETag.
+//! Otherwise a transient fault of a server, disk or proxy would be signed, and replicated as verified content.
 //!
 //! Some ETags look like an MD5 and are not, on some servers or for encrypted objects. So a mismatch counts only in a
 //! bucket where another ETag has matched, and content that is unchanged a minute later is accepted.

@@ -22,7 +22,7 @@ const MIN_ENTRY_KIB: u32 = 64;
 pub const MAX_OBJECT_SIZE: u64 = 24 << 20;
 /// How long an entry stays. It bounds how long a slow subscriber delays the hashing of one full cache.
 const TTL: Duration = Duration::from_secs(5);
-/// The same if the cache is full and one subscriber has the content: a slow subscriber must not delay a fast one.
+/// The TTL if the cache is full and one subscriber has the content: a slow subscriber must not delay a fast one.
 const SENT_TTL: Duration = Duration::from_secs(1);
 /// How long hashing waits for capacity without any cache activity. Subscribers learn of an object once its hash is
 /// durable, and sending 20 MiB may take half a second.
@@ -122,7 +122,6 @@ impl ContentCache {
         }
     }
 
-    /// Removes the expired entries.
     pub fn sweep(&self) {
         self.expire(TTL);
     }

@@ -13,14 +13,11 @@ use tokio::time::Instant;
 
 use crate::status::metrics::Metrics;
 
-/// The direction of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From a local bucket or file into the catalog.
+    /// A local object, file or upload is read and hashed for publishing.
     Import,
-    /// To another node.
     Send,
-    /// From another node.
     Receive,
 }
 
@@ -48,7 +45,6 @@ pub struct Transfer {
     pub done: u64,
     /// Bytes per second of this attempt.
     pub rate: f64,
-    /// The other node.
     pub peer: Option<PublicKey>,
     /// When this attempt started.
     pub begun: SystemTime,
@@ -60,7 +56,7 @@ struct Running {
     initial: Transfer,
     since: Instant,
     transferred: AtomicU64,
-    /// The part of `transferred` that came from a local copy.
+    /// The part of `transferred` that came from an older local version of the object, in a delta transfer.
     reused: AtomicU64,
     resumed: AtomicU64,
 }
@@ -132,7 +128,6 @@ impl Running {
     }
 }
 
-/// Measures one transfer.
 #[derive(Debug)]
 pub struct TransferMeter {
     number: u64,
@@ -168,7 +163,6 @@ impl TransferMeter {
     }
 }
 
-/// Counts the bytes of one transfer.
 #[derive(Clone, Debug)]
 pub struct Counter {
     running: Arc<Running>,

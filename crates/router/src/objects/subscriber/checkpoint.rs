@@ -1,4 +1,8 @@
-//! Stores a subscription's catalog copies and checkpoints in the state stream, for [`rhio_core::objects::subscriber::replica`].
+//! Loads and stores a bucket subscription's state in the state stream (rhio's own JetStream stream).
+//!
+//! That state is a copy of the author's catalog, the signed log of the bucket's changes, and a checkpoint of the
+//! entries that are settled (applied or skipped). The plan of outstanding transfers follows from both. Subscriptions
+//! that share a bucket and local prefix each keep their state under a numbered slot.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -37,7 +41,7 @@ pub(crate) struct StoredCatalogs<'a> {
     /// It has never run. Other subscriptions' logs must not make it look like a restart, after which every delete in the
     /// catalog's history counts as pending.
     is_new: bool,
-    /// Observes what is read.
+    /// With high availability, it learns from the catalog what the keys of a former leader's writes should contain.
     fence: Option<&'a Fence>,
 }
 
@@ -46,12 +50,11 @@ impl<'a> StoredCatalogs<'a> {
         Self { cx, subscription, id: subscription.id(), is_new: false, fence: None }
     }
 
-    /// The subject of a log's copy.
     pub(crate) fn subject(&self, log: LogId) -> LogSubject {
         self.cx.state.copy_subject(self.subscription.author, log, &self.id)
     }
 
-    /// Offers a copy to peers, unless it is in format 1, which they cannot verify.
+    /// Offers a copy to peers, unless it is in format 1 of earlier releases, which they cannot verify.
     pub(crate) fn advertise(&self, copy: &CatalogCopy) {
         if !self.cx.state.is_format1(copy.log()) {
             let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
@@ -161,8 +164,8 @@ pub async fn load(destination: &Destination) -> Result<(LocalCatalog, Option<Jou
     Ok((catalog, opened))
 }
 
-/// Records the [generation](rhio_blobs::bucket::Bucket::generation) that the checkpoints describe. If it has changed, deletes
-/// them first and returns `true`. The record is in the state stream, because the bucket's own can be lost with its volume.
+/// Records the bucket's generation, which changes when it is re-created. If it has changed, deletes the checkpoints
+/// first and returns `true`. The record is in the state stream, because the bucket's own can be lost with its volume.
 pub async fn bind_generation(destination: &Destination, generation: Option<&str>) -> Result<bool, SubscribeError> {
     let Some(generation) = generation else { return Ok(false) };
     let Destination { cx, subscription, .. } = destination;

@@ -1,4 +1,6 @@
-//! Stores an author's refusal, so that a restart does not make a revoked bucket readable while the author is offline.
+//! Persists that an author has denied this node access to a bucket. The node serves reads from its stored copy of the
+//! bucket's catalog (its list of objects), so otherwise a restart would make a revoked bucket readable while the author
+//! is offline.
 
 use std::convert::Infallible;
 use std::future::pending;

@@ -1,4 +1,5 @@
-//! Why a session with a catalog's provider ended.
+//! Why a bucket subscription's session ended. A session follows the catalog, the signed log of the bucket's changes,
+//! from one provider: the author or another subscriber.
 
 use std::time::Duration;
 
@@ -33,8 +34,10 @@ pub enum SubscribeError {
     PeerTimeout(#[from] PeerTimeout),
     #[error("the author is not serving the bucket's catalog: its publication is still starting or waiting")]
     NoCatalog,
+    /// Another process of this node has written the journal of writes in flight.
     #[error("another replica has written to the destination bucket; reloading the subscription's state")]
     Reload,
+    /// The pins, the key prefixes that an on-demand subscription stores, have changed.
     #[error("the pins have changed; reloading the subscription's state")]
     Reselected,
     #[error("replication stalled for {} s although the peer has more catalog entries; reconnecting", STALL_TIMEOUT.as_secs())]

@@ -1,7 +1,8 @@
-//! Reports pins that were lost with the state stream while rhio was not running.
+//! Reports that an on-demand subscription has lost its pins, the key prefixes that the operator chose to store locally.
+//! That happens if rhio's JetStream state stream is lost while rhio is not running.
 //!
-//! Only the bucket can show that: it has replicas that the state knows nothing about. A search that finds none records an
-//! empty set of pins, so it runs once.
+//! Only the bucket can show it: it has objects from the author that the state knows nothing about. A search that finds
+//! none records an empty set of pins, so it runs once.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -36,7 +37,7 @@ pub async fn run(destination: &Destination) -> Infallible {
 
 async fn check_with_retries(destination: &Destination) -> Infallible {
     let subscription = &destination.subscription;
-    // Until then the subscription's status shows what it waits for.
+    // Waits for the author's whole catalog of objects. Until then the subscription's status shows what it waits for.
     let _ = subscription.handover.caught_up.subscribe().wait_for(Option::is_some).await;
     let mut changes = subscription.queries.changes();
     while subscription.queries.read(TransferPlan::is_complete).await != Some(true) {

@@ -1,4 +1,6 @@
-//! Reports the objects that are not replicated. Each reason is logged once, and listed for as long as it lasts.
+//! Reports the objects that a subscription has not replicated. Each reason is logged once, and listed in the status for
+//! as long as it lasts. The catalog is the author's log of the bucket's changes, and the plan holds the outstanding
+//! tasks: `Land` stores an object, and `Remove` deletes one. `Unread` entries name objects that the author cannot read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +30,8 @@ const MISSED_WINDOW: Duration = Duration::from_secs(15 * 60);
 /// A race is reported after this many failures, which take about 30 s.
 const QUIET_RETRIES: u32 = 5;
 
-/// Lists held commit markers, and objects that the author deleted before they arrived.
+/// Lists commit markers (objects such as `_SUCCESS`) that wait for their data, and missed objects, which the author
+/// deleted before they arrived.
 #[derive(Debug, Default)]
 pub struct Notices {
     updated: Option<Instant>,
@@ -127,6 +130,7 @@ pub fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, rea
 
 pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: Outcome) {
     let key = task.key();
+    // `Kept`: an application's object was left in place.
     if matches!(task, Task::Land { .. }) && outcome == Outcome::Kept {
         let message = format!(
             "cannot replicate '{key}': the destination bucket has an object with this key that was not \
@@ -190,12 +194,13 @@ pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan
                 failures.clear(put.key.as_str());
             }
         }
-        // A new epoch has no delete entry for the objects that it omits.
+        // The author has listed its whole bucket again. Objects that are gone from that listing get no delete entry.
         CatalogEntry::Complete | CatalogEntry::Unread(_) => {
             let unread: BTreeSet<&str> = plan.unread().map(|(key, _)| key.as_str()).collect();
-            let is_open = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
-            failures
-                .retain(|name| name == AT_AUTHOR || unread.contains(name) || ObjectKey::new(name).is_ok_and(is_open));
+            let is_outstanding = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
+            failures.retain(|name| {
+                name == AT_AUTHOR || unread.contains(name) || ObjectKey::new(name).is_ok_and(is_outstanding)
+            });
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Copies an author's catalog, schedules object transfers, and checkpoints their completion.
+//! Replicates an author's bucket: copies its catalog (the signed log of its changes), schedules the object transfers,
+//! and checkpoints their completion.
 
 pub mod checkpoint;
 mod denial;

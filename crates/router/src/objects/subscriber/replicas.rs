@@ -1,7 +1,8 @@
-//! Watches replicas of an author's bucket, so that content can come from several peers.
+//! Watches other subscribers of a bucket (replicas), so that content can come from several peers. Each reports which
+//! entries of the author's catalog, the log of the bucket's changes, it has stored.
 //!
-//! Connected peers that advertise the catalog are always watched, and so are those that the author names. With a large
-//! backlog, or while the author is unreachable, every known peer is dialled as well.
+//! Connected peers that advertise the catalog are always watched, and so are those that a busy author has referred this
+//! node to. With a large backlog, or while the author is unreachable, every known peer is dialled as well.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -58,7 +59,7 @@ pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provide
             backlog_at = Some(Instant::now());
         }
         let before = std::mem::replace(&mut referred, sources.referred());
-        // A peer may have refused only because it did not have the grant yet.
+        // A peer may have refused only because it did not have the author's list of readers yet.
         let is_newly_named = |peer: &PublicKey| referred.contains(peer) && !before.contains(peer);
         let delay =
             |peer: &PublicKey| if lag.objects > 0 && needed.contains(peer) { POLL_INTERVAL } else { RETRY_DELAY };

@@ -1,4 +1,8 @@
-//! Runs the plan's writes and deletes concurrently, records their results, and stops them for a pause.
+//! Runs a bucket subscription's transfers concurrently, records their results, and drains them for a pause.
+//!
+//! The [`TransferPlan`] turns the author's catalog (the log of the bucket's changes) into tasks: `Land` stores an
+//! object, and `Remove` deletes one. Live objects were written just now and may overtake the backlog, or history. A
+//! commit marker, such as `_SUCCESS`, may be downloaded early but is written only after its data.
 
 use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
@@ -83,6 +87,7 @@ pub struct Scheduler<'a> {
     expedited: HashSet<ObjectKey>,
     /// How many catalog entries must arrive before the first transfer, once the provider has announced its catalog.
     history: Option<u64>,
+    /// Tracks the objects that the source replaces faster than they can be transferred.
     churn: Churn,
     notices: Notices,
     transfers: JoinSet<Completed>,
@@ -186,8 +191,9 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Without a checkpoint, the bucket may hold replicas whose deletes were on hold. Starting on one would have its delete
-    /// applied, and the mass delete guard would not count the others.
+    /// Whether transfers must wait for the rest of the catalog. Without a checkpoint, the bucket may hold objects whose
+    /// deletes were held as a mass delete. A transfer of one would have its delete applied, and the guard would not
+    /// count the others.
     fn awaits_history(&mut self, catalog: &LocalCatalog) -> bool {
         let Some(listed) = catalog.listed() else { return false };
         let is_at_risk = self.destination.subscription.deletes == Deletes::Follow && catalog.plan.stored_objects() == 0;
@@ -231,7 +237,7 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Lets the gated markers write whose data has arrived. A dropped sender ends the transfer.
+    /// Lets each waiting commit marker be written once its data has arrived. A dropped sender ends the transfer.
     fn release_markers(&mut self, plan: &mut TransferPlan) {
         for (key, sender) in std::mem::take(&mut self.gated) {
             match plan.is_released(&key) {

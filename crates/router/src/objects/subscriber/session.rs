@@ -1,4 +1,9 @@
-//! Follows an author's catalog from one provider: stores its operations, feeds the scheduler, and checkpoints progress.
+//! One session of a bucket subscription: follows the catalog, the author's signed log of the bucket's changes, from one
+//! provider. That is the author, or another subscriber (a replica).
+//!
+//! The event loop stores received operations in the state stream (rhio's own JetStream stream), passes them to the plan
+//! of outstanding transfers, runs the [`Scheduler`], and checkpoints progress. An epoch is one generation of the
+//! catalog.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -56,7 +61,6 @@ const IDLE_STATUS_DELAY: Duration = Duration::from_secs(3);
 /// The minimum duration of a session before it switches to a replica that is further ahead.
 const MIN_SESSION: Duration = Duration::from_secs(20);
 
-/// The stream of catalog operations.
 enum Feed {
     /// The provider has not announced a catalog that is ahead of the local copy.
     Closed,
@@ -94,7 +98,8 @@ pub struct Session<'a> {
     catalog: LocalCatalog,
     feed: Feed,
     scheduler: Scheduler<'a>,
-    screening: VerdictLookups<'a>,
+    /// For `require: valid`.
+    verdicts: VerdictLookups<'a>,
     resync: ResyncListing<'a>,
     /// At most one of each kind.
     writes: FuturesUnordered<BoxFuture<'static, Result<Durable, StateError>>>,
@@ -115,7 +120,7 @@ impl<'a> Session<'a> {
             fence: destination.fence.as_ref(),
             subscription: &destination.subscription,
             provider,
-            screening: VerdictLookups::new(&destination.subscription, &destination.cx.validation, &mut catalog.plan),
+            verdicts: VerdictLookups::new(&destination.subscription, &destination.cx.validation, &mut catalog.plan),
             catalog,
             feed: Feed::Closed,
             scheduler: Scheduler::new(destination, &provider.connection),
@@ -142,9 +147,9 @@ impl<'a> Session<'a> {
             if !is_outdated {
                 self.scheduler.dispatch(&mut self.catalog);
             }
-            self.screening.start(&mut self.catalog.plan);
+            self.verdicts.start(&mut self.catalog.plan);
             self.start_writes();
-            // The next plan learns from the checkpoint what is stored.
+            // The pinned prefixes have changed, which needs a new plan. It learns from the checkpoint what is stored.
             if is_outdated && self.writes.is_empty() {
                 return Err(SubscribeError::Reselected);
             }
@@ -172,12 +177,12 @@ impl<'a> Session<'a> {
                     subscription.queries.notify();
                     self.update_lag();
                 }
-                event = self.screening.next() => self.screening.handle(event, &mut self.catalog.plan),
+                event = self.verdicts.next() => self.verdicts.handle(event, &mut self.catalog.plan),
                 () = subscription.deletes_confirmed.notified() => self.confirm_deletes(),
                 Some(query) = queries.recv() => query(&mut self.catalog),
                 _ = tick.tick() => {
                     self.check_health()?;
-                    self.screening.list_held(&self.catalog.plan);
+                    self.verdicts.list_held(&self.catalog.plan);
                     self.scheduler.recheck(&self.catalog);
                     self.drop_old_epochs().await?;
                 }
@@ -284,7 +289,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Operations are durable, so they take effect.
+    /// Applies the received operations, now that they are durable.
     async fn on_stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
         failpoint::hit("catalog-copied");
         // An epoch begins with the whole bucket, which is history.

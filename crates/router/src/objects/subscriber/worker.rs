@@ -1,7 +1,9 @@
-//! The worker of one subscription: recovers its state, and runs a [`Session`] with whichever peer serves the catalog.
+//! The task of one bucket subscription. It recovers the stored state, and runs a [`Session`] with whichever peer serves
+//! the catalog, the author's signed log of the bucket's changes. The generic [`Subscriber`] connects and retries.
 //!
-//! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last checkpoint
-//! are applied again and find their objects. The catalog is stored locally too, so a restart does not need the author.
+//! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last
+//! checkpoint are applied again and find their objects. Between sessions the catalog is parked, so that it can still be
+//! queried.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -34,7 +36,6 @@ use crate::replication::logs::replica::LogReplicas;
 use crate::runtime::supervisor::{self, BoxedTask, Supervised};
 use crate::status::diagnostic::Diagnostic;
 
-/// Runs one subscription until it is stopped.
 pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask {
     let handover_start = shards::worker::start_time(&cx, &subscription);
     Box::pin(async move {
@@ -71,23 +72,22 @@ async fn deleted(cx: &Context, bucket: &dyn Bucket, generation: Option<String>) 
     }
 }
 
-/// Runs the fence, if there is one, until the session has to end.
+/// With high availability, journals the writes in flight until another process takes over or the journal fails.
 async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> SubscribeError {
     let Some((fence, opened)) = destination.fence.as_ref().zip(opened) else { return pending().await };
     fence.run(opened).await.map_or_else(SubscribeError::State, |()| SubscribeError::Reload)
 }
 
-/// The state that a session starts from.
 struct Recovered {
     catalog: LocalCatalog,
-    /// `None` without a fence.
+    /// `None` without high availability.
     opened: Option<JournalVersion>,
 }
 
 struct BucketSubscriber {
     subscription: Arc<BucketSubscription>,
     destination: Arc<Destination>,
-    /// The bucket's generation when it was last opened.
+    /// The bucket's generation, which changes when it is re-created, as of the last check.
     generation: Mutex<Option<String>>,
 }
 

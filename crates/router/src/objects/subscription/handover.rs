@@ -1,4 +1,6 @@
-//! The status of a shard handover, in which a member deletes the copies that other members now own.
+//! The status of a shard handover. The members of a shard divide a bucket's keys among themselves, and in a handover
+//! one deletes the copies that others now own. It needs the whole catalog, the author's log of the bucket's objects, so
+//! this also signals when that has arrived.
 
 use parking_lot::Mutex;
 use rhio_core::id::LogId;

@@ -1,11 +1,11 @@
-//! Maps the author's keys to local ones.
+//! Maps between the author's object keys and those in a subscription's destination bucket. A local key is
+//! `local_prefix` plus the author's key, which must start with `prefix`.
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey, is_side_file};
 use rhio_core::settings::router::SubscribeBucket;
 
-/// Which of the author's keys a subscription wants, and where it stores them. The plan and the list of failures use the
-/// author's keys. Everything that touches the destination bucket uses local keys.
+/// The transfer plan and the list of failures use the author's keys. Requests to the destination bucket use local keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyMap {
     pub prefix: String,
@@ -27,7 +27,7 @@ impl KeyMap {
         self.covers(key.as_str())
     }
 
-    /// Authors of earlier releases publish side files, which no subscription wants.
+    /// Excludes side files, the metadata objects of the original rhio, which authors of earlier releases publish.
     pub fn covers(&self, key: &str) -> bool {
         key.starts_with(&self.prefix) && !is_side_file(key)
     }

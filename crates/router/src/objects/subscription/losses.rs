@@ -1,5 +1,6 @@
-//! The objects that the plan counts as stored, but that the destination has lost. Receipts leave them out. The plan is not
-//! changed, because an object that an application has deleted stays deleted until a resync.
+//! Tracks the objects that a subscription has replicated, but that its destination bucket has since lost. Audits find
+//! them, and receipts (this node's signed statements of what it stores) leave them out. They are not fetched again,
+//! because an object that an application has deleted stays deleted until `rhio resync`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ const MAX_SUSPECTS: usize = 1024;
 /// By the author's keys.
 #[derive(Debug, Default)]
 pub struct Keys {
-    /// With the content that is lost.
+    /// Each with the hash of the lost content.
     pub lost: BTreeMap<ObjectKey, BlobHash>,
     /// A read has failed, and no check has started.
     pub suspects: BTreeSet<ObjectKey>,
@@ -27,7 +28,7 @@ pub struct Keys {
 pub struct Losses {
     pub keys: Mutex<Keys>,
     pub audits: AuditQueue,
-    /// There is a request or a suspect, or the last loss is repaired.
+    /// Signalled when an audit is requested, a key becomes a suspect, or the last loss is repaired.
     pub changed: Notify,
 }
 

@@ -1,4 +1,5 @@
-//! The destination of a subscription without a local bucket: it is empty, and refuses writes.
+//! The destination of a subscription without `local_bucket`, which only lists the author's objects and reads them on
+//! demand. It is always empty, and refuses writes.
 
 use std::ops::Range;
 

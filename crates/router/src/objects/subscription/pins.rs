@@ -1,4 +1,5 @@
-//! The prefixes that an on-demand subscription replicates, and their record in the state stream.
+//! The pins of an on-demand subscription: the key prefixes that the operator has chosen to store locally. They are
+//! recorded in the state stream (rhio's own JetStream stream), and change only once that record is durable.
 
 use std::collections::BTreeSet;
 
@@ -63,7 +64,6 @@ impl Pins {
         }
     }
 
-    /// Changes the pins once that is durable.
     pub async fn update<T>(
         &self,
         state: &StateStore,

@@ -1,4 +1,6 @@
-//! Queries a subscription's catalog. The worker owns it and responds; between two attempts it parks the catalog here.
+//! Lets other tasks query a subscription's copy of the catalog (the author's log of a bucket's changes) and its plan
+//! (the state of each key). The worker owns both and runs each query, a closure. While it is not connected, it parks
+//! them here.
 //!
 //! A query waits while the catalog is loading, so the caller needs a timeout.
 
@@ -23,7 +25,6 @@ pub type Page = (Vec<PlannedObject>, Option<usize>);
 
 pub type Query = Box<dyn FnOnce(&mut CatalogReplica<RecordHandle>) + Send>;
 
-/// An object that the author has.
 #[derive(Clone, Debug)]
 pub struct Entry {
     /// The author's key.
@@ -104,7 +105,7 @@ impl QueryHandle {
         self.query_replica(|catalog| read(&catalog.plan)).await
     }
 
-    /// Like [`read`](Self::read), for the whole replica.
+    /// Like [`read`](Self::read), with the catalog's copy as well.
     pub async fn read_replica<T: Send + 'static>(
         &self,
         read: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,

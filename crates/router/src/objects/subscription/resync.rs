@@ -1,4 +1,5 @@
-//! Passes resync requests to a subscription's worker, and their results back.
+//! Passes `rhio resync` requests to a subscription's worker, and their results back. A resync lists the destination
+//! bucket, and fetches the missing objects again.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Which of the author's keys a subscription stores.
+//! Which of the author's keys a subscription stores, according to its `fetch` setting. The checkpoint includes the
+//! encoded selection, so that a change is detected after a restart.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
     All,
-    /// The keys with one of these prefixes.
+    /// The keys with one of these prefixes, which the operator has pinned.
     Pins(BTreeSet<String>),
-    /// The keys that this node owns.
+    /// The keys that this node owns in a shard, a group of nodes that divide the keys among themselves.
     Shard(PublicKey, Shard),
 }
 
@@ -49,7 +50,8 @@ impl Selector for Selection {
         }
     }
 
-    /// An unpinned copy belongs to the user. A shard's copy only waits for its handover.
+    /// Whether the author's deletes apply to keys that are no longer selected. An unpinned copy belongs to the user,
+    /// while a shard's copy only waits for its new owner.
     fn deletes_unselected(&self) -> bool {
         matches!(self, Self::Shard(..))
     }

@@ -1,5 +1,6 @@
-//! The peers that a bucket's content can be requested from. [`Balancer`] ranks them, and [`Referral`] decides how long to
-//! wait for replicas.
+//! The peers that a subscription can fetch object content from: the author, and other subscribers (replicas), which
+//! report the entries of the author's catalog that they have stored. [`Balancer`] ranks them. A busy author refers this
+//! node to replicas, and [`Referral`] decides how long to wait for those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use crate::runtime::clock::monotonic_millis;
 /// How often a deferred object is checked. Replicas report ten times a second.
 const DEFER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The content sources of one subscription.
 #[derive(Debug, Default)]
 pub struct Sources {
     state: Mutex<State>,
@@ -55,7 +55,6 @@ impl Sources {
         shared.provider = Some(peer);
     }
 
-    /// Ends the session.
     pub fn end(&self) {
         let shared = &mut *self.state.lock();
         shared.provider = None;
@@ -120,7 +119,8 @@ impl Sources {
         self.referral_changed.notified().await;
     }
 
-    /// See [`Referral::falls_back`].
+    /// Whether to request that the author serve this node directly, because no referred replica can. True once per
+    /// referral.
     pub fn falls_back(&self, dialled: &BTreeSet<PublicKey>) -> bool {
         let shared = &mut *self.state.lock();
         shared.referral.falls_back(&shared.availability, dialled, monotonic_millis())
@@ -131,7 +131,7 @@ impl Sources {
         Referral::is_advertised(&self.state.lock().availability, wanted)
     }
 
-    /// See [`Referral::deadline`].
+    /// Until when, in monotonic milliseconds, this entry is left to replicas. `received` is the catalog's length.
     pub fn defer_deadline(&self, entry: u64, received: u64) -> Option<u64> {
         self.state.lock().referral.deadline(entry, received, monotonic_millis())
     }
@@ -179,7 +179,6 @@ impl Sources {
         self.state.lock().balancer.ban(peer, monotonic_millis());
     }
 
-    /// Whether the peer is banned.
     pub fn is_banned(&self, peer: &PublicKey) -> bool {
         self.state.lock().balancer.is_banned(peer, monotonic_millis())
     }
@@ -196,7 +195,6 @@ pub struct ContentSource {
 }
 
 impl ContentSource {
-    /// Records received bytes.
     pub fn record_received(&mut self, bytes: u64) {
         self.sources.state.lock().balancer.received(&mut self.request, bytes, monotonic_millis());
     }

@@ -1,9 +1,9 @@
-//! The checkpoints of multipart uploads, in the state stream.
+//! Checkpoints multipart uploads in the state stream (rhio's own JetStream stream), so that they resume or are aborted
+//! after a crash. Replication resumes; an import (a local file, an upload or a backup) is aborted.
 //!
-//! An upload is recorded before its first part is written. The record is deleted only when the object is verified or the upload
-//! is aborted, so no crash leaks an upload. A crash before the upload's id is recorded leaves the key and start time to find it by.
-//!
-//! Only parts that the bucket has confirmed are reused. Any other part that it lists may stem from an interrupted request.
+//! An upload is recorded before it is created, with the key and start time to find it by. The record is deleted only
+//! when the object is verified or the upload is aborted, so no crash leaks an upload. Only parts that the bucket has
+//! confirmed are reused; any other part that it lists may stem from an interrupted request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,11 +32,8 @@ const MAX_REWRITES: u64 = 128;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultipartCheckpoint {
-    /// Format version.
     version: u8,
-    /// The local bucket.
     pub bucket: String,
-    /// The local key.
     pub key: String,
     pub hash: BlobHash,
     /// In bytes.
@@ -102,7 +99,6 @@ fn name(bucket: &str, key: &ObjectKey) -> String {
     blake3::hash(format!("{bucket}\n{key}").as_bytes()).to_hex()[..32].to_owned()
 }
 
-/// A multipart upload with its checkpoint.
 pub(crate) struct CheckpointedUpload<'a> {
     cx: &'a Context,
     bucket: &'a dyn Bucket,

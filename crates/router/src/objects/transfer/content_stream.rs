@@ -1,5 +1,5 @@
-//! Opens the QUIC stream on which content is requested from a peer, with the compression and priority that the peer
-//! supports.
+//! Opens the QUIC stream on which an object's content is requested from a peer, with the compression and priority that
+//! the peer supports. One rhio frame selects those, and the iroh-blobs protocol follows.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ const MAX_STALLS: u32 = 10;
 pub(crate) struct Response {
     /// For the status frames that precede the response to a user request.
     pub(crate) frames: FrameReader,
-    /// Set if the response comes in chunks.
+    /// Counts the bytes that compression saves. Set if the response comes in chunks that may be compressed.
     savings: Option<Savings>,
 }
 

@@ -1,7 +1,8 @@
 //! Downloads a byte range of an object, and fails over between its sources.
 //!
-//! Every piece is verified before it is returned, so the next source continues at the first missing byte. An implementation
-//! of [`Sources`] ranks the sources, and decides when one has failed or is too slow.
+//! Each piece (a chunk of content) is verified against the object's hash before it is returned, so the next source
+//! continues at the first missing byte. An implementation of [`Sources`] ranks the sources, and decides when one has
+//! failed or is too slow.
 
 use std::ops::Range;
 

@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// A download fails after its connection has been idle for this long. A provider may need most of it to rebuild the outboard
+/// A download fails after its connection has been idle for this long. A provider may need most of it to rebuild the hash tree
 /// of a large object; the rebuild continues, and the retry finds it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -25,7 +25,7 @@ pub(crate) fn stall_timeout() -> Duration {
 pub enum TransferError {
     #[error("{0}")]
     Bucket(#[from] BucketError),
-    /// The stored version has no backup, so it stays.
+    /// The stored version could not be backed up, so it is not replaced or deleted.
     #[error("cannot back up the stored version: {0}")]
     Backup(BucketError),
     #[error(transparent)]

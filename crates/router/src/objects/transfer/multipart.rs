@@ -41,7 +41,7 @@ impl<E, F: Future<Output = Result<Written<Part>, E>>> PartUploads<F> {
         self.wait_until(0).await
     }
 
-    /// Waits for all parts, and returns them in order.
+    /// Waits for all parts, and returns them in order. `checked` is whether the server has confirmed their checksums.
     pub async fn finish(mut self) -> Result<Written<Vec<Part>>, E> {
         self.flush().await?;
         self.stored.sort_by_key(|part| part.number);

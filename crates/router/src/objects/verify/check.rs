@@ -1,4 +1,5 @@
-//! Compares one key with the destination bucket.
+//! Checks one key for `rhio verify`: compares the destination bucket with what the author's catalog (the signed log of
+//! its bucket's changes) expects there, while replication continues.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ const EXTRA: Finding = Finding::Different(DifferenceKind::Extra);
 pub struct Checker<'a> {
     pub cx: &'a Context,
     pub subscription: &'a BucketSubscription,
-    /// The number of catalog entries when the verification started.
+    /// The number of catalog entries when the verification started. Keys with later entries count as in flight.
     pub cut: u64,
     pub deep: bool,
 }
@@ -87,6 +88,7 @@ impl Checker<'_> {
             return Ok(Finding::OutOfScope);
         }
         let Some(mut object) = bucket.head(&local).await? else { return Ok(Finding::AbsentOnBothSides) };
+        // An object that was in the bucket before replication may have its origin recorded outside the bucket.
         adoption::resolve(cx, bucket, &local, &mut object).await?;
         let is_copy_of = |of: &BucketSubscription| is_replica_of(&object, &of.author);
         let belongs_to = |other: &Arc<BucketSubscription>| {

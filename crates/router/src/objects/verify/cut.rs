@@ -1,4 +1,6 @@
-//! Fixes the point in the catalog that a verification compares, and lets replication reach it.
+//! Prepares `rhio verify` for a bucket. It waits for the current end of the author's catalog (the signed log of the
+//! bucket's changes), and then for the transfers up to there. That entry count is the cut, at which the comparison is
+//! made.
 
 use std::time::Duration;
 

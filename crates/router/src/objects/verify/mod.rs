@@ -1,7 +1,8 @@
-//! `rhio verify` for buckets: compares the destination with the author's signed catalog.
+//! Runs `rhio verify` for a bucket: compares the destination with the catalog, the author's signed log of its objects,
+//! up to the cut (the catalog's length at the start). The subscription's plan supplies the expected state of each key.
 //!
 //! A listing finds the extra objects, and clears the copies that have the source's size and ETag. Every other object of
-//! the catalog is then checked on its own. Unlike an audit, this records no loss.
+//! the catalog is then checked on its own. This only reports; it records and repairs nothing.
 
 use std::collections::HashSet;
 

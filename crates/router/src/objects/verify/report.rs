@@ -1,4 +1,4 @@
-//! Adds up a verification's findings.
+//! Adds up the findings of `rhio verify` for a bucket into its result: equal, different or inconclusive.
 
 use anyhow::{Result, bail};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
@@ -7,14 +7,13 @@ use rhio_core::object::ObjectKey;
 /// After this many failed checks, the bucket is taken to be unavailable.
 const MAX_ERRORS: u64 = 25;
 
-/// The result for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
     Equal,
     Different(DifferenceKind),
-    /// The key changed after the cut.
+    /// The key changed after the verification started.
     InFlight,
-    /// A change before the cut has not arrived.
+    /// A change from before its start has not arrived.
     Behind,
     /// The subscription is not responsible for the object.
     OutOfScope,
@@ -22,7 +21,6 @@ pub enum Finding {
     Kept,
     /// The author cannot read the object.
     Unreadable,
-    /// Neither side has an object.
     AbsentOnBothSides,
 }
 

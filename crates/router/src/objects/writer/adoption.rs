@@ -1,12 +1,13 @@
-//! Records of adopted objects that carry no origin mark, in the state stream. An object is adopted if it was in the
+//! Records adopted objects in the state stream (rhio's own JetStream stream). An object is adopted if it was in the
 //! destination already, with the source's content.
 //!
-//! Marking an object copies it onto itself. That adds a version in a versioned bucket, resets the storage class, and is
-//! impossible above 5 GiB. Such an object stays untouched, and a record stands in for its mark until it is replaced or
-//! deleted.
+//! A replica normally has origin metadata with its author and hash. Adding that takes a copy onto itself, which adds a
+//! version in a versioned bucket, resets the storage class, and is impossible above 5 GiB. So a record stands in for
+//! the metadata until the object is replaced or deleted.
 //!
-//! A multipart upload to an archive gets a record too, once checksums have verified it. Its mark is written before its
-//! content, and it cannot be read, so nothing else distinguishes it from an upload that failed verification.
+//! A multipart upload to an archive storage class gets a record too, once checksums have verified it. Its metadata
+//! precedes its content and it cannot be read, so nothing else distinguishes it from an upload that failed
+//! verification.
 
 use rhio_blobs::bucket::{Bucket, Etag, Object, Origin};
 use rhio_core::object::ObjectKey;
@@ -65,10 +66,10 @@ pub async fn resolve(
     key: &ObjectKey,
     object: &mut Object,
 ) -> Result<bool, StateError> {
-    let is_marked = object.own_origin().is_some() && object.is_as_written == Some(true);
+    let has_valid_origin = object.own_origin().is_some() && object.is_as_written == Some(true);
     let needs_proof = is_archive(bucket) && object.own_origin().is_some() && object.is_as_written.is_none();
-    // Under a published key, an unmarked object is this node's own.
-    if is_marked || (!needs_proof && cx.registry.publishes(bucket.name(), key)) {
+    // Under a key that this node publishes, an object without origin metadata is its own.
+    if has_valid_origin || (!needs_proof && cx.registry.publishes(bucket.name(), key)) {
         return Ok(false);
     }
     let (_, Some(record)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(false) };

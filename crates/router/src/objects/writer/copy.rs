@@ -1,4 +1,6 @@
-//! Server-side copies, which save a download. Each function returns `None` if the copy is not possible.
+//! Stores a replicated object with a server-side copy, which saves a download. `put` is the author's entry for the
+//! object, with the local key, and `labels` are its metadata and tags. Each function returns `None` if the copy is not
+//! possible.
 
 use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
 use rhio_core::log::catalog::Put;
@@ -43,7 +45,8 @@ pub async fn from_key(
     }
 }
 
-/// Replaces the metadata of an object whose content is known to be right, by copying it onto itself.
+/// Replaces the metadata of an object whose content is known to be right, by copying it onto itself. `is_adopted`: it
+/// was in the bucket before replication, which its metadata has to record.
 pub async fn in_place(
     destination: &Destination,
     put: &Put,

@@ -1,4 +1,5 @@
-//! Replicates the deletion of one object.
+//! Deletes one replicated object from the destination bucket, unless an application has overwritten it. An object that
+//! was there before replication (adopted) has a record in rhio's state, which is deleted with it.
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
@@ -10,16 +11,13 @@ use super::inspect::Inspection;
 use super::{adoption, backup};
 use crate::objects::transfer::error::TransferError;
 
-/// Why a replica is deleted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum DeleteReason {
-    /// The author has deleted the object.
     Author,
-    /// Its shard owners have it, so it needs no backup.
+    /// Other nodes now own the key and have confirmed their copies, so it needs no backup.
     Handover,
 }
 
-/// Deletes the object under a key, if it is still the author's.
 pub async fn delete(
     destination: &Destination,
     key: &ObjectKey,

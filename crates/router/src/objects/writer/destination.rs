@@ -1,5 +1,5 @@
-//! A subscription's destination bucket, with the caches and memory reserves of its writers. It outlives connections to
-//! the author.
+//! A subscription's destination bucket, with the caches and memory reserves that its write tasks share. It outlives
+//! connections to the author.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,24 +23,24 @@ use crate::objects::transfer::error::TransferError;
 /// The cache is cleared when it has this many entries.
 const MAX_CACHED_HASHES: usize = 20_000;
 
-/// Shared by the tasks that write to one bucket.
 pub struct Destination {
     pub cx: Arc<Context>,
     pub subscription: Arc<BucketSubscription>,
     bucket: Arc<dyn Bucket>,
-    /// The same bucket, probed under `backup_prefix`. It has no journal: the catalog has nothing to recheck a backup against.
+    /// The same bucket, for keys under `backup_prefix`. Its writes are not journaled: nothing could recheck a backup.
     pub backups: Option<Arc<dyn Bucket>>,
-    /// `None` without high availability.
+    /// Journals the writes in flight for the next leader. `None` without high availability.
     pub fence: Option<Fence>,
     pub freshness: Freshness,
     pub hashes: HashCache,
+    /// The metadata objects of the original rhio, this project's predecessor.
     pub side_files: SideFiles,
     pub quota: Quota,
     /// Held by the write that probes `If-None-Match`.
     pub put_probe: tokio::sync::Mutex<()>,
-    /// The memory that it gets even when other subscriptions have taken the shared budget.
+    /// Permits for a large and for small writes, even when other subscriptions have taken the shared memory budget.
     pub reserved: [Arc<Semaphore>; 2],
-    /// The same for live objects, so that they do not wait for a backlog's memory.
+    /// The same for objects that were just written, so that they do not wait for a backlog's memory.
     pub reserved_live: [Arc<Semaphore>; 2],
     /// When replicated objects were last found missing, in milliseconds since the Unix epoch; 0 for never.
     pub missing_at: AtomicU64,
@@ -81,7 +81,7 @@ impl Destination {
         &*self.bucket
     }
 
-    /// Fails if an object that was just inspected may be newer than this process's catalog. A fence rules that out.
+    /// Fails if a second process with this node's key may have written a newer version. A fence rules that out.
     pub async fn check_freshness(&self) -> Result<(), TransferError> {
         if self.fence.is_some() {
             return Ok(());

@@ -1,5 +1,6 @@
-//! The sources of a replicated object: the subscription's balancer ranks them. A source is replaced if it fails, sends
-//! invalid data, stalls, or is much slower than another.
+//! Downloads a range of an object for replication, from the author or from other subscribers (replicas). The
+//! subscription's balancer ranks these sources. One is replaced if it fails, sends invalid data, stalls, or is much
+//! slower than another.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -29,23 +30,21 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of switches for speed alone.
 const MAX_SWITCHES: u32 = 4;
 
-/// An object's content at its sources.
+/// The object to download. `put` has its key, hash and size.
 #[derive(Clone)]
 pub(super) struct RemoteContent {
     pub subscription: Arc<BucketSubscription>,
-    /// The catalog entry that needs it.
+    /// The position of its entry in the author's log, by which replicas report what they have.
     pub wanted: WantedContent,
     pub put: Put,
     pub priority: Priority,
 }
 
-/// The sources of one range.
 pub(super) struct BalancedSources {
     remote: RemoteContent,
     /// A replica advertised the content before the first request.
     was_advertised: bool,
     current: Option<(ContentSource, Fetch)>,
-    /// Sources that have failed.
     tried: BTreeSet<PublicKey>,
     /// The author's error, or else the first.
     failure: Option<TransferError>,

@@ -1,4 +1,6 @@
-//! Turns a verified download into the body of a PUT or a part.
+//! Turns the verified download of an object into the body of a PUT or of a part, within the node's memory budget. On
+//! the way it builds the outboard, the BLAKE3 hash tree that this node needs to serve the object to others. If an older
+//! version is stored, a delta transfer reads the unchanged blocks from that.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,17 +25,16 @@ use crate::objects::store::transfers::{Counter, TransferMeter};
 use crate::objects::transfer::download::Download;
 use crate::objects::transfer::error::TransferError;
 
-/// What a streamed body counts against the memory budget. It is one segment of a delta transfer. Other bodies use
+/// The bytes that a streamed body counts against the memory budget: what a delta transfer buffers. Other bodies use
 /// less, but more concurrency gains nothing.
 const STREAMED_COST: u64 = 8 * 1024 * 1024;
 
-/// The content of one object.
 pub struct Fetcher<'a> {
     pub destination: &'a Destination,
     pub put: &'a Put,
     pub wanted: WantedContent,
     pub priority: Priority,
-    /// Cancelled when a newer catalog entry supersedes this one.
+    /// Cancelled when a newer change to the object supersedes this one.
     pub stop: &'a CancellationToken,
     /// Set once content is requested from a peer.
     pub is_requested: &'a AtomicBool,
@@ -47,7 +48,6 @@ pub struct Fetcher<'a> {
     pub basis: OnceLock<Option<Arc<Basis>>>,
 }
 
-/// The verified bytes of one range.
 enum Source {
     Full(Box<Download<BalancedSources>>, Counter),
     Delta(DeltaReader),

@@ -1,6 +1,8 @@
-//! Keeps a process from replacing or deleting what a second process with the same key has written for a later entry.
+//! Keeps a process from replacing or deleting an object that a second process with the same node key has written for a
+//! later change. Without high availability, nothing stops both from running.
 //!
-//! Without a lease both can run. Each stores an entry before it applies it, so the stored catalog reveals the other's writes.
+//! Each process appends the author's log entries (the catalog) to the shared JetStream state stream before it applies
+//! them. So entries there that this process does not know reveal the other's writes.
 
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ pub struct Freshness(Mutex<Checked>);
 #[derive(Default)]
 struct Checked {
     started: Option<Instant>,
-    /// The state sequence of the catalog's last commit.
+    /// The state stream's sequence of the catalog's last message.
     seq: u64,
 }
 

@@ -1,5 +1,8 @@
-//! Inspects an existing object in the destination, so that [`rhio_core::objects::writer::bucket`] can decide whether to
-//! keep, adopt, overwrite or delete it.
+//! Inspects an existing object in the destination bucket before it is kept, overwritten or deleted. A rule from
+//! [`rhio_core::objects::writer::bucket`] either decides or names the next [`Check`], and this file runs that check.
+//!
+//! The origin is the metadata with the author and hash that rhio writes with each replica. The original rhio, this
+//! project's predecessor, kept the same in a separate object, the side file.
 
 use futures_util::StreamExt;
 use rhio_blobs::bucket::{Bucket, BucketError, Object};
@@ -104,7 +107,7 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    /// Whether the server's checksums vouch that an unreadable replica has the source's content.
+    /// Whether the server's checksums prove that an unreadable replica has the source's content.
     async fn is_checksummed(&self) -> Result<bool, TransferError> {
         Ok(matches!(self.existing.origin, Origin::ThisKey { same_hash: true, .. })
             && self.object.is_as_written == Some(true)

@@ -1,4 +1,8 @@
-//! Stores a large object with a multipart upload that resumes from its [checkpoint](crate::objects::transfer::checkpoint).
+//! Replicates a large object with a multipart upload, whose parts are downloaded and uploaded concurrently. Each
+//! confirmed part is checkpointed, so the upload resumes after a crash.
+//!
+//! Of the bucket's errors, `NotAtOnce` means that a part exceeds a limit of the server, and `NotKept` that the server
+//! has lost or corrupted data that it acknowledged. `checked` means that the server has confirmed a checksum.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -167,6 +171,7 @@ async fn upload_parts(
 ) -> Result<Vec<Part>, TransferError> {
     let parts = layout(content.put.size, upload.record.part);
     let mut missing: Vec<_> = parts.filter(|(number, _)| !stored.contains_key(number)).collect();
+    // The last part goes first, so that a server's limit on the part count shows before the others are transferred.
     if missing.last().is_some_and(|(number, _)| BucketCapabilities::probes_part_count(u64::from(*number))) {
         missing.rotate_right(1);
     }

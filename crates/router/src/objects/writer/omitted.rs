@@ -1,8 +1,9 @@
-//! Confirms the delete of an object that a new epoch omits.
+//! Confirms with the author that an omitted object is deleted. An author that has lost its state starts a new epoch of
+//! its catalog (the log of its bucket's objects), and a key that the old epoch had and the new one lacks is omitted.
 //!
-//! After a loss of its state, an author cannot distinguish an incomplete listing from a delete, because only
-//! subscribers know the key. So a subscriber queries the author first. Replicas relay the request for a subscriber that
-//! cannot reach it.
+//! The author no longer knows that key, so it cannot distinguish an incomplete listing from a delete. A subscriber
+//! therefore queries it before deleting. Other subscribers (replicas) relay the query for one that cannot reach the
+//! author.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
@@ -90,7 +91,7 @@ async fn is_deleted(
     })
 }
 
-/// Responds to a subscriber that the author's forwarding grant admits.
+/// Relays the query of a subscriber that the author's signed list of readers admits.
 pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let Request { author, bucket, key, epoch, hops } = serde_json::from_slice(&body).ok()?;
     let key = ObjectKey::new(key).ok()?;

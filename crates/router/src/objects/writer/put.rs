@@ -1,7 +1,9 @@
-//! Stores one object in the destination bucket.
+//! Stores one replicated object in the destination bucket. `put` is the author's entry for it, with the local key.
 //!
-//! An object becomes visible whole or not at all, and only verified bytes are sent. Its origin mark, metadata with the
-//! hash and the author, distinguishes a replica from an application's object, also after a crash.
+//! An object becomes visible whole or not at all, and only verified bytes are sent. Its origin metadata, with the hash
+//! and the author, distinguishes a replica from an application's object, also after a crash. An identical object that
+//! is there already is adopted: it counts as a replica without a transfer. `before` is what this node last stored under
+//! the key.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +31,6 @@ use crate::status::diagnostic::Diagnostic;
 /// The start of a download of at least this size is logged.
 const LOGGED_SIZE: u64 = 256 * 1024 * 1024;
 
-/// The result of a write.
 pub enum Stored {
     /// The object was written, now or by an unconfirmed earlier attempt.
     Written(Etag),
@@ -39,15 +40,15 @@ pub enum Stored {
     Conflict,
 }
 
-/// Writes one object.
 pub struct ObjectWriter<'a> {
     content: Fetcher<'a>,
+    /// The metadata and tags to write.
     labels: Labels,
-    /// A replica with the same content.
+    /// A local key that has the same content.
     copy_from: Option<&'a ObjectKey>,
     /// Why the bucket would reject it. It is then not downloaded, but may turn out to exist.
     rejection: Option<&'a Diagnostic>,
-    /// It is a commit marker, so a new version is written even if its content is the same.
+    /// It is a commit marker, such as `_SUCCESS`, so a new version is written even if its content is the same.
     is_marker: bool,
     /// The object that it is about to replace has an [adoption] record.
     replaces_adopted: AtomicBool,
@@ -62,7 +63,7 @@ impl<'a> ObjectWriter<'a> {
     ) -> Self {
         let put = content.put;
         let subscription = &content.destination.subscription;
-        // Most servers use MD5 ETags, so until one differs the source's ETag saves computing the sum.
+        // Most servers use MD5 ETags, so until one differs, expecting the source's ETag saves computing the MD5.
         let matching_etags = subscription.capabilities().matching_etags;
         let labels = Labels {
             modified: Some(put.modified),
@@ -219,19 +220,20 @@ impl<'a> ObjectWriter<'a> {
         })
     }
 
-    /// Makes a replica of an identical object. It is marked if that changes nothing else, and recorded otherwise.
+    /// Adopts an identical object. It gets origin metadata if that changes nothing else, and a record in rhio's state
+    /// otherwise.
     async fn adopt(&self, object: Object) -> Result<Etag, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
         let marked = match bucket.can_relabel(&put.key).await {
-            // After a downgrade, a handover would delete a marked object.
+            // After a downgrade, a shard member would delete an object with origin metadata when its owner changes.
             Ok(_) if destination.subscription.shard().is_some() => None,
             Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, true).await?,
             Ok(false) => None,
             Err(BucketError::Changed) => return Err(TransferError::CONCURRENT),
             Err(error) => return Err(error.into()),
         };
-        // Under a published key a record would be ignored. The object's side file stands in for it.
+        // Under a published key a record would be ignored. The original rhio's metadata object stands in for it.
         if let (None, Some(origin)) = (&marked, &self.labels.origin)
             && !destination.cx.registry.publishes(bucket.name(), &put.key)
         {

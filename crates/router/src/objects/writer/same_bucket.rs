@@ -1,8 +1,9 @@
-//! Detects a destination that is the author's own bucket, where a receipt would vouch for the only copy.
+//! Detects that a subscription's destination is the author's own bucket, where this node would confirm a copy that does
+//! not exist separately.
 //!
 //! Endpoints and paths have many spellings, so they are not compared. The subscriber writes an empty probe object, and
-//! queries the author for it. It does so only if an object is indistinguishable from the source's, or if the buckets
-//! have one name and there is a `local_prefix`.
+//! queries the author for it. It does so only if a local object is indistinguishable from the author's entry for it
+//! (`Put`), or if the buckets have one name and there is a `local_prefix` (nesting).
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Labels, Listed, Object};

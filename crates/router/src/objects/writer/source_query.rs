@@ -9,7 +9,7 @@ use crate::objects::transfer::content_stream::idle_timeout;
 use crate::objects::transfer::error::TransferError;
 
 /// `None` if the author refuses or its check is inconclusive. It must have [`exists::CAPABILITY`]. `epoch` is the
-/// oldest that a copy may stem from.
+/// oldest generation of the author's log that the local copy may stem from.
 pub async fn exists(
     author: &Connection,
     bucket: &str,

@@ -1,4 +1,6 @@
-//! Verifies that the bucket has stored what it acknowledged.
+//! Verifies that the destination bucket has stored what it acknowledged, and checks write preconditions for servers
+//! that ignore them. `put` is the author's entry for the object, with the local key. [`BucketError::NotKept`] means
+//! that the bucket has lost or corrupted the object.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Finds this node's catalogs of a bucket in the state stream, and starts new epochs.
+//! Finds this node's catalog of a bucket in the state stream when a publication starts, or begins a new epoch.
 //!
-//! An epoch is written under one filter. A catalog that was written under another one is never continued, nor is one in which
-//! an earlier release published side files.
+//! The catalog is the signed log of the bucket's changes, and an epoch is one generation of it. An epoch is written
+//! under one key filter, whose id is its scope. It is not continued under another, nor if it lists keys that are now
+//! excluded, as earlier releases did with the original rhio's metadata files.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +22,10 @@ use crate::objects::catalog_reader::CatalogReader;
 use crate::objects::context::Context;
 use crate::objects::publisher::filter;
 
-/// The catalog to write.
 pub(super) struct Recovered {
     /// Of older epochs it remembers only what the filter admits.
     pub resumed: Resumed,
-    /// `None` without a filter.
+    /// The entries that begin and end a filtered epoch's initial listing. `None` without a filter.
     pub marks: Option<ScopeMarks>,
     /// Epochs before this one may name keys that are not published.
     pub oldest_epoch: u64,
@@ -90,7 +90,6 @@ impl History {
     }
 }
 
-/// This node's catalogs of a bucket.
 struct OwnCatalogs<'a> {
     cx: &'a Context,
     bucket: &'a str,

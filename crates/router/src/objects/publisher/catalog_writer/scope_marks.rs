@@ -1,5 +1,8 @@
-//! Adds the marks that begin and end a filtered catalog's snapshot, and repeats the deletes of earlier epochs. See
-//! [`rhio_core::log::catalog::scope`].
+//! Adds the extra entries to the catalog (the signed log of changes) of a bucket that is published with a key filter.
+//!
+//! Each epoch, or generation, of a catalog starts by listing every object. Normally a `Complete` entry then makes
+//! subscribers delete all other keys, which is wrong after a filter was narrowed. So a filtered epoch has a begin and
+//! an end mark with the filter's id (its scope) instead, and repeats the deletes of earlier epochs explicitly.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -82,7 +85,6 @@ impl ScopeMarks {
         Catalog::take(&mut self.queue)
     }
 
-    /// Entries that are queued.
     pub fn pending(&self) -> u64 {
         self.queue.len() as u64
     }

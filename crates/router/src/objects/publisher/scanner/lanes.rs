@@ -1,6 +1,6 @@
-//! Limits a scan's concurrent requests. A HEAD takes milliseconds and reading a large object may take hours, so each
-//! kind has its own lane. The scheduler issues one request per key at a time, so none overtakes another of the same
-//! key.
+//! Limits the concurrent requests of a bucket scan. A HEAD takes milliseconds and hashing a large object may take
+//! hours, so each kind has its own queue and limit (a lane). The caller issues one request per key at a time, so none
+//! overtakes another of the same key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::objects::store::LARGE;
 
-/// Requests of one kind.
 #[derive(Debug)]
 struct Lane {
     slots: Arc<Semaphore>,
@@ -33,7 +32,6 @@ impl Lane {
     }
 }
 
-/// The queued requests of one bucket.
 #[derive(Debug)]
 pub(super) struct Lanes {
     /// Requests that read no content.

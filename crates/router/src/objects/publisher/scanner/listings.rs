@@ -1,4 +1,5 @@
-//! Schedules a bucket's listings and pages through them, and watches the bucket for changes where it can.
+//! Schedules the periodic listings of a published bucket and pages through them. A folder is also watched for file
+//! system events, and then listed rarely. [`Polling`] sets the interval on S3, where it grows while nothing changes.
 
 use std::future::pending;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// The delay between listings of a watched bucket. A watch misses what other hosts do on a network drive.
 const WATCHED_DELAY: Delay = Delay { factor: 20, max: Duration::from_secs(600) };
-/// The same after a change that only a listing explains.
+/// The delay after a change event that names no key, so that only a listing can find the change.
 const EXPEDITED_DELAY: Delay = Delay { factor: 3, max: Duration::from_secs(30) };
 const WATCH_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -29,7 +30,6 @@ struct Delay {
 type PageRequest = BoxFuture<'static, Result<Page, BucketError>>;
 
 enum State {
-    /// No listing runs.
     Idle,
     /// A page was requested at this time.
     Requesting(PageRequest, Instant),

@@ -1,7 +1,7 @@
-//! Detects changes that no listing shows: of tags, and of other attributes on servers that keep the ETag.
+//! Detects changes in a published bucket that no listing shows: of tags, and of metadata on servers that keep the ETag.
 //!
-//! That takes a request per object, so each listing is followed by one small batch, and the cost does not grow with the bucket.
-//! An object that differs is treated like a notification.
+//! That takes a request per object, so each listing is followed by one small batch, and the cost does not grow with the
+//! bucket. The scanner then checks each object that differs from its published entry, as after a notification.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::objects::publication::BucketPublication;
 pub(super) struct MetadataRescan {
     /// A listing has ended since the last batch started.
     pub is_due: bool,
-    /// Where in the inventory the next batch starts.
+    /// Where in the inventory of published objects the next batch starts.
     from: usize,
     /// The batch in flight. It returns the keys that differ.
     pub batch: JoinSet<Vec<ObjectKey>>,

@@ -1,4 +1,9 @@
-//! Runs the scanner's HEAD and GET requests, and turns the responses into results for its scheduler.
+//! Runs one HEAD or GET of a published bucket's scan, and turns the response into a result for the scan's scheduler.
+//!
+//! `Read` hashes an object, `Find` confirms a delete, `Glance` fetches metadata after a notification, and `Witness`
+//! checks a known object to prove that the bucket is available. A foreign object was replicated from another node, and
+//! is not published. Its metadata shows that, or a side file: a metadata object of the original rhio, this project's
+//! predecessor.
 
 use rhio_blobs::bucket::{BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
@@ -15,7 +20,7 @@ pub(super) fn listed(listed: Listed) -> ScannedObject {
     ScannedObject { key: listed.key, size: listed.size, modified: listed.modified, etag: listed.etag.0 }
 }
 
-fn seen(key: &ObjectKey, object: Object) -> ScannedObject {
+fn scanned(key: &ObjectKey, object: Object) -> ScannedObject {
     ScannedObject { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
 }
 
@@ -27,7 +32,7 @@ fn foreign(object: Object, publication: &BucketPublication) -> ScanResult {
     ScanResult::Foreign(object.etag.0)
 }
 
-/// Runs a request. `tagged`: the object has tags according to the catalog.
+/// `tagged`: the object had tags when it was last published.
 pub(super) async fn run(
     cx: &Context,
     publication: &BucketPublication,
@@ -59,7 +64,7 @@ pub(super) async fn run(
             return Ok(foreign(object, publication));
         }
         if !read {
-            return Ok(ScanResult::There(seen(key, object)));
+            return Ok(ScanResult::There(scanned(key, object)));
         }
     }
     let (size, wanted) = match request {
@@ -77,7 +82,7 @@ pub(super) async fn run(
             failpoint::hit("object-hashed");
             Ok(ScanResult::Put(put))
         }
-        Ok(HashOutcome::Other(object)) => Ok(ScanResult::Changed(Some(seen(key, object)))),
+        Ok(HashOutcome::Other(object)) => Ok(ScanResult::Changed(Some(scanned(key, object)))),
         Ok(HashOutcome::Gone) => Ok(ScanResult::Gone),
         Err(HashError::Bucket(BucketError::Changed)) => Ok(ScanResult::Changed(None)),
         // An archived replica cannot be verified, and its key must not be published as unreadable.
@@ -99,7 +104,7 @@ async fn describe(
     tagged: bool,
 ) -> Result<ScanResult, HashError> {
     let bucket = &*publication.bucket;
-    let (object, mut all) = hashing::describe(bucket, key).await?;
+    let (object, mut is_complete) = hashing::describe(bucket, key).await?;
     let Some(object) = object else { return Ok(ScanResult::Gone) };
     let ownership = classify(cx, bucket.name(), key, &object).await;
     if ownership == Ownership::Foreign {
@@ -107,14 +112,14 @@ async fn describe(
     }
     let mut attributes = object.attributes.clone();
     // Not every server reports tags in a HEAD, and S3 does not without the permission to read them.
-    if all && tagged && attributes.get(TAGS_ATTRIBUTE).is_none() {
+    if is_complete && tagged && attributes.get(TAGS_ATTRIBUTE).is_none() {
         match bucket.tags(key).await {
             Ok(tags) => attributes = attributes.tagged(tags),
-            Err(_) => all = false,
+            Err(_) => is_complete = false,
         }
     }
-    let seen = seen(key, object);
-    Ok(if all && ownership == Ownership::Own {
+    let seen = scanned(key, object);
+    Ok(if is_complete && ownership == Ownership::Own {
         ScanResult::Described(seen, attributes)
     } else {
         ScanResult::There(seen)

@@ -1,4 +1,5 @@
-//! Pages through the table of a held commit marker, beside the bucket's periodic listings.
+//! Pages through one folder of a published bucket, beside the periodic listings. A commit marker, such as `_SUCCESS`,
+//! is published only after the data in its folder (its table), and this listing finds that data.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use rhio_core::backoff::Backoff;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 pub(super) struct TableListing {
-    /// Lists only the table.
+    /// The bucket, with listings limited to the table.
     bucket: Arc<dyn Bucket>,
     /// The continuation token of the next page.
     token: Option<String>,

@@ -1,5 +1,5 @@
-//! Tracks the objects that the author has just written, so that they can overtake the history that a subscription is
-//! catching up on.
+//! Tracks live objects: those that the author has just written. They may overtake the backlog (history) that a
+//! subscription is catching up on. Entries are numbered by their position in the catalog, the author's log of changes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct LiveQueue {
 }
 
 impl LiveQueue {
-    /// The provider has announced this many entries.
+    /// The peer has announced this many entries. The first announcement sets the end of the history.
     pub fn announced(&mut self, entries: u64) {
         self.history_end.get_or_insert(entries);
     }
@@ -43,13 +43,13 @@ impl LiveQueue {
         }
     }
 
-    /// Whether this entry, which starts in its turn, is live.
+    /// Removes an entry whose transfer starts in the normal order. Returns whether it is live.
     pub fn take(&mut self, entry: u64) -> bool {
         let index = self.waiting.binary_search_by_key(&entry, |(number, ..)| *number).ok();
         index.and_then(|index| self.waiting.remove(index)).is_some_and(|(.., since)| since.elapsed() < MAX_AGE)
     }
 
-    /// The next key to start ahead of its turn.
+    /// The next key to start ahead of the normal order.
     pub fn pop(&mut self) -> Option<ObjectKey> {
         let mut oldest_first = std::iter::from_fn(|| self.waiting.pop_front());
         oldest_first.find(|(.., since)| since.elapsed() < MAX_AGE).map(|(_, key, _)| key)

@@ -1,4 +1,6 @@
-//! Rechecks the keys that an earlier leader had in flight, and repairs what its late requests have done.
+//! Repairs a destination bucket after a failover. A PUT or DELETE that the former leader had in flight may take effect
+//! late, over a newer version. So each such key is checked repeatedly against its entry in the catalog, the author's
+//! log of the bucket's changes, and that entry is applied again if the object differs.
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -36,7 +38,6 @@ struct Running {
     ended: CancellationToken,
 }
 
-/// The checks in flight.
 pub struct Repairs<'a> {
     destination: &'a Arc<Destination>,
     running: HashMap<ObjectKey, Running>,
@@ -54,7 +55,8 @@ impl<'a> Repairs<'a> {
         let is_idle = |Expected { key, log, entry, .. }: &Expected| {
             catalog.copy().map(CatalogCopy::log) == Some(*log)
                 && catalog.plan.progress().contains(*entry)
-                // Only a transfer has the author confirm such a delete.
+                // A delete without a catalog entry needs the author's confirmation, which only a normal transfer
+                // requests.
                 && !catalog.plan.is_omitted(key)
                 && !is_busy(key)
                 && !self.running.contains_key(key)
@@ -88,7 +90,6 @@ impl<'a> Repairs<'a> {
         }
     }
 
-    /// Records a result.
     pub fn complete(&mut self, checked: RepairResult) -> Result<(), SubscribeError> {
         let RepairResult(check, outcome) = checked;
         let Destination { cx, subscription, fence, .. } = &**self.destination;

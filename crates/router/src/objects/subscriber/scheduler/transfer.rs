@@ -1,4 +1,5 @@
-//! The task that applies one catalog entry to the destination bucket.
+//! The task that applies one entry of the author's catalog (the log of its bucket's changes) to the destination bucket.
+//! It stores an object (`Task::Land`) and announces it on NATS, or deletes one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,9 +33,7 @@ struct Arrival<'a> {
     key: &'a str,
     size: u64,
     hash: String,
-    /// Public key of the author.
     author: String,
-    /// The author's bucket.
     remote_bucket: &'a str,
     /// The author's key, if it differs.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,19 +48,21 @@ pub struct Transfer {
     pub task: Task,
     pub wanted: WantedContent,
     pub priority: Priority,
-    /// The object's size, and until when it waits for a replica to have it.
+    /// The object's size, and until when (in monotonic milliseconds) it waits for another subscriber to have it, to
+    /// offload the author.
     pub deferral: Option<(u64, u64)>,
-    /// A replica with the same content.
+    /// A local key that has the same content.
     pub copy_from: Option<ObjectKey>,
     /// There may be an object above or below its key.
     pub is_nested: bool,
-    /// It is a delete that only follows from a new epoch's omission. The value is the oldest epoch that may have listed the key.
+    /// Set for a delete that has no entry: the author has rebuilt its catalog in a new epoch, which lacks the key. The
+    /// value is the oldest epoch that may have listed it.
     pub omitted_since: Option<u64>,
-    /// It is a commit marker.
+    /// It is a commit marker: an object, such as `_SUCCESS`, that must be written after its data.
     pub is_marker: bool,
     /// Why the bucket is expected to reject it.
     pub rejection: Option<Diagnostic>,
-    /// See [`Fetcher::is_volatile`].
+    /// The source keeps replacing the object, so it has to be fetched with a single request.
     pub is_volatile: bool,
     /// For a commit marker that is downloaded ahead of its data: when it may be written.
     pub release: Option<oneshot::Receiver<()>>,
@@ -73,7 +74,6 @@ pub struct Transfer {
     pub stop: CancellationToken,
 }
 
-/// The result of a [`Transfer`].
 pub struct Completed {
     pub task: Task,
     pub outcome: Result<Outcome, TransferError>,
@@ -89,7 +89,7 @@ impl Transfer {
         if let Some(repair) = &self.after {
             repair.cancelled().await;
         }
-        // It waits before it takes memory.
+        // The wait precedes the reservation of memory.
         if let (Some((size, until)), None) = (self.deferral, &self.copy_from) {
             self.stop.run_until_cancelled(destination.subscription.sources.defer(self.wanted, size, until)).await;
         }

@@ -1,6 +1,7 @@
-//! Reports that the author cannot list its bucket.
+//! Reports in a subscription's status that the author cannot list its bucket.
 //!
-//! Such an author announces no backlog, as it does before its first listing is complete. Its signed objects still arrive.
+//! Such an author announces its number of unpublished changes (`pending`) as unknown, as it does before its first
+//! listing is complete. The objects that it has published still arrive.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub struct AuthorListing {
 }
 
 impl AuthorListing {
-    /// `announced` is `None` while the catalog comes from a replica.
+    /// `announced` is the end of the author's log; `None` while another subscriber serves that log.
     pub fn update(&mut self, failures: &ObjectFailures, announced: Option<&LogState>) {
         let Some(state) = announced.filter(|state| state.pending.is_none()) else {
             *self = Self { was_known: announced.is_some(), unknown: None };

@@ -1,5 +1,5 @@
-//! Lists the destination bucket on request, and has the plan fetch again what is missing from it. Otherwise an object that an
-//! application has deleted stays deleted.
+//! Runs `rhio resync` for a bucket: lists the destination, and has the subscription's transfer plan fetch again what is
+//! missing from it. Without that command, an object that an application has deleted stays deleted.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -31,7 +31,6 @@ pub enum Event {
     Page(Result<Page, BucketError>),
 }
 
-/// Compares the destination bucket with the plan.
 pub struct ResyncListing<'a> {
     destination: &'a Destination,
     /// The latest request that it has started.

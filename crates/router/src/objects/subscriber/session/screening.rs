@@ -1,4 +1,6 @@
-//! Looks up the verdicts that a subscription with `require: valid` waits for, and lists what it holds back.
+//! Implements `require: valid`, with which a subscription stores only content that a majority of validators has voted
+//! valid. It looks up the verdict for each content hash, passes it to the transfer plan as an [`Admission`], and lists
+//! the objects that are held back in the status.
 
 use std::collections::BTreeMap;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! Copies an object within its bucket: on the server if it can, and through this process otherwise.
+//! Copies an object to its backup key in the same bucket: on the server if it can, and through this process otherwise.
 
 use std::ops::Range;
 
@@ -20,6 +20,7 @@ pub struct Copier<'a> {
     pub from: &'a ObjectKey,
     pub object: &'a Object,
     pub to: &'a ObjectKey,
+    /// The copy's metadata and tags.
     pub labels: Labels,
 }
 
@@ -60,7 +61,7 @@ impl Copier<'_> {
         Ok(Written { what, checked: false })
     }
 
-    /// Like an import's, an interrupted upload is aborted by the retry or at the next start.
+    /// An interrupted upload is not resumed. It is aborted by the retry or at the next start.
     async fn multipart(&self, condition: &Condition) -> Result<Etag, TransferError> {
         let cx = &self.destination.cx;
         let mut upload = CheckpointedUpload::import(cx, self.bucket, self.to, self.object.size, &self.labels).await?;

@@ -1,9 +1,9 @@
-//! Keeps the replicas that replication replaces or deletes, under the subscription's `backup_prefix`.
+//! Backs up a replicated object under the subscription's `backup_prefix` before replication replaces or deletes it.
 //!
-//! A backup is overwritten only once it has a verified copy under a versioned name, and every step can be repeated after a
-//! crash. Each backup has an origin mark for its own key, so no release publishes it, with or without the setting.
-//!
-//! Backups expire by their date, so each is dated when it is taken, even if its content was backed up before.
+//! The latest backup has the object's key, and is overwritten only once it has a verified copy under a versioned name.
+//! Every step can be repeated after a crash. Each backup has origin metadata (author and content hash), so no release
+//! publishes it. Backups expire by their date, so each is dated when it is taken, even if its content was backed up
+//! before.
 
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels, Object};
 use rhio_core::id::BlobHash;
@@ -40,7 +40,8 @@ pub async fn keep(
     if is_folder_marker(key, object.size) {
         return Ok(());
     }
-    // A replica of the original rhio has no mark, so the inspection has hashed it.
+    // An object that the original rhio (this project's predecessor) fetched has no origin metadata, so it was hashed
+    // before.
     let hash = origin_hash(object).or_else(|| hashes.content(key, &object.etag));
     let hash = hash.ok_or(TransferError::Retry("the replica has to be hashed again for its backup"))?;
     if successor == Some(hash) {
@@ -194,7 +195,7 @@ impl Backups<'_> {
         if is_intact { Err(lost().into()) } else { Ok(Outcome::CorruptSource) }
     }
 
-    /// The version's metadata and tags, and an origin mark.
+    /// The version's metadata and tags, and its origin.
     async fn labels(&self, version: Version<'_>) -> Result<Labels, BucketError> {
         let attributes = match self.bucket.describe(version.key).await {
             // The policy does not allow reading tags.

@@ -1,9 +1,9 @@
-//! The keys of backups.
+//! Names the backups of replaced or deleted objects. The latest is `<prefix><key>`, and older ones are
+//! `<prefix><key>.~<hash>~`. If those cannot be used, a backup is `<prefix>.by-hash/<hash>`.
 
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 
-/// The folder for versions whose own key cannot be used.
 const BY_HASH: &str = ".by-hash";
 
 /// Where the versions of one local key go. Names that would be too long are left out.

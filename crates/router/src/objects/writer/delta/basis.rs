@@ -1,4 +1,6 @@
-//! The earlier version of an object at the destination, as a source of verified blocks.
+//! The basis of a delta transfer: the earlier version of an object at the destination, from which unchanged blocks are
+//! read instead of downloaded. The new version's block hashes are fetched from a peer, a range of blocks (a window) at
+//! a time. [`Planner`] decides which blocks are worth comparing.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,7 +23,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The parts in flight span at most two windows, unless parts are configured to be very large.
 const CACHED_WINDOWS: usize = 4;
 
-/// The copy, and what the parts of one transfer have found out about it.
+/// The local copy, and what the parts of one multipart upload have found out about it.
 pub struct Basis {
     pub(super) remote: RemoteContent,
     etag: Etag,

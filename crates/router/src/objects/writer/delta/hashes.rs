@@ -1,4 +1,5 @@
-//! Requests and verifies the block hashes of a new version.
+//! Requests the block hashes of an object's new version from a peer, and verifies them against the object's hash. A
+//! delta transfer compares them with the blocks of the local version, and downloads only those that differ.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,10 +18,10 @@ use crate::objects::writer::download::{RemoteContent, reject_content};
 
 const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
-/// The verified hashes of a window of blocks.
+/// The verified hashes of a range of blocks.
 pub(super) struct Window {
     pub hashes: BlockHashes,
-    /// The counters of the peer that sent them.
+    /// Counts the bytes that the peer which sent them did not have to send.
     pub savings: Savings,
 }
 

@@ -1,4 +1,6 @@
-//! Yields one range of the new version in order, from local blocks and downloads.
+//! Reads one range of an object's new version in a delta transfer. Blocks that the older local version (the basis) has
+//! too are read from the bucket, and the others are downloaded. Blocks are compared one segment at a time, which bounds
+//! memory. Where sampled blocks all differ, the range is downloaded without a comparison.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -20,7 +22,7 @@ use crate::objects::transfer::download::Download;
 use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::download::{BalancedSources, RemoteContent};
 
-/// Where the next bytes come from.
+/// A run of consecutive bytes, by where they come from.
 enum Span {
     /// A verified block of the copy.
     Local(Bytes, Arc<Window>),
@@ -34,7 +36,7 @@ enum Span {
 pub struct DeltaReader {
     basis: Arc<Basis>,
     counter: Counter,
-    /// The blocks that have no piece yet.
+    /// The blocks that have no span yet.
     left: Range<u64>,
     spans: VecDeque<Span>,
 }
