@@ -3,6 +3,7 @@
 use std::fs::{self, FileTimes};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -135,6 +136,47 @@ async fn a_watch_reports_changes() {
     fs::rename(path(&fixture, "bucket"), path(&fixture, "away")).unwrap();
     assert_eq!(next().await, Change::Any);
     assert_eq!(changes.next().await, None);
+}
+
+/// An empty tmpfs, which is unmounted on drop.
+struct Drive(PathBuf);
+
+impl Drive {
+    fn mount(point: PathBuf) -> Self {
+        let status = Command::new("mount").args(["-t", "tmpfs", "none"]).arg(&point).status().unwrap();
+        assert!(status.success(), "failed to mount; run this test as root");
+        Self(point)
+    }
+}
+
+impl Drop for Drive {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).output();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_watch_covers_a_drive_that_is_mounted_later() {
+    let fixture = on_folder().await;
+    let point = path(&fixture, "bucket/drive");
+    fs::create_dir(&point).unwrap();
+    let mut changes = fixture.bucket.watch().await.unwrap().unwrap();
+    let mut next = async || tokio::time::timeout(Duration::from_secs(10), changes.next()).await.unwrap().unwrap();
+    for name in ["first", "second"] {
+        let _drive = Drive::mount(point.clone());
+        // The drive may come with files.
+        assert_eq!(next().await, Change::Any);
+        // The unmount of the first drive is reported too, so write until the watch is on the second.
+        loop {
+            fs::write(point.join(name), "1").unwrap();
+            let change = next().await;
+            if change != Change::Any {
+                assert_eq!(change, Change::Object(key(&format!("drive/{name}"))));
+                break;
+            }
+        }
+    }
 }
 
 #[tokio::test]

@@ -1,10 +1,13 @@
-//! Change notifications for a folder bucket, from inotify, with one watch for each directory.
+//! Change notifications for a folder bucket (a directory tree that serves as a bucket), from inotify, with one watch
+//! for each directory.
 //!
-//! inotify misses changes on network file systems and after a queue overflow. Listings find those.
+//! A watch belongs to an inode, so it does not cover a drive that is mounted on its directory later. All watches are
+//! therefore set up again when the drives below the bucket change. inotify also misses changes on network file systems
+//! and after a queue overflow. The publisher's periodic listings find those.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::ffi::OsStr;
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -15,10 +18,12 @@ use std::time::Duration;
 
 use rhio_core::object::ObjectKey;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
+use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::BucketDir;
 use super::names::{Name, Prefix};
+use super::volumes::Volumes;
 use crate::bucket::{Change, Changes};
 
 /// The debounce delay after an event, so that changes are reported in batches.
@@ -36,21 +41,41 @@ struct Watch {
     fd: Arc<AsyncFd<OwnedFd>>,
     folders: HashMap<i32, Folder>,
     ready: VecDeque<Change>,
+    /// `/proc/self/mounts`, which signals `POLLPRI` after every mount and unmount. `None` if it cannot be polled.
+    mount_table: Option<AsyncFd<File>>,
+    /// The drives at and below the bucket's folder when the watches were added.
+    volumes: Option<Volumes>,
+    /// A drive was mounted or unmounted since then.
+    needs_restart: bool,
 }
 
 pub(super) async fn start(dir: BucketDir) -> io::Result<Changes> {
-    let fd = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?;
-    #[allow(deprecated, reason = "its replacement is unsafe, and this descriptor is owned exclusively as required")]
-    let fd = Arc::new(AsyncFd::new(fd)?);
-    let root = (dir.folder(), Prefix::default());
-    let folders = add(dir.clone(), Arc::clone(&fd), vec![root]).await?.into_iter().collect();
-    let watch = Watch { dir, fd, folders, ready: VecDeque::new() };
+    let watch = Watch::new(dir).await?;
     Ok(Box::pin(futures_util::stream::unfold(watch, async |mut watch| {
         while watch.ready.is_empty() {
-            watch.next_batch().await.ok()?;
+            if watch.needs_restart {
+                let dir = watch.dir.clone();
+                // The old watches count against the user's limit until they are dropped.
+                drop(watch);
+                watch = Watch::new(dir).await.ok()?;
+                watch.ready.push_back(Change::Any);
+            } else {
+                watch.next_batch().await.ok()?;
+            }
         }
         watch.ready.pop_front().map(|change| (change, watch))
     })))
+}
+
+async fn read_volumes(dir: BucketDir) -> Option<Volumes> {
+    tokio::task::spawn_blocking(move || dir.volumes(None)).await.ok()?.ok()
+}
+
+/// Waits for a mount or unmount anywhere on the host.
+async fn mount_event(mount_table: Option<&AsyncFd<File>>) -> io::Result<()> {
+    let Some(mount_table) = mount_table else { return std::future::pending().await };
+    mount_table.ready(Interest::PRIORITY).await?.clear_ready();
+    Ok(())
 }
 
 /// Watches folders recursively. Skips unreadable ones, as listings do.
@@ -125,13 +150,32 @@ fn read(fd: &OwnedFd) -> io::Result<Vec<Event>> {
 }
 
 impl Watch {
+    #[allow(deprecated, reason = "`AsyncFd`'s new constructors are unsafe, and both descriptors are owned exclusively")]
+    async fn new(dir: BucketDir) -> io::Result<Self> {
+        // Subscribe to mounts first, so that none is missed while the watches are added.
+        let mount_table =
+            File::open("/proc/self/mounts").and_then(|table| AsyncFd::with_interest(table, Interest::PRIORITY)).ok();
+        let volumes = read_volumes(dir.clone()).await;
+        let fd = Arc::new(AsyncFd::new(inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?)?);
+        let root = (dir.folder(), Prefix::default());
+        let folders = add(dir.clone(), Arc::clone(&fd), vec![root]).await?.into_iter().collect();
+        Ok(Self { dir, fd, folders, ready: VecDeque::new(), mount_table, volumes, needs_restart: false })
+    }
+
     /// Waits for the next batch of events, and queues its changes.
     async fn next_batch(&mut self) -> io::Result<()> {
         if self.folders.is_empty() {
             return Err(io::Error::other("the bucket directory no longer exists"));
         }
         let fd = Arc::clone(&self.fd);
-        fd.readable().await?.retain_ready();
+        tokio::select! {
+            readable = fd.readable() => readable?.retain_ready(),
+            event = mount_event(self.mount_table.as_ref()) => {
+                event?;
+                self.needs_restart = read_volumes(self.dir.clone()).await != self.volumes;
+                return Ok(());
+            }
+        }
         tokio::time::sleep(DEBOUNCE).await;
         let mut keys = BTreeSet::new();
         let mut new = Vec::new();
@@ -172,6 +216,8 @@ impl Watch {
         keys: &mut BTreeSet<ObjectKey>,
         new: &mut Vec<Folder>,
     ) -> bool {
+        // An unmount removes the drive's watches, even if it is back before the volumes are compared.
+        self.needs_restart |= flags.intersects(ReadFlags::UNMOUNT);
         if flags.intersects(ReadFlags::IGNORED) {
             return self.folders.remove(&folder).is_some();
         }
