@@ -23,8 +23,8 @@ const CAPABILITIES_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection. Cheap to clone; it ends when it is closed, or when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    quic: iroh::endpoint::Connection,
-    flow: Arc<Flow>,
+    pub(crate) quic: iroh::endpoint::Connection,
+    pub(crate) flow: Arc<Flow>,
     content_streams: Arc<StreamLimits>,
     version: Version,
     capabilities: Arc<SetOnce<Capabilities>>,
@@ -60,14 +60,11 @@ impl Lane {
     }
 }
 
-/// Why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// The peer closed it, with this code.
     ByPeer(CloseCode),
     /// The idle timeout expired.
     TimedOut,
-    /// This node closed it.
     ByUs,
     /// Any other transport error, with the library's message.
     Other(String),
@@ -149,10 +146,6 @@ impl Connection {
         let _ = self.capabilities.set(capabilities);
     }
 
-    pub(crate) fn flow(&self) -> &Arc<Flow> {
-        &self.flow
-    }
-
     /// Schedules a response of `len` bytes. A user's short read is expedited: it also passes what is already buffered.
     pub fn lane(&self, priority: Priority, len: u64) -> Lane {
         let is_expedited = priority == Priority::User && self.flow.expedite(len);
@@ -180,10 +173,6 @@ impl Connection {
         self.content_streams.has_above(priority)
     }
 
-    pub(crate) fn quic(&self) -> &iroh::endpoint::Connection {
-        &self.quic
-    }
-
     /// Unique among the open connections of this process.
     pub fn id(&self) -> usize {
         self.quic.stable_id()
@@ -197,11 +186,6 @@ impl Connection {
             iroh::TransportAddr::Ip(address) => Some(SocketAddr::new(address.ip().to_canonical(), address.port())),
             _ => None,
         }
-    }
-
-    /// Sets the receive window for all streams together.
-    pub(crate) fn set_receive_window(&self, bytes: u32) {
-        self.quic.set_receive_window(VarInt::from_u32(bytes));
     }
 
     pub async fn open_bi(&self) -> Result<(SendStream, RecvStream), CloseReason> {
@@ -220,7 +204,6 @@ impl Connection {
         self.quic.accept_uni().await.map_err(CloseReason::from)
     }
 
-    /// Waits until the connection is closed.
     pub async fn closed(&self) -> CloseReason {
         self.quic.closed().await.into()
     }

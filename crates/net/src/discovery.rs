@@ -13,7 +13,18 @@ mod peer_records;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use rhio_core::codec::DecodeError;
+use rhio_core::statement::StatementError;
+
 pub use peer_records::Discovery;
+
+/// Reports a bad signature like any other invalid frame, as an invalid `field`.
+fn decode_error(error: StatementError, field: &'static str) -> DecodeError {
+    match error {
+        StatementError::Decode(error) => error,
+        StatementError::Signature(_) => DecodeError::Invalid(field),
+    }
+}
 
 /// Milliseconds since the Unix epoch.
 fn now() -> u64 {

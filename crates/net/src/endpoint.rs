@@ -43,7 +43,7 @@ const MAX_PORT_PICKS: usize = 8;
 pub struct Network {
     inner: iroh::Endpoint,
     alpns: Alpns,
-    windows: Windows,
+    pub(crate) windows: Windows,
     relays: Vec<RelayUrl>,
     shared: Arc<Shared>,
 }
@@ -108,21 +108,13 @@ impl Network {
         let relays = relay_urls(transport)?;
         let proxy = match &relays[..] {
             [] => None,
-            relays => Some(RelayProxy::bind(relays).await.map_err(|e| NetworkError::Library(e.to_string()))?),
+            relays => Some(RelayProxy::bind(relays).await.map_err(NetworkError::library)?),
         };
         let mut picks = 1..MAX_PORT_PICKS;
         let inner = loop {
             let opened = async {
-                open(
-                    key,
-                    &alpns,
-                    check_port(transport.bind_address, port)?,
-                    &windows,
-                    &relays,
-                    proxy.as_ref(),
-                    transport,
-                )
-                .await
+                let port = check_port(transport.bind_address, port)?;
+                open(key, &alpns, port, &windows, &relays, proxy.as_ref(), transport).await
             };
             match opened.await {
                 // It was free for IPv4; another pick may be free for both.
@@ -167,16 +159,6 @@ impl Network {
             closed.cancel();
         });
         Ok((Self { inner, alpns, windows, relays, shared: Arc::new(shared) }, receiver))
-    }
-
-    /// Records the number of admitted connections, and returns the receive window of each in bytes.
-    pub(crate) fn share(&self, links: usize) -> u32 {
-        self.windows.share(links)
-    }
-
-    /// Sets the node's rate limit in bytes per second; `None` removes it.
-    pub(crate) fn set_max_rate(&self, rate: Option<u64>) {
-        self.windows.set_max_rate(rate);
     }
 
     /// For the benchmark: later connections use this congestion controller. Only the first call counts.
@@ -248,7 +230,6 @@ async fn open(
     proxy: Option<&RelayProxy>,
     transport: &Transport,
 ) -> Result<iroh::Endpoint, NetworkError> {
-    let library = |error: &dyn std::fmt::Display| NetworkError::Library(error.to_string());
     // IPv6 is optional only if the kernel lacks it. Otherwise its port must be free too.
     let v6 = BindOpts::default().set_is_required(udp::has_ipv6());
     let relay_mode = if relays.is_empty() { RelayMode::Disabled } else { RelayMode::custom(relays.iter().cloned()) };
@@ -256,7 +237,7 @@ async fn open(
     let dns = DnsResolver::builder().with_system_defaults().disable_fallback().build();
     let mut builder = builder(SecretKey::from_bytes(key.as_bytes()), alpns, windows, dns);
     if let Some(proxy) = proxy {
-        builder = builder.proxy_url(proxy.address().clone().into());
+        builder = builder.proxy_url(proxy.address.clone().into());
     }
     let builder = match transport.bind_address {
         Some(address) => builder.clear_ip_transports().bind_addr((address, port)),
@@ -265,16 +246,15 @@ async fn open(
             .and_then(|builder| builder.bind_addr_with_opts((Ipv6Addr::UNSPECIFIED, port), v6)),
     };
     let bound = builder
-        .map_err(|e| library(&e))?
+        .map_err(NetworkError::library)?
         .relay_mode(relay_mode)
         .ca_tls_config(CaTlsConfig::default().with_extra_roots(transport.relay_roots.iter().cloned()))
         .bind()
         .await;
-    match bound {
-        Ok(endpoint) => Ok(endpoint),
-        Err(BindError::Sockets { source, .. }) => Err(NetworkError::bind(transport.bind_address, port, source)),
-        Err(error) => Err(library(&error)),
-    }
+    bound.map_err(|error| match error {
+        BindError::Sockets { source, .. } => NetworkError::bind(transport.bind_address, port, source),
+        error => NetworkError::library(error),
+    })
 }
 
 /// Checks that the port is free on `address`, or for IPv4 and IPv6, and picks one when it is 0. It is free again when

@@ -34,9 +34,9 @@ use tracing::{debug, info, warn};
 
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::Network;
-use crate::stream::{FrameReader, FrameWriter, close};
+use crate::stream::{FrameReader, FrameWriter};
 use discovered::{Discovered, Origin};
-use report::{ConnectionFailure, ConnectionStats, PeerReport, StatsTable, traffic};
+use report::{ConnectionFailure, ConnectionStats, PeerReport, StatsTable};
 
 pub use directory::Directory;
 pub use incoming::Incoming;
@@ -101,11 +101,16 @@ struct Link {
     window: u32,
 }
 
+/// The open connection that requests use: an outbound one if there is any.
+fn preferred(links: &[Link]) -> Option<&Link> {
+    links.iter().rev().filter(|link| link.connection.close_reason().is_none()).max_by_key(|link| link.dialled)
+}
+
 /// Waits until the peer has admitted an outbound connection. There is no explicit confirmation: a peer that refuses
 /// closes the connection at once, and one that admits it sends data or keeps it open.
 async fn until_admitted(connection: &Connection, dialled: bool) {
     let started = Instant::now();
-    while dialled && connection.quic().stats().frame_rx.stream == 0 && started.elapsed() < ADMISSION_TIMEOUT {
+    while dialled && connection.quic.stats().frame_rx.stream == 0 && started.elapsed() < ADMISSION_TIMEOUT {
         tokio::time::sleep(ADMISSION_POLL_INTERVAL).await;
     }
 }
@@ -186,7 +191,7 @@ impl Links {
             }
         }
         for link in self.inner.live.lock().values().flatten() {
-            close(&link.connection, CloseCode::Shutdown);
+            link.connection.close(CloseCode::Shutdown);
         }
         self.inner.tasks.close();
         self.inner.tasks.wait().await;
@@ -205,10 +210,10 @@ impl Links {
     pub fn set_directory(&self, directory: Directory) {
         // Update the directory before closing connections, because a closed peer may redial at once.
         *self.inner.directory.write() = directory.clone();
-        self.inner.network.set_max_rate(directory.max_rate);
+        self.inner.network.windows.set_max_rate(directory.max_rate);
         for (peer, links) in self.inner.live.lock().iter() {
             let rate = directory.max_rates.get(peer).copied();
-            links.iter().for_each(|link| link.connection.flow().set_max_rate(rate));
+            links.iter().for_each(|link| link.connection.flow.set_max_rate(rate));
         }
         self.close_unadmitted();
         self.inner.changed.send_modify(|version| *version += 1);
@@ -247,7 +252,6 @@ impl Links {
         self.inner.directory.read().known()
     }
 
-    /// A peer's local name.
     pub fn name(&self, peer: &PublicKey) -> Option<String> {
         self.inner.directory.read().names.get(peer).cloned()
     }
@@ -288,20 +292,15 @@ impl Links {
         let directory = self.inner.directory.read().clone();
         let known = self.known();
         let live = self.inner.live.lock();
-        let alive = |link: &&Link| link.connection.close_reason().is_none();
-        let connected = live.iter().filter(|(_, links)| links.iter().any(|link| alive(&link))).map(|(peer, _)| *peer);
+        let connected = live.iter().filter(|(_, links)| preferred(links).is_some()).map(|(peer, _)| *peer);
         let peers: BTreeSet<PublicKey> =
             known.iter().copied().chain(connected).filter(|peer| *peer != self.inner.me).collect();
         let report = |peer: PublicKey| {
             let links = live.get(&peer).map(Vec::as_slice).unwrap_or_default();
             let mut record = self.inner.records.lock().get(&peer);
             for link in links {
-                let (received, sent) = traffic(&link.connection);
-                record.received += received;
-                record.sent += sent;
-                record.saved += link.connection.savings().get();
+                record.add_traffic(&link.connection);
             }
-            let best = links.iter().rev().filter(alive).max_by_key(|link| link.dialled);
             let endpoints = directory.nodes.get(&peer).map(Vec::as_slice).unwrap_or_default();
             PeerReport {
                 peer,
@@ -309,7 +308,7 @@ impl Links {
                 addresses: endpoints.iter().map(ToString::to_string).collect(),
                 discovered: self.inner.discovered.read().of(&peer),
                 wanted: directory.wanted.contains(&peer),
-                live: best.map(|link| ConnectionStats::of(&link.connection, link.dialled, link.since)),
+                live: preferred(links).map(|link| ConnectionStats::of(&link.connection, link.dialled, link.since)),
                 record,
             }
         };
@@ -319,10 +318,7 @@ impl Links {
     /// The newest live connection with a peer, preferring outbound ones.
     pub fn get(&self, peer: &PublicKey) -> Option<Connection> {
         let live = self.inner.live.lock();
-        let links = live.get(peer)?;
-        let alive = |link: &&Link| link.connection.close_reason().is_none();
-        let best = links.iter().rev().filter(alive).max_by_key(|link| link.dialled)?;
-        Some(best.connection.clone())
+        Some(preferred(live.get(peer)?)?.connection.clone())
     }
 
     /// Waits for a live connection with a peer.
@@ -385,7 +381,7 @@ impl Links {
         let mut live = self.inner.live.lock();
         let Some(links) = live.get_mut(&peer) else { return };
         let before = links.len();
-        links.retain(|link| link.connection.quic().stable_id() != connection.quic().stable_id());
+        links.retain(|link| link.connection.id() != connection.id());
         if links.len() < before {
             self.retire(peer, connection, reason);
         }
@@ -396,20 +392,17 @@ impl Links {
     /// Divides the receive budget among the connections. This also lifts a new inbound connection's small initial
     /// window.
     fn resize_windows(&self, live: &mut HashMap<PublicKey, Vec<Link>>) {
-        let window = self.inner.network.share(live.values().map(Vec::len).sum());
+        let window = self.inner.network.windows.share(live.values().map(Vec::len).sum());
         for link in live.values_mut().flatten().filter(|link| link.window != window) {
-            link.connection.set_receive_window(window);
+            link.connection.quic.set_receive_window(window.into());
             link.window = window;
         }
     }
 
     /// Adds a closed connection's counters to its peer's statistics.
     fn retire(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
-        let (received, sent) = traffic(connection);
         self.inner.records.lock().update(peer, |record| {
-            record.received += received;
-            record.sent += sent;
-            record.saved += connection.savings().get();
+            record.add_traffic(connection);
             record.last_error = reason.map(ConnectionFailure::Closed).or(record.last_error.take());
         });
     }
@@ -444,13 +437,13 @@ impl Links {
     }
 
     fn accept(&self, connection: Connection) {
-        let Ok(peer) = PublicKey::from_bytes(*connection.quic().remote_id().as_bytes()) else { return };
+        let Ok(peer) = PublicKey::from_bytes(*connection.quic.remote_id().as_bytes()) else { return };
         if !self.admits(&self.inner.directory.read(), &peer) {
             return self.screen(peer, connection);
         }
         if !self.has_capacity_for(&peer) {
             debug!(peer = %peer, "rejected a connection: the limit for introduced peers is reached");
-            close(&connection, CloseCode::Unavailable);
+            connection.close(CloseCode::Unavailable);
             return;
         }
         self.register(peer, connection, false);
@@ -464,11 +457,11 @@ impl Links {
                 "rejected a connection from an unknown peer; to allow it, add its public key to 'nodes' or run `rhio invite`"
             );
         }
-        close(connection, CloseCode::Refused);
+        connection.close(CloseCode::Refused);
     }
 
     fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
-        connection.flow().set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
+        connection.flow.set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
         let is_introduced = dialled && self.is_only_introduced(&peer);
         {
             let mut live = self.inner.live.lock();
@@ -493,12 +486,12 @@ impl Links {
                         "rejected a peer connection: this node is at its connection limit"
                     );
                 }
-                close(&connection, CloseCode::Unavailable);
+                connection.close(CloseCode::Unavailable);
                 return;
             }
             if links.len() >= MAX_PER_PEER {
                 let oldest = links.remove(0);
-                close(&oldest.connection, CloseCode::Superseded);
+                oldest.connection.close(CloseCode::Superseded);
                 self.retire(peer, &oldest.connection, None);
             }
             for older in links.iter() {

@@ -24,7 +24,6 @@ const KEEPALIVE_BYTES: u64 = 64 * 1024;
 
 /// The payload of one kind of [extension frame](crate::protocol::extension).
 pub trait Message: Sized {
-    /// The frame kind.
     const KIND: u8;
     /// The longest payload that the receiver accepts, in bytes.
     const MAX_LEN: usize;
@@ -40,7 +39,6 @@ pub trait Message: Sized {
 
 /// A message that opens a stream.
 pub trait Request: Message {
-    /// What the server responds with.
     type Response: Message;
 }
 

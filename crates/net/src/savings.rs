@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// How bytes were saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     /// zstd, for objects and messages.
@@ -16,7 +15,6 @@ pub enum Method {
     Compact,
 }
 
-/// Bytes saved, by [`Method`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
     pub compression: u64,
@@ -47,7 +45,6 @@ impl Savings {
         }
     }
 
-    /// The totals so far.
     pub fn get(&self) -> Saved {
         *self.0.lock()
     }

@@ -53,7 +53,7 @@ impl Forwarder {
     pub fn bind(address: Option<IpAddr>, port: u16) -> Result<Self, NetworkError> {
         let listeners =
             Listener::bind_all(address, port).map_err(|reason| NetworkError::bind(address, port, reason))?;
-        let sockets = listeners.iter().map(Listener::address).collect();
+        let sockets = listeners.iter().map(|listener| listener.address).collect();
         let table = Arc::<Mutex<Table>>::default();
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();

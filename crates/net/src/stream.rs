@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use iroh::endpoint::{ReadError, ReadExactError, RecvStream, SendStream, VarInt, WriteError};
+use iroh::endpoint::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::codec::DecodeError;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};
@@ -38,7 +38,6 @@ const PACKED_BATCH: u8 = 132;
 /// Above this many bytes per second, the CPU limits a backlog, and hashing its records again would slow it.
 const MAX_COMPACT_RATE: u64 = 25_000_000;
 
-/// Why a stream failed.
 #[derive(Debug, Error)]
 pub enum StreamError {
     /// The peer reset or stopped the stream with this code.
@@ -49,7 +48,6 @@ pub enum StreamError {
     Refused { code: CloseCode, reason: String },
     #[error("lost the connection to the peer: {0}")]
     Lost(String),
-    /// A frame failed to decode.
     #[error("rejected an invalid frame from the peer: {0}")]
     Invalid(#[from] DecodeError),
     /// A read or write made no progress in time.
@@ -97,7 +95,6 @@ impl From<WriteError> for StreamError {
     }
 }
 
-/// Reads frames.
 pub struct FrameReader {
     stream: RecvStream,
     version: Version,
@@ -251,7 +248,6 @@ fn frame_len(header: [u8; HEADER_LEN], max_len: usize) -> Result<usize, DecodeEr
     Ok(total_len)
 }
 
-/// Writes frames.
 pub struct FrameWriter {
     stream: Option<SendStream>,
     /// A frame is only partly written.
@@ -293,7 +289,7 @@ impl FrameWriter {
     /// Writes to a stream of `connection`, with its backpressure, rate limits and compression.
     pub fn on(connection: &Connection, stream: SendStream) -> Self {
         let mut writer = Self::new(stream);
-        writer.flow = Some(Arc::clone(connection.flow()));
+        writer.flow = Some(Arc::clone(&connection.flow));
         writer
     }
 
@@ -310,7 +306,7 @@ impl FrameWriter {
     /// Sends an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains from that and the
     /// peer is known to accept it. Not cancel-safe.
     pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
-        let flow = connection.flow();
+        let flow = &connection.flow;
         // On such a path, only `compression: always` enables compression.
         let is_local = flow.min_rtt() < Duration::from_millis(1) && flow.max_rate().is_none();
         let effort = flow.effort().filter(|_| {
@@ -419,7 +415,6 @@ pub async fn open(connection: &Connection) -> Result<(FrameWriter, FrameReader),
     Ok((writer, FrameReader { is_requester: true, ..FrameReader::on(connection, recv) }))
 }
 
-/// Closes a connection with a code.
 pub fn close(connection: &Connection, code: CloseCode) {
     connection.close(code);
 }
@@ -438,13 +433,4 @@ pub fn abort(send: &mut SendStream, recv: &mut RecvStream, code: CloseCode) {
     let code = VarInt::from_u32(code.code());
     let _ = recv.stop(code);
     let _ = send.reset(code);
-}
-
-impl From<ReadExactError> for StreamError {
-    fn from(error: ReadExactError) -> Self {
-        match error {
-            ReadExactError::FinishedEarly(_) => Self::Truncated,
-            ReadExactError::ReadError(error) => error.into(),
-        }
-    }
 }

@@ -18,9 +18,7 @@ const PAYLOAD_SIXTEENTHS: u64 = 15;
 /// A congestion controller of the QUIC library, which the benchmark compares with ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LibraryController {
-    /// BBRv3.
     Bbr3,
-    /// CUBIC.
     Cubic,
 }
 

@@ -98,33 +98,28 @@ impl Windows {
     fn transport(&self, receive_window: u32, send_window: u32) -> (QuicTransportConfig, Arc<Flow>) {
         let flow = Flow::new(Arc::clone(&self.limit), self.compression);
         let control = PathControllerFactory { flow: Arc::clone(&flow), forced: self.controller.get().copied() };
-        (transport(receive_window, send_window, control), flow)
+        let mut config = QuicTransportConfig::builder()
+            // CUBIC, the library's default, treats every loss as congestion, and nearly stalls at 100 ms and 1 % loss.
+            .congestion_controller_factory(Arc::new(control))
+            .keep_alive_interval(KEEP_ALIVE)
+            .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+            .receive_window(VarInt::from_u32(receive_window))
+            .send_window(send_window.into())
+            .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
+            .mtu_discovery_config(Some(mtu_discovery()))
+            // For the peer's capabilities.
+            .max_concurrent_uni_streams(VarInt::from_u32(1))
+            // The protocol has no datagrams.
+            .datagram_receive_buffer_size(None);
+        if let Ok(idle) = IDLE_TIMEOUT.try_into() {
+            config = config.max_idle_timeout(Some(idle));
+        }
+        (config.build(), flow)
     }
 }
 
 fn fair_share(total: u32, links: usize) -> u32 {
     total / u32::try_from(links).unwrap_or(u32::MAX).max(1)
-}
-
-/// What dialled and accepted connections have in common.
-fn transport(receive_window: u32, send_window: u32, control: PathControllerFactory) -> QuicTransportConfig {
-    let mut config = QuicTransportConfig::builder()
-        // CUBIC, the library's default, treats every loss as congestion, and nearly stalls at 100 ms and 1 % loss.
-        .congestion_controller_factory(Arc::new(control))
-        .keep_alive_interval(KEEP_ALIVE)
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-        .receive_window(VarInt::from_u32(receive_window))
-        .send_window(send_window.into())
-        .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
-        .mtu_discovery_config(Some(mtu_discovery()))
-        // For the peer's capabilities.
-        .max_concurrent_uni_streams(VarInt::from_u32(1))
-        // The protocol has no datagrams.
-        .datagram_receive_buffer_size(None);
-    if let Ok(idle) = IDLE_TIMEOUT.try_into() {
-        config = config.max_idle_timeout(Some(idle));
-    }
-    config.build()
 }
 
 /// Each MTU probe is a full-size packet, in both directions, and most paths have Ethernet's MTU or a tunnel's. So the

@@ -15,12 +15,11 @@ use rhio_core::peers::advertisement::{
     Advertisement, Advertisements, MAX_FORWARDED, PeerVersions, SignedAdvertisement, Visibility,
 };
 use rhio_core::peers::limits::ADVERTISE_INTERVAL;
-use rhio_core::statement::StatementError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::now;
+use super::{decode_error, now};
 
 /// How often the local logs are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -101,10 +100,7 @@ impl Advertiser {
                 table.forget(now());
                 false
             });
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-            }
+            stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
         }
     }
 
@@ -123,10 +119,8 @@ impl Advertiser {
     pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<SignedAdvertisement, DecodeError> {
         let is_verified =
             |by: &PublicKey, advertisement: &Advertisement| self.table.borrow().has(by, advertisement.log, &raw);
-        let signed = SignedAdvertisement::read_cached(raw.clone(), is_verified).map_err(|error| match error {
-            StatementError::Decode(error) => error,
-            StatementError::Signature(_) => DecodeError::Invalid("availability advertisement signature"),
-        })?;
+        let signed = SignedAdvertisement::read_cached(raw.clone(), is_verified)
+            .map_err(|error| decode_error(error, "availability advertisement signature"))?;
         let author = signed.statement().author;
         if signed.by() != self.me && (author == self.me || self.logs.follows(&author)) {
             self.table.send_if_modified(|table| table.receive(from, signed.clone(), now()));

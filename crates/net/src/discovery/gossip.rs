@@ -29,7 +29,7 @@ use super::peer_records::Discovery;
 use crate::congestion::rate_limit::Pacer;
 use crate::connection::Connection;
 use crate::links::{Incoming, Links};
-use crate::stream::{self, FrameReader, FrameWriter, StreamError, close};
+use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
@@ -45,11 +45,8 @@ const MAX_SESSIONS_PER_PEER: usize = 8;
 /// The kinds of statement that this node exchanges; `None` disables one.
 #[derive(Clone, Default)]
 pub struct Topics {
-    /// Peer records.
     pub discovery: Option<Arc<Discovery>>,
-    /// Availability advertisements.
     pub advertiser: Option<Arc<Advertiser>>,
-    /// Introductions of replicas.
     pub introducer: Option<Arc<Introducer>>,
 }
 
@@ -152,7 +149,7 @@ impl Gossip {
                         %error,
                         "protocol violation by a peer; closing the connection; check its rhio version"
                     );
-                    close(connection, error.code());
+                    connection.close(error.code());
                 }
                 Err(error) => debug!(peer = %peer, %error, "gossip stream ended"),
                 Ok(()) => {}

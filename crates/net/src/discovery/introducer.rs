@@ -12,12 +12,11 @@ use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::introduction::{Introduction, Introductions, SignedIntroduction};
-use rhio_core::statement::StatementError;
 use tokio_util::sync::CancellationToken;
 
 use super::advertiser::AdvertisedLogs;
-use super::now;
 use super::own_addresses::OwnAddresses;
+use super::{decode_error, now};
 use crate::links::Links;
 use crate::links::discovered::Origin;
 
@@ -81,10 +80,7 @@ impl Introducer {
         while !stop.is_cancelled() {
             self.own_addresses.resolve_configured().await;
             self.update_links();
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = tokio::time::sleep(REFRESH_INTERVAL) => {}
-            }
+            stop.run_until_cancelled(tokio::time::sleep(REFRESH_INTERVAL)).await;
         }
     }
 
@@ -102,10 +98,8 @@ impl Introducer {
 
     /// Verifies and handles an introduction that the peer `from` sent. Fails if its encoding or signature is invalid.
     pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<(), DecodeError> {
-        let signed = SignedIntroduction::read(raw).map_err(|error| match error {
-            StatementError::Decode(error) => error,
-            StatementError::Signature(_) => DecodeError::Invalid("peer introduction signature"),
-        })?;
+        let signed =
+            SignedIntroduction::read(raw).map_err(|error| decode_error(error, "peer introduction signature"))?;
         let author = signed.statement().author;
         // Ignore other authors: any node can be one, and introduce arbitrary peers.
         let is_of_interest = author == self.me || self.logs.follows(&author);

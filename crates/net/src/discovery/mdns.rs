@@ -35,21 +35,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 pub async fn run(me: PublicKey, network_id: &str, links: Links, stop: CancellationToken) {
     let network = network_id_hash(network_id);
     while !stop.is_cancelled() {
-        let failed = tokio::select! {
-            () = stop.cancelled() => return,
-            outcome = listen(me, network, &links) => outcome,
-        };
-        if let Err(error) = failed {
+        if let Some(Err(error)) = stop.run_until_cancelled(listen(me, network, &links)).await {
             warn!(
                 code = "mdns_failed",
                 %error,
                 "mDNS peer discovery failed; retrying; check that multicast is available"
             );
         }
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(RETRY_DELAY) => {}
-        }
+        stop.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await;
     }
 }
 

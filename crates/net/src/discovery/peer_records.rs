@@ -14,14 +14,13 @@ use rhio_core::id::PublicKey;
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::address_book::{AddressBook, RecordOutcome};
 use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
-use rhio_core::statement::StatementError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::now;
 use super::own_addresses::OwnAddresses;
+use super::{decode_error, now};
 use crate::links::Links;
 use crate::links::discovered::Origin;
 
@@ -87,7 +86,7 @@ impl Discovery {
         let mut announced: Option<Announced> = None;
         while !stop.is_cancelled() {
             self.own_addresses.resolve_configured().await;
-            let own = self.own_record();
+            let own = OwnRecord { known: self.links.audience(), addresses: self.own_addresses.addresses() };
             self.set_known(&own.known);
             if announced.as_ref().is_none_or(|announced| announced.is_due(&own)) || self.book.borrow().is_outdated() {
                 self.announce(&own);
@@ -96,15 +95,8 @@ impl Discovery {
             }
             // Removes the addresses of expired records.
             self.update_links();
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
-            }
+            stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await;
         }
-    }
-
-    fn own_record(&self) -> OwnRecord {
-        OwnRecord { known: self.links.audience(), addresses: self.own_addresses.addresses() }
     }
 
     /// Updates the set of peers that the address book treats as known.
@@ -137,16 +129,9 @@ impl Discovery {
     /// Verifies, stores and returns a record that the peer `from` sent. Fails if its encoding or signature is invalid.
     pub fn receive(&self, from: PublicKey, raw: Bytes) -> Result<SignedPeerRecord, DecodeError> {
         let is_known = |by: &PublicKey, _: &_| self.book.borrow().has(by, &raw);
-        let signed = SignedPeerRecord::read_cached(raw.clone(), is_known).map_err(|error| match error {
-            StatementError::Decode(error) => error,
-            StatementError::Signature(_) => DecodeError::Invalid("peer record signature"),
-        })?;
-        let mut outcome = RecordOutcome::Known;
-        self.book.send_if_modified(|book| {
-            outcome = book.receive(from, signed.clone(), now());
-            outcome == RecordOutcome::News
-        });
-        if outcome == RecordOutcome::News {
+        let signed = SignedPeerRecord::read_cached(raw.clone(), is_known)
+            .map_err(|error| decode_error(error, "peer record signature"))?;
+        if self.book.send_if_modified(|book| book.receive(from, signed.clone(), now()) == RecordOutcome::News) {
             let of = signed.by();
             let addresses = &signed.statement().addresses;
             debug!(peer = %of, from = %from, ?addresses, "received a peer record");
@@ -159,11 +144,7 @@ impl Discovery {
     pub fn restore(&self, signed: SignedPeerRecord) -> bool {
         self.set_known(&self.links.audience());
         let of = signed.by();
-        let mut is_new = false;
-        self.book.send_if_modified(|book| {
-            is_new = book.receive(self.me, signed, now()) == RecordOutcome::News;
-            is_new
-        });
+        let is_new = self.book.send_if_modified(|book| book.receive(self.me, signed, now()) == RecordOutcome::News);
         self.update_links();
         // A newer record may have arrived in the meantime.
         is_new || self.book.borrow().known_records().any(|signed| signed.by() == of)

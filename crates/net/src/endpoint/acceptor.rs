@@ -18,7 +18,6 @@ use crate::protocol::Alpns;
 /// Covers the handshake and the wait until the receiver takes the connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Limits on concurrent handshakes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// The maximum in flight. Further clients get no response, and retransmit.
@@ -51,12 +50,7 @@ impl Acceptor {
     /// Accepts until the endpoint closes, or until it is stopped, which abandons the handshakes in flight.
     pub(crate) async fn run(self, limits: Limits, stop: CancellationToken) {
         let slots = Arc::new(Semaphore::new(limits.handshakes));
-        loop {
-            let incoming = tokio::select! {
-                () = stop.cancelled() => break,
-                incoming = self.endpoint.accept() => incoming,
-            };
-            let Some(incoming) = incoming else { return };
+        while let Some(Some(incoming)) = stop.run_until_cancelled(self.endpoint.accept()).await {
             let in_flight = limits.handshakes - slots.available_permits();
             if in_flight >= limits.retry_threshold && !incoming.remote_addr_validated() {
                 // Fails only if the address is already validated.

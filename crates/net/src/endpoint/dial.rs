@@ -64,7 +64,7 @@ impl Network {
         endpoints: &[NodeEndpoint],
         urgency: Urgency,
     ) -> Result<Connection, NetworkError> {
-        let id = iroh::PublicKey::from_bytes(peer.as_bytes()).map_err(|e| NetworkError::Library(e.to_string()))?;
+        let id = iroh::PublicKey::from_bytes(peer.as_bytes()).map_err(NetworkError::library)?;
         let direct = match resolve(endpoints).await {
             Err(_) if self.has_relays() => Vec::new(),
             resolved => resolved?,
@@ -170,7 +170,7 @@ impl Network {
             sleep(route.rtt + urgency.grace()).await;
             let (endpoint, keep_open) = self.bind_ephemeral(route.local).await?;
             let connection = self.handshake(&endpoint, Some(route.local.port()), target.clone()).await?;
-            let _ = keep_open.send(connection.quic().weak_handle());
+            let _ = keep_open.send(connection.quic.weak_handle());
             debug!(?route, "connected from another source port");
             Ok(connection)
         };
@@ -187,26 +187,22 @@ impl Network {
         &self,
         local: SocketAddr,
     ) -> Result<(iroh::Endpoint, oneshot::Sender<WeakConnectionHandle>), NetworkError> {
-        let library = |error: &dyn std::fmt::Display| NetworkError::Library(error.to_string());
         let permit = Arc::clone(&self.shared.ephemeral).try_acquire_owned();
-        let permit = permit.map_err(|_| library(&"too many connections from ephemeral ports"))?;
-        let dns = self.inner.dns_resolver().map_err(|e| library(&e))?.clone();
+        let permit = permit.map_err(|_| NetworkError::library("too many connections from ephemeral ports"))?;
+        let dns = self.inner.dns_resolver().map_err(NetworkError::library)?.clone();
         let builder = builder(self.inner.secret_key().clone(), &self.alpns, &self.windows, dns);
         let builder = builder.relay_mode(RelayMode::Disabled).clear_ip_transports().bind_addr(local);
-        let endpoint = builder.map_err(|e| library(&e))?.bind().await.map_err(|e| library(&e))?;
+        let endpoint = builder.map_err(NetworkError::library)?.bind().await.map_err(NetworkError::library)?;
 
         // While the connection lasts, the peer's iroh sends its own handshakes to this port.
         let stop = self.shared.stop.child_token();
         if let Some(connections) = self.shared.accepted.upgrade() {
-            let alpns = self.alpns.clone();
-            let windows = self.windows.clone();
-            let registry = self.shared.registry.clone();
             let acceptor = Acceptor {
                 endpoint: endpoint.clone(),
-                alpns,
+                alpns: self.alpns.clone(),
                 ephemeral_port: Some(local.port()),
-                windows,
-                registry,
+                windows: self.windows.clone(),
+                registry: Arc::clone(&self.shared.registry),
                 connections,
             };
             tokio::spawn(acceptor.run(EPHEMERAL_LIMITS, stop.clone()));
@@ -220,7 +216,7 @@ impl Network {
             }
             stop.cancel();
             // iroh's own `close` would overwrite the reason why the connection ended.
-            registry.close_port(local.port()).await;
+            registry.close(Some(local.port())).await;
             drop((kept, permit));
         }));
         Ok((endpoint, keep_open))

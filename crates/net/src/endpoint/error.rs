@@ -34,6 +34,10 @@ pub enum NetworkError {
 }
 
 impl NetworkError {
+    pub(super) fn library(error: impl ToString) -> Self {
+        Self::Library(error.to_string())
+    }
+
     /// Attributes a failed bind to the address or to the port.
     pub(crate) fn bind(address: Option<IpAddr>, port: u16, reason: std::io::Error) -> Self {
         let is_port = matches!(reason.kind(), std::io::ErrorKind::AddrInUse | std::io::ErrorKind::PermissionDenied);

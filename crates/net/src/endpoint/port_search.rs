@@ -120,7 +120,7 @@ async fn probe(sockets: &Semaphore, local: Option<IpAddr>, addresses: &[SocketAd
         let exchange = async {
             for address in addresses {
                 // An unreachable address must not hide the others.
-                let _ = socket.send_to(probe.packet(), address).await;
+                let _ = socket.send_to(&probe.packet, address).await;
             }
             let mut buffer = [0; 64];
             loop {

@@ -72,12 +72,8 @@ impl Registry {
         self.close(None).await;
     }
 
-    /// The same for the connections on one ephemeral port.
-    pub(crate) async fn close_port(&self, port: u16) {
-        self.close(Some(port)).await;
-    }
-
-    async fn close(&self, port: Option<u16>) {
+    /// Closes the connections on one ephemeral port, or all, and waits briefly for the peers to confirm.
+    pub(crate) async fn close(&self, port: Option<u16>) {
         let start = Instant::now();
         loop {
             self.connections(port).iter().for_each(shut_down);

@@ -38,7 +38,7 @@ async fn pair() -> (Network, Connection, Network, Connection) {
 }
 
 fn has_own_controller(connection: &Connection) -> bool {
-    let state = connection.quic().congestion_state(PathId::ZERO).expect("the first path");
+    let state = connection.quic.congestion_state(PathId::ZERO).expect("the first path");
     state.into_any().is::<PathController>()
 }
 
@@ -47,7 +47,7 @@ async fn sent_until_idle(from: &Connection, before: u64) -> u64 {
     let (mut sent, mut idle_polls) = (0, 0);
     while idle_polls < 5 {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let now = from.quic().stats().udp_tx.bytes - before;
+        let now = from.quic.stats().udp_tx.bytes - before;
         idle_polls = if now > sent + 10_000 { 0 } else { idle_polls + 1 };
         sent = now;
     }
@@ -57,7 +57,7 @@ async fn sent_until_idle(from: &Connection, before: u64) -> u64 {
 /// Sends `len` bytes on a new stream, and returns how many arrive.
 async fn transfer(from: &Connection, to: &Connection, len: usize) -> usize {
     let (mut send, _unused) = soon(from.open_bi()).await.expect("a stream");
-    let before = from.quic().stats().udp_tx.bytes;
+    let before = from.quic.stats().udp_tx.bytes;
     let writing = tokio::spawn(async move {
         let _ = send.write_all(&vec![7; len]).await;
         let _ = send.finish();
@@ -78,9 +78,9 @@ async fn transfer(from: &Connection, to: &Connection, len: usize) -> usize {
 async fn both_ends_use_our_controller_and_transfer_data() {
     let (a, dialled, b, accepted) = pair().await;
     assert!(has_own_controller(&dialled) && has_own_controller(&accepted));
-    assert_eq!(dialled.quic().remote_id(), b.inner.id());
-    assert_eq!(accepted.quic().remote_id(), a.inner.id());
-    accepted.set_receive_window(b.share(1));
+    assert_eq!(dialled.quic.remote_id(), b.inner.id());
+    assert_eq!(accepted.quic.remote_id(), a.inner.id());
+    accepted.quic.set_receive_window(b.windows.share(1).into());
     let len = 3 << 20;
     assert_eq!(transfer(&dialled, &accepted, len).await, len);
     assert_eq!(transfer(&accepted, &dialled, len).await, len);
@@ -91,7 +91,7 @@ async fn both_ends_use_our_controller_and_transfer_data() {
 /// The bytes that are sent while the peer does not read, which fill its window.
 async fn fill_window(from: &Connection) -> usize {
     let (mut send, _unused) = soon(from.open_bi()).await.expect("a stream");
-    let before = from.quic().stats().udp_tx.bytes;
+    let before = from.quic.stats().udp_tx.bytes;
     let writing = tokio::spawn(async move { send.write_all(&vec![7; 40 << 20]).await });
     let sent = sent_until_idle(from, before).await;
     writing.abort();
@@ -104,7 +104,7 @@ async fn peer_has_a_small_window_until_it_is_admitted() {
     let sent = fill_window(&dialled).await;
     let (min, max) = (UNADMITTED_WINDOW as usize / 2, 2 * UNADMITTED_WINDOW as usize);
     assert!((min..max).contains(&sent), "{sent} bytes were sent");
-    accepted.set_receive_window(b.share(1));
+    accepted.quic.set_receive_window(b.windows.share(1).into());
     let sent = fill_window(&dialled).await;
     assert!(sent > 10 << 20, "{sent} bytes were sent");
 }
@@ -112,7 +112,7 @@ async fn peer_has_a_small_window_until_it_is_admitted() {
 #[tokio::test]
 async fn both_ends_have_windows_for_a_large_bdp() {
     let (_a, dialled, b, accepted) = pair().await;
-    accepted.set_receive_window(b.share(1));
+    accepted.quic.set_receive_window(b.windows.share(1).into());
     for from in [&dialled, &accepted] {
         let sent = fill_window(from).await;
         assert!(sent >= 20_000_000, "{sent} bytes were sent without a read");
@@ -203,7 +203,7 @@ async fn handshake_flood_does_not_disturb_established_connections() {
         let (a, _) = node(1).await;
         let dialled = a.dial(key(2).verifying_key().into(), &local(&b)).await.expect("a connection");
         let accepted = soon(incoming.recv()).await.expect("a connection");
-        accepted.set_receive_window(b.share(1));
+        accepted.quic.set_receive_window(b.windows.share(1).into());
 
         let target = SocketAddr::from(([127, 0, 0, 1], local(&b)[0].port));
         let mut sockets = Vec::new();

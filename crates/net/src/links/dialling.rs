@@ -16,7 +16,6 @@ use super::{LOG_INTERVAL, Links, Purpose, path_probe};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::Urgency;
-use crate::stream::close;
 
 /// The first delay between dials.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
@@ -33,19 +32,12 @@ const MAX_FAILOVER_BACKOFF: Duration = Duration::from_millis(500);
 /// Failed dials in a row after which a peer counts as down.
 const DOWN_AFTER: u32 = 3;
 
-impl Purpose {
-    fn backoff(self) -> Backoff {
-        match self {
-            Self::Wanted | Self::Named => Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
-            Self::Discovery => Backoff::new(MIN_BACKOFF, MAX_DISCOVERY_BACKOFF),
-        }
-    }
-}
-
 impl Links {
     /// Dials whenever there is no connection, until stopped. The backoff is skipped when the peer's addresses change or
     /// a connection with it is lost. Except for [`Purpose::Wanted`], an inbound connection suffices.
     pub(super) async fn keep_connected(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
+        let max_backoff = if purpose == Purpose::Discovery { MAX_DISCOVERY_BACKOFF } else { MAX_BACKOFF };
+        let backoff = Backoff::new(MIN_BACKOFF, max_backoff);
         let mut wait = MIN_BACKOFF;
         let mut failure_log = Throttle::new(LOG_INTERVAL);
         let mut failures: u32 = 0;
@@ -81,7 +73,7 @@ impl Links {
                 let ended = tokio::select! {
                     () = stop.cancelled() => {
                         if !is_existing {
-                            close(&connection, CloseCode::Done);
+                            connection.close(CloseCode::Done);
                         }
                         return;
                     }
@@ -93,7 +85,7 @@ impl Links {
                             peer_name = self.name(&peer),
                             "no acknowledgement from peer after a network path change; reconnecting"
                         );
-                        close(&connection, CloseCode::Stalled);
+                        connection.close(CloseCode::Stalled);
                         CloseReason::TimedOut
                     }
                 };
@@ -113,7 +105,7 @@ impl Links {
                 () = stop.cancelled() => return,
                 () = self.endpoints_changed(&peer, &endpoints) => (wait, failures) = (MIN_BACKOFF, 0),
                 () = self.next_loss(&peer, loss) => (wait, failures) = (MIN_BACKOFF, 0),
-                () = tokio::time::sleep(wait + jitter) => wait = purpose.backoff().after(wait),
+                () = tokio::time::sleep(wait + jitter) => wait = backoff.after(wait),
             }
         }
     }

@@ -65,9 +65,9 @@ impl Links {
 }
 
 async fn is_dead(older: &Connection, newer: &Connection) -> bool {
-    let received = || older.quic().stats().udp_rx.datagrams;
+    let received = || older.quic.stats().udp_rx.datagrams;
     let before = received();
-    let rtt = older.quic().paths().iter().map(|path| path.rtt()).max().unwrap_or_default();
+    let rtt = older.quic.paths().iter().map(|path| path.rtt()).max().unwrap_or_default();
     let Ok(Some(_probe)) = timeout(PROBE_TIMEOUT, path_probe::send(older)).await else { return false };
     sleep(PROBE_TIMEOUT + 4 * rtt).await;
     // The round trip on the newer connection rules out that either process was merely stalled.

@@ -7,7 +7,6 @@ use rhio_core::wire::CloseCode;
 
 use super::Links;
 use super::discovered::Origin;
-use crate::stream::close;
 
 impl Links {
     /// Whether the peer is in the directory, or the limit for guests is not reached.
@@ -29,10 +28,7 @@ impl Links {
     pub(super) fn close_unadmitted(&self) {
         let directory = self.inner.directory.read().clone();
         for (_, links) in self.inner.live.lock().iter().filter(|(peer, _)| !self.admits(&directory, peer)) {
-            links
-                .iter()
-                .filter(|link| !link.is_introduced)
-                .for_each(|link| close(&link.connection, CloseCode::Refused));
+            links.iter().filter(|link| !link.is_introduced).for_each(|link| link.connection.close(CloseCode::Refused));
         }
     }
 }

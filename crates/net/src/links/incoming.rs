@@ -8,7 +8,6 @@ use crate::connection::Connection;
 use crate::protocol::{Version, extension, is_unknown_request};
 use crate::stream::{FrameReader, FrameWriter, StreamError, reject_unsupported};
 
-/// A stream that a peer opened.
 pub struct Incoming {
     /// Authenticated by the QUIC handshake.
     pub peer: PublicKey,

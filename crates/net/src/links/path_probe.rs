@@ -12,7 +12,7 @@ use crate::connection::Connection;
 
 /// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
 pub(super) async fn until_unacknowledged(connection: &Connection) {
-    let mut events = connection.quic().path_events();
+    let mut events = connection.quic.path_events();
     while let Some(event) = events.next().await {
         if matches!(event, PathEvent::Closed { .. } | PathEvent::Lagged { .. }) && !probe(connection).await {
             return;

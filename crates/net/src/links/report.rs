@@ -1,12 +1,12 @@
 //! Statistics of each peer for the status and metrics. They are kept in memory only.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
+use thiserror::Error;
 
 use super::discovered::Origin;
 use crate::connection::{CloseReason, Connection};
@@ -28,26 +28,25 @@ pub struct PeerStats {
     pub last_error: Option<ConnectionFailure>,
 }
 
-/// Why there is no connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConnectionFailure {
-    /// The last connection was closed.
-    Closed(CloseReason),
-    /// The last dial failed, with this message.
-    Dial(String),
-}
-
-impl fmt::Display for ConnectionFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Closed(ended) => ended.fmt(f),
-            Self::Dial(reason) => f.write_str(reason),
-        }
+impl PeerStats {
+    pub(super) fn add_traffic(&mut self, connection: &Connection) {
+        let (received, sent) = traffic(connection);
+        self.received += received;
+        self.sent += sent;
+        self.saved += connection.savings().get();
     }
 }
 
+/// Why there is no connection.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum ConnectionFailure {
+    #[error("{0}")]
+    Closed(CloseReason),
+    #[error("{0}")]
+    Dial(String),
+}
+
 impl ConnectionFailure {
-    /// Whether the peer refused this node.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Closed(CloseReason::ByPeer(CloseCode::Refused)))
     }
@@ -83,7 +82,6 @@ impl StatsTable {
 pub struct ConnectionStats {
     /// Whether this node dialled.
     pub dialled: bool,
-    /// When it was established.
     pub since: SystemTime,
     /// The remote address of the selected path: the peer's, or a relay's URL.
     pub remote: Option<String>,
@@ -101,7 +99,7 @@ pub struct ConnectionStats {
 
 impl ConnectionStats {
     pub fn of(connection: &Connection, dialled: bool, since: SystemTime) -> Self {
-        let paths = connection.quic().paths();
+        let paths = connection.quic.paths();
         let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
         let remote = path.as_ref().map(|path| match path.remote_addr() {
             iroh::TransportAddr::Ip(address) => address.to_string(),
@@ -114,8 +112,8 @@ impl ConnectionStats {
             remote,
             is_relayed: path.as_ref().is_some_and(|path| path.is_relay()),
             round_trip: path.map(|path| path.rtt()),
-            loss: connection.flow().loss(),
-            rate: connection.flow().rate(),
+            loss: connection.flow.loss(),
+            rate: connection.flow.rate(),
             version: connection.version(),
             capabilities: connection.capabilities().cloned(),
         }
@@ -124,7 +122,7 @@ impl ConnectionStats {
 
 /// The UDP payload bytes that a connection has received and sent.
 pub fn traffic(connection: &Connection) -> (u64, u64) {
-    let stats = connection.quic().stats();
+    let stats = connection.quic.stats();
     (stats.udp_rx.bytes, stats.udp_tx.bytes)
 }
 

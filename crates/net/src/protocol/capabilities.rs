@@ -32,7 +32,6 @@ const LOCAL: &[&str] = &[
     super::shard::CAPABILITY,
     super::skipped::CAPABILITY,
 ];
-/// The frame's kind.
 const KIND: u8 = 17;
 /// Most bytes of a name.
 const MAX_NAME_LEN: usize = 64;
@@ -47,12 +46,10 @@ impl Capabilities {
     /// Most bytes of a frame, with its header.
     pub const MAX_FRAME_LEN: usize = HEADER_LEN + MAX_FIELDS_OVERHEAD + Self::MAX_NAMES * (1 + MAX_NAME_LEN);
 
-    /// Those of this node.
     pub fn local() -> Self {
         Self(LOCAL.iter().map(|name| (*name).to_owned()).collect())
     }
 
-    /// Whether this capability is listed.
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains(name)
     }

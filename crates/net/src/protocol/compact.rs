@@ -18,7 +18,6 @@ use section::History;
 
 /// The node accepts [`KIND`].
 pub const CAPABILITY: &str = "compact-batches";
-/// The frame's kind.
 pub const KIND: u8 = 37;
 /// The longest batch frame that is transcoded, and so the longest section.
 pub const MAX_PLAIN_LEN: usize = 1024 * 1024;
@@ -75,7 +74,6 @@ impl Encoder {
     }
 }
 
-/// A rebuilt batch.
 #[derive(Debug)]
 pub struct Decoded {
     /// As the sender had it, not verified.

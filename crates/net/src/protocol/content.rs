@@ -21,7 +21,6 @@ pub const READY: [u8; PAYLOAD_LEN] = [0];
 /// The status payload while the provider rebuilds the object's hash tree.
 pub const HASHING: [u8; PAYLOAD_LEN] = [1];
 
-/// The request's payload.
 pub fn encode(priority: Priority) -> [u8; PAYLOAD_LEN] {
     [priority as u8]
 }

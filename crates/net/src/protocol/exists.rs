@@ -34,7 +34,6 @@ pub struct Response {
     pub exists: bool,
 }
 
-/// The request's payload.
 pub fn encode(bucket: &str, key: &ObjectKey, epoch: Option<u64>) -> Vec<u8> {
     let mut payload = Vec::new();
     put_string16(&mut payload, bucket);
@@ -43,7 +42,6 @@ pub fn encode(bucket: &str, key: &ObjectKey, epoch: Option<u64>) -> Vec<u8> {
     payload
 }
 
-/// Reads the request's payload.
 pub fn decode(payload: Bytes) -> Result<(String, ObjectKey, Option<u64>), DecodeError> {
     let mut payload = Decoder::new(payload);
     let bucket = payload.string16(MAX_BUCKET_LEN, "bucket")?;

@@ -51,7 +51,6 @@ impl Request {
         &self.payload
     }
 
-    /// The name of the service.
     pub fn service(&self) -> &str {
         self.payload.get(..self.name_len).and_then(|name| std::str::from_utf8(name).ok()).unwrap_or_default()
     }

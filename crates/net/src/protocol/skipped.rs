@@ -13,12 +13,10 @@ pub const NOTICE: u8 = 38;
 /// The bytes of its payload.
 pub const LEN: usize = 16;
 
-/// The payload.
 pub fn encode(through: Position) -> Vec<u8> {
     [through.seq.0.to_be_bytes(), through.time.to_be_bytes()].concat()
 }
 
-/// Reads the payload.
 pub fn decode(payload: Bytes) -> Result<Position, DecodeError> {
     let mut payload = Decoder::new(payload);
     Ok(Position { seq: SourceSeq(payload.u64("sequence")?), time: payload.u64("timestamp")? })

@@ -19,7 +19,6 @@ const MAX_TEXT_LEN: usize = 255;
 /// Text that is not a token, or an invite that does not fit into one. It never holds a part of the token.
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum TokenError {
-    /// Another prefix.
     #[error("it does not start with '{PREFIX}'")]
     Prefix,
     /// Bad length, encoding or checksum.
@@ -40,9 +39,7 @@ pub struct Token {
     pub expires: u64,
     /// See [`Self::random_secret`].
     pub secret: [u8; 32],
-    /// The inviter's addresses.
     pub endpoints: Vec<NodeEndpoint>,
-    /// The inviter's relays.
     pub relays: Vec<String>,
 }
 

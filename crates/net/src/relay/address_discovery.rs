@@ -14,8 +14,6 @@ use rustls::server::ResolvesServerCert;
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-/// The UDP port on a relay's host.
-pub const DEFAULT_PORT: u16 = rhio_core::settings::net::DEFAULT_ADDRESS_PORT;
 const ALPN: &[u8] = b"/iroh-qad/0";
 /// Each connection costs a few kilobytes.
 const MAX_CONNECTIONS: usize = 4096;

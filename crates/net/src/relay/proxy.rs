@@ -38,7 +38,8 @@ const BUFFER_LEN: usize = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct RelayProxy {
     listener: TcpListener,
-    address: RelayUrl,
+    /// The proxy URL to configure in iroh.
+    pub(crate) address: RelayUrl,
     /// `host:port` of each relay. Other targets are refused.
     relays: BTreeSet<String>,
 }
@@ -48,11 +49,6 @@ impl RelayProxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = format!("http://{}", listener.local_addr()?).parse().map_err(io::Error::other)?;
         Ok(Self { listener, address, relays: relays.iter().filter_map(authority).collect() })
-    }
-
-    /// The proxy URL to configure in iroh.
-    pub(crate) fn address(&self) -> &RelayUrl {
-        &self.address
     }
 
     /// Serves connections until stopped.

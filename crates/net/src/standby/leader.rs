@@ -99,7 +99,7 @@ async fn probe(local: Option<IpAddr>, address: SocketAddr) -> Option<SocketAddr>
     loop {
         tokio::select! {
             _ = retries.tick() => {
-                socket.send_to(probe.packet(), address).await.ok()?;
+                socket.send_to(&probe.packet, address).await.ok()?;
             }
             received = socket.recv(&mut buffer) => {
                 if probe.is_response(buffer.get(..received.ok()?)?) {

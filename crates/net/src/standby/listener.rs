@@ -17,7 +17,7 @@ const MAX_PICKS: usize = 8;
 pub(super) struct Listener {
     socket: UdpSocket,
     state: UdpSocketState,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
 }
 
 impl Listener {
@@ -52,10 +52,6 @@ impl Listener {
         // This also makes the socket non-blocking.
         let state = UdpSocketState::new((&socket).into())?;
         Ok(Self { address: socket.local_addr()?, socket: UdpSocket::from_std(socket)?, state })
-    }
-
-    pub(super) fn address(&self) -> SocketAddr {
-        self.address
     }
 
     pub(super) async fn receive(&self, buffer: &mut [u8]) -> io::Result<RecvMeta> {

@@ -20,7 +20,7 @@ const LEADER_LEN: usize = 1200;
 /// A probe with a random connection id.
 #[derive(Debug)]
 pub(crate) struct VersionProbe {
-    packet: Vec<u8>,
+    pub(crate) packet: Vec<u8>,
     /// How the response continues after its first byte.
     response: Vec<u8>,
 }
@@ -41,10 +41,6 @@ impl VersionProbe {
         let mut packet = [&[LONG_HEADER][..], &version, &[0, ID_LEN], &id].concat();
         packet.resize(len, 0);
         Self { packet, response: [&[0, 0, 0, 0, ID_LEN][..], &id].concat() }
-    }
-
-    pub(crate) fn packet(&self) -> &[u8] {
-        &self.packet
     }
 
     pub(crate) fn is_response(&self, packet: &[u8]) -> bool {
