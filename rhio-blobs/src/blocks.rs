@@ -47,10 +47,7 @@ pub fn prove(outboard: &Outboard, blocks: Range<u64>) -> Result<Vec<u8>, ServeEr
             proof.push(expected);
             continue;
         };
-        let pair = outboard.pair(node, &mut neighbours).map_err(|error| ServeError::Outboard(error.to_string()))?;
-        if tree::parent(&pair.0, &pair.1, is_root) != expected {
-            return Err(ServeError::Outboard(format!("parent node {node} is corrupt")));
-        }
+        let pair = outboard.verified_pair(node, is_root, expected, &mut neighbours).map_err(ServeError::Outboard)?;
         if right { &mut stack } else { &mut after }.push(pair.1);
         if left { &mut stack } else { &mut proof }.push(pair.0);
     }

@@ -326,24 +326,47 @@ impl Content {
         Self { len, body: Box::pin(futures_util::stream::once(std::future::ready(Ok(bytes)))) }
     }
 
-    /// Reads all content into memory.
-    ///
-    /// # Errors
-    /// If the body fails, or does not have the declared length.
+    /// Reads all content into memory. Fails if the body does not have the declared length.
     pub async fn collect(self) -> Result<Bytes, BucketError> {
-        let Self { len, mut body } = self;
         // The length is not trusted, so preallocate no more than one part.
-        let mut whole = BytesMut::with_capacity(usize::try_from(len.min(16 << 20)).unwrap_or_default());
-        while let Some(chunk) = body.next().await {
-            let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
-            if (whole.len() + chunk.len()) as u64 > len {
-                return Err(BucketError::Body(format!("body is longer than the declared {len} bytes")));
-            }
+        let mut whole = BytesMut::with_capacity(usize::try_from(self.len.min(16 << 20)).unwrap_or_default());
+        let mut body = CheckedBody::new(self);
+        while let Some(chunk) = body.next().await? {
             whole.extend_from_slice(&chunk);
         }
-        match len - whole.len() as u64 {
-            0 => Ok(whole.freeze()),
-            missing => Err(BucketError::Body(format!("body is truncated: {missing} of {len} bytes are missing"))),
+        Ok(whole.freeze())
+    }
+}
+
+/// Reads [`Content`], and fails unless it has the declared length.
+struct CheckedBody {
+    content: Content,
+    missing: u64,
+}
+
+impl CheckedBody {
+    fn new(content: Content) -> Self {
+        Self { missing: content.len, content }
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, BucketError> {
+        let chunk = self.content.body.next().await;
+        self.check(chunk).map_err(|error| BucketError::Body(error.0))
+    }
+
+    /// Counts the body's next item. `None` is its end.
+    fn check(&mut self, item: Option<Result<Bytes, BodyError>>) -> Result<Option<Bytes>, BodyError> {
+        let len = self.content.len;
+        match item.transpose()? {
+            Some(chunk) if chunk.len() as u64 > self.missing => {
+                Err(BodyError(format!("body is longer than the declared {len} bytes")))
+            }
+            Some(chunk) => {
+                self.missing -= chunk.len() as u64;
+                Ok(Some(chunk))
+            }
+            None if self.missing == 0 => Ok(None),
+            None => Err(BodyError(format!("body is truncated: {} of {len} bytes are missing", self.missing))),
         }
     }
 }
@@ -434,9 +457,6 @@ pub trait Bucket: Send + Sync + fmt::Debug {
 
     /// Subscribes to change notifications; `None` if the bucket has none. Notifications may be lost, so listings are
     /// still needed. The stream ends if the watch fails.
-    ///
-    /// # Errors
-    /// The reason why the watch cannot be started.
     async fn watch(&self) -> Result<Option<Changes>, String> {
         Ok(None)
     }

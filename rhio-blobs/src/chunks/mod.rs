@@ -11,12 +11,10 @@ pub(crate) use decode::InvalidChunk;
 pub(crate) use encode::Encoder;
 pub use iroh_blobs::util::RecvStream;
 
-/// Bytes of a chunk's header.
 pub const HEADER_LEN: usize = 8;
 /// The most bytes that a chunk decodes to.
 pub const MAX_LEN: usize = 128 * 1024;
 
-/// The header of a chunk.
 pub fn header(len: usize, compressed_len: usize) -> [u8; HEADER_LEN] {
     ((len as u64) << 32 | compressed_len as u64).to_be_bytes()
 }

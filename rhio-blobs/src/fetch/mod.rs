@@ -105,9 +105,6 @@ where
 }
 
 /// The first half of [`fetch`], for a caller that reads frames of its own before the response.
-///
-/// # Errors
-/// When the request cannot be sent.
 #[doc(hidden)]
 pub async fn request(
     send: impl SendStream,

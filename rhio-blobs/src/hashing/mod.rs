@@ -76,9 +76,6 @@ impl<W: io::Write> Hasher<W> {
 
     /// Like [`Hasher::update`], on up to `threads` scoped threads, each of which gets at least 1 MiB. This pays off for
     /// a local file that is read in pieces of 4 MiB or more. The result is the same.
-    ///
-    /// # Errors
-    /// As [`Hasher::update`].
     pub fn update_on(&mut self, threads: NonZero<usize>, mut data: &[u8]) -> io::Result<()> {
         if self.size().saturating_add(data.len() as u64) > MAX_SIZE {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, "content exceeds the maximum object size"));
@@ -114,9 +111,6 @@ impl<W: io::Write> Hasher<W> {
     }
 
     /// Returns the hash, and writes the rest of the outboard.
-    ///
-    /// # Errors
-    /// When the sink fails.
     pub fn finish(mut self) -> io::Result<Hashed<W>> {
         let size = self.size();
         let is_only = self.groups == 0;

@@ -55,7 +55,6 @@ pub(crate) fn groups(start_chunk: u64, data: &[u8], threads: usize) -> Vec<Cv> {
     cvs
 }
 
-/// Hashes a parent.
 pub(crate) fn parent(left: &Cv, right: &Cv, is_root: bool) -> Cv {
     if is_root {
         *hazmat::merge_subtrees_root(left, right, hazmat::Mode::Hash).as_bytes()

@@ -24,9 +24,6 @@ pub struct Assembly {
 
 impl Assembly {
     /// Starts on a blob of more than one group.
-    ///
-    /// # Errors
-    /// When the temporary file cannot be created.
     pub fn new(store: &OutboardStore, hash: BlobHash, size: u64) -> io::Result<Self> {
         let (leaves, path) = store.0.create_draft()?;
         fs::remove_file(path)?;
@@ -44,9 +41,6 @@ impl Assembly {
     }
 
     /// Stores the outboard, once. `None` when a range is missing. It blocks for about 10 ms per GiB of content.
-    ///
-    /// # Errors
-    /// When the cache cannot be read or written.
     pub fn finish(&self) -> io::Result<Option<Outboard>> {
         if self.added.load(Ordering::Relaxed) < self.size {
             return Ok(None);

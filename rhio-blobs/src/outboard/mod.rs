@@ -59,17 +59,11 @@ struct Folder {
 impl OutboardStore {
     /// Opens or creates a folder, and removes the drafts of an earlier process. Only one process at a time may use a
     /// folder.
-    ///
-    /// # Errors
-    /// If the folder cannot be created, read or cleaned.
     pub fn open(dir: impl Into<PathBuf>) -> io::Result<Self> {
         Self::with_quota(dir.into(), u64::MAX)
     }
 
     /// Like [`Self::open`], and evicts the least recently used outboards in the background when the cache exceeds `max_bytes`.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     pub fn open_bounded(dir: impl Into<PathBuf>, max_bytes: u64) -> io::Result<Self> {
         let store = Self::with_quota(dir.into(), max_bytes)?;
         store.0.start_eviction(max_bytes);
@@ -124,18 +118,12 @@ impl OutboardStore {
     }
 
     /// Removes an outboard whose blob is gone, or which is corrupt. Succeeds if it does not exist.
-    ///
-    /// # Errors
-    /// If the file cannot be removed.
     pub fn remove(&self, hash: BlobHash) -> io::Result<()> {
         remove_file(&self.path(hash))
     }
 
     /// Removes all outboards for which `wanted` returns `false`, and returns the remaining usage. Other files are left
     /// alone. It visits every file, so call it on a blocking thread.
-    ///
-    /// # Errors
-    /// If the folder cannot be read, or a file cannot be removed.
     pub fn retain(&self, mut wanted: impl FnMut(BlobHash) -> bool) -> io::Result<Usage> {
         let mut left = Usage::default();
         for_each_file(&self.0.dir, |hash, entry| {
@@ -153,9 +141,6 @@ impl OutboardStore {
     }
 
     /// Measures the cache by visiting every file.
-    ///
-    /// # Errors
-    /// If the folder cannot be read.
     pub fn usage(&self) -> io::Result<Usage> {
         self.retain(|_| true)
     }
@@ -310,12 +295,24 @@ impl Outboard {
         tree::tree(self.size)
     }
 
+    /// The two child hashes of a parent node, verified against its own hash. The error describes the damage.
+    pub(crate) fn verified_pair(
+        &self,
+        node: TreeNode,
+        is_root: bool,
+        expected: Cv,
+        read: &mut ReadPairs,
+    ) -> Result<(Cv, Cv), String> {
+        let (left, right) = self.pair(node, read).map_err(|error| error.to_string())?;
+        if tree::parent(&left, &right, is_root) != expected {
+            return Err(format!("parent node {node} is corrupt"));
+        }
+        Ok((left, right))
+    }
+
     /// The unverified left and right chaining values of a parent node. Consecutive calls mostly need adjacent nodes, so
     /// a block of pairs is read and cached in `read`.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or the tree has no such parent.
-    pub(crate) fn pair(&self, node: TreeNode, read: &mut ReadPairs) -> io::Result<(Cv, Cv)> {
+    fn pair(&self, node: TreeNode, read: &mut ReadPairs) -> io::Result<(Cv, Cv)> {
         let unknown = || io::Error::new(io::ErrorKind::InvalidInput, "hash tree has no such parent node");
         let (file, offset) = self.file.as_ref().zip(self.tree().post_order_offset(node)).ok_or_else(unknown)?;
         let index = offset.value() % PAIRS_PER_READ;

@@ -23,10 +23,7 @@ pub struct LocalRead {
 }
 
 impl LocalRead {
-    /// Starts reading.
-    ///
-    /// # Errors
-    /// Unless the range has bytes, starts at a group, and ends at one or at the blob's end.
+    /// Fails unless the range has bytes, starts at a multiple of 16 KiB, and ends at one or at the blob's end.
     pub fn new(source: &BlobLocation, range: Range<u64>) -> Result<Self, ServeError> {
         let outboard = source.outboard.clone();
         let Range { start, end } = range.clone();
@@ -48,9 +45,6 @@ impl LocalRead {
     }
 
     /// The next piece; `None` at the end. Not cancel-safe.
-    ///
-    /// # Errors
-    /// When the outboard or the bucket fails, or the content does not match the hash.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ServeError> {
         let mut piece = BytesMut::with_capacity(WRITE_LEN);
         while piece.len() < WRITE_LEN {
@@ -59,11 +53,8 @@ impl LocalRead {
             let expected = self.expected.pop().unwrap_or_default();
             match item {
                 BaoChunk::Parent { node, is_root, left, right, .. } => {
-                    let pair = self.outboard.pair(node, &mut self.neighbours);
-                    let (first, second) = pair.map_err(|error| ServeError::Outboard(error.to_string()))?;
-                    if tree::parent(&first, &second, is_root) != expected {
-                        return Err(ServeError::Outboard(format!("parent node {node} is corrupt")));
-                    }
+                    let pair = self.outboard.verified_pair(node, is_root, expected, &mut self.neighbours);
+                    let (first, second) = pair.map_err(ServeError::Outboard)?;
                     self.expected.extend(right.then_some(second).into_iter().chain(left.then_some(first)));
                 }
                 BaoChunk::Leaf { start_chunk: ChunkNum(start), size, is_root, .. } => {

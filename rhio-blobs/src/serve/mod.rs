@@ -104,9 +104,6 @@ pub enum ServeError {
 }
 
 /// Reads a request up to the end of the stream.
-///
-/// # Errors
-/// If the read fails, or the request is too long, invalid or unsupported.
 pub async fn read_request(recv: &mut impl RecvStream) -> Result<BlobRequest, ServeError> {
     let bytes = recv.recv_bytes(MAX_REQUEST_LEN + 1).await.map_err(ServeError::Receive)?;
     Ok(decode_request(&bytes)?)
@@ -130,9 +127,6 @@ pub async fn respond<W: SendStream>(
 
 /// Like [`respond`], with pacing. Before each write, `turn` gets the number of ready bytes and returns how many may be
 /// sent.
-///
-/// # Errors
-/// As [`respond`].
 pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
     request: &BlobRequest,
     source: &BlobLocation,
@@ -153,9 +147,6 @@ pub enum Encoding<'a> {
 }
 
 /// [`respond_in_turn`] in an encoding. Turns and [`Sent::total`] count encoded bytes.
-///
-/// # Errors
-/// As [`respond`].
 #[doc(hidden)]
 pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     encoding: Encoding<'_>,
@@ -242,12 +233,8 @@ impl Response<'_> {
         let expected = self.expected.pop().unwrap_or_default();
         match item {
             BaoChunk::Parent { node, is_root, left, right, .. } if node.level() >= GROUP_LEVEL => {
-                let pair = self.outboard.pair(node, &mut self.neighbours);
-                let pair = pair.map_err(|error| ServeError::Outboard(error.to_string()))?;
-                if tree::parent(&pair.0, &pair.1, is_root) != expected {
-                    return Err(ServeError::Outboard(format!("parent node {node} is corrupt")));
-                }
-                self.add_parent(&pair, left, right);
+                let pair = self.outboard.verified_pair(node, is_root, expected, &mut self.neighbours);
+                self.add_parent(&pair.map_err(ServeError::Outboard)?, left, right);
             }
             BaoChunk::Parent { node, is_root, left, right, .. } => {
                 let chunks = node.chunk_range();

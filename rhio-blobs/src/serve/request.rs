@@ -44,9 +44,6 @@ pub enum RequestError {
 }
 
 /// Decodes a request, which must be the whole of `bytes`.
-///
-/// # Errors
-/// When it is not a request for ranges of one blob, or beyond the limits.
 pub fn decode_request(bytes: &[u8]) -> Result<BlobRequest, RequestError> {
     if bytes.len() > MAX_REQUEST_LEN {
         return Err(RequestError::TooLong);

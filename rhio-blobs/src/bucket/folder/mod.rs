@@ -210,9 +210,6 @@ impl FolderBucket {
     }
 
     /// Identifies the bucket's folder and the drives that are mounted below it; with `key`, only those on the way to it.
-    ///
-    /// # Errors
-    /// When the folder or the mount table cannot be read.
     #[doc(hidden)]
     pub async fn volumes(&self, key: Option<&ObjectKey>) -> Result<Volumes, BucketError> {
         let key = key.cloned();
@@ -322,7 +319,7 @@ impl Bucket for FolderBucket {
         let key = key.clone();
         let labels = labels.clone();
         let condition = condition.clone();
-        self.run_blocking(move |dir| dir.install(&file, &key, &labels, &condition).map(verified)).await
+        self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
     }
 
     async fn copy(
@@ -339,7 +336,7 @@ impl Bucket for FolderBucket {
         let condition = condition.clone();
         // Two steps, so that a copy that is dropped meanwhile is not installed.
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &version)).await?;
-        self.run_blocking(move |dir| dir.install(&file, &key, &labels, &condition).map(verified)).await
+        self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
     }
 
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
@@ -349,7 +346,7 @@ impl Bucket for FolderBucket {
         let key = key.clone();
         let labels = labels.clone();
         let condition = Condition::Is(version.clone());
-        self.run_blocking(move |dir| dir.install_adopted(&file, &key, &labels, &condition).map(verified)).await
+        self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, true).map(verified)).await
     }
 
     async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {

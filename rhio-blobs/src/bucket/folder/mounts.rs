@@ -8,7 +8,6 @@ use std::{fs, io};
 /// One line of the table.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mount {
-    /// Where it is mounted.
     pub point: PathBuf,
     /// Its type, such as `ext4`.
     pub file_system: String,

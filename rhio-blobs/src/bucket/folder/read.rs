@@ -115,8 +115,8 @@ impl BucketDir {
 
     pub(super) fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         let Some(file) = self.stat(key)? else { return Ok(None) };
-        let Labels { attributes, origin, .. } = match self.labels(key, &file)? {
-            Some(labels) => labels,
+        let Labels { attributes, origin, .. } = match self.read_sidecar(key, &file)? {
+            Some(sidecar) => sidecar.into(),
             // An application's file.
             None => Labels {
                 attributes: Attributes::keep(mtime(&file).map(|time| (MTIME_ATTRIBUTE.to_owned(), time))),

@@ -81,11 +81,6 @@ impl BucketDir {
         found.unwrap_or_else(|| self.state_path(path))
     }
 
-    /// A file's stored labels. `None` for an application's file.
-    pub(super) fn labels(&self, key: &ObjectKey, file: &Metadata) -> Result<Option<Labels>, BucketError> {
-        Ok(self.read_sidecar(key, file)?.map(Labels::from))
-    }
-
     pub(super) fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         match fs::symlink_metadata(self.object(key)) {
             Ok(file) => Ok(self.read_sidecar(key, &file)?.is_some_and(|sidecar| sidecar.is_adopted)),
@@ -94,7 +89,8 @@ impl BucketDir {
         }
     }
 
-    fn read_sidecar(&self, key: &ObjectKey, file: &Metadata) -> Result<Option<Sidecar>, BucketError> {
+    /// `None` for a file that an application wrote.
+    pub(super) fn read_sidecar(&self, key: &ObjectKey, file: &Metadata) -> Result<Option<Sidecar>, BucketError> {
         let path = self.stored_sidecar_dir(key).join(fingerprint(file));
         let text = match fs::metadata(&path) {
             Ok(found) if found.len() > MAX_SIDECAR_LEN => return Ok(None),

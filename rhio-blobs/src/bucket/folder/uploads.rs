@@ -194,7 +194,7 @@ impl BucketDir {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Etag, BucketError> {
-        let etag = self.install_path(&folder.join(DATA), key, labels, condition, false)?;
+        let etag = self.install(&folder.join(DATA), key, labels, condition, false)?;
         // A leftover has no data file, and so counts as gone.
         let _ = fs::remove_dir_all(folder);
         Ok(etag)

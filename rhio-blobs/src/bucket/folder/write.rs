@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use futures_util::StreamExt as _;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use tokio::io::AsyncWriteExt as _;
 
 use super::BucketDir;
 use super::read::{etag, fingerprint, is_absent, millis, parse_mtime};
-use crate::bucket::{BucketError, Condition, Content, Etag, Labels};
+use crate::bucket::{BucketError, CheckedBody, Condition, Content, Etag, Labels};
 
 /// A temporary file that has not been modified for this long is abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
@@ -21,6 +20,12 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 /// A temporary file, which is removed on drop unless it has been moved.
 #[derive(Debug)]
 pub(super) struct TempFile(PathBuf);
+
+impl TempFile {
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+}
 
 impl Drop for TempFile {
     fn drop(&mut self) {
@@ -60,19 +65,13 @@ pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
 pub(super) async fn write_content(
     dir: &BucketDir,
     file: &mut tokio::fs::File,
-    mut content: Content,
+    content: Content,
     mut inspect: impl FnMut(&[u8]),
 ) -> Result<(), BucketError> {
-    let mut missing = content.len;
-    while let Some(chunk) = content.body.next().await {
-        let chunk = chunk.map_err(|e| BucketError::Body(e.0))?;
-        let too_many = || BucketError::Body(format!("body is longer than the declared {} bytes", content.len));
-        missing = missing.checked_sub(chunk.len() as u64).ok_or_else(too_many)?;
+    let mut body = CheckedBody::new(content);
+    while let Some(chunk) = body.next().await? {
         inspect(&chunk);
         file.write_all(&chunk).await.map_err(|e| dir.error("write", &e))?;
-    }
-    if missing > 0 {
-        return Err(BucketError::Body(format!("body is truncated: {missing} of {} bytes are missing", content.len)));
     }
     file.flush().await.map_err(|e| dir.error("write", &e))?;
     file.sync_all().await.map_err(|e| dir.error("write", &e))
@@ -122,29 +121,8 @@ impl BucketDir {
         Ok(temporary)
     }
 
-    /// Moves a file into the bucket, if the condition holds.
+    /// Moves a file into the bucket, if the condition holds. `is_adopted` records that an application wrote its content.
     pub(super) fn install(
-        &self,
-        file: &TempFile,
-        key: &ObjectKey,
-        labels: &Labels,
-        condition: &Condition,
-    ) -> Result<Etag, BucketError> {
-        self.install_path(&file.0, key, labels, condition, false)
-    }
-
-    /// Like [`Self::install`], and marks the object as adopted from an application.
-    pub(super) fn install_adopted(
-        &self,
-        file: &TempFile,
-        key: &ObjectKey,
-        labels: &Labels,
-        condition: &Condition,
-    ) -> Result<Etag, BucketError> {
-        self.install_path(&file.0, key, labels, condition, true)
-    }
-
-    pub(super) fn install_path(
         &self,
         file: &Path,
         key: &ObjectKey,

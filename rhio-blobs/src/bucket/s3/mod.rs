@@ -97,15 +97,15 @@ impl S3Bucket {
     }
 
     fn writer(&self) -> Writer<'_> {
-        Writer::new(&self.client, &self.write_state)
+        Writer { client: &self.client, state: &self.write_state }
     }
 
     fn uploader(&self) -> Uploader<'_> {
-        Uploader::new(self.writer(), &self.part_crcs)
+        Uploader { client: &self.client, writer: self.writer(), crcs: &self.part_crcs }
     }
 
     fn prober(&self) -> Prober<'_> {
-        Prober::new(self.writer(), &self.probe_state)
+        Prober { writer: self.writer(), state: &self.probe_state }
     }
 
     /// `flag` names a metadata entry to set on the copy.
@@ -149,7 +149,8 @@ impl Bucket for S3Bucket {
     }
 
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
-        Lister::new(&self.client, &self.list_caches).list(from).await
+        let lister = Lister { client: &self.client, caches: &self.list_caches };
+        lister.list(from).await
     }
 
     async fn check(&self) -> Result<(), BucketError> {

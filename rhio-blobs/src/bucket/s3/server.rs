@@ -33,9 +33,6 @@ pub struct S3Server(Arc<ServerState>);
 
 impl S3Server {
     /// Validates the configuration and builds the HTTP client. Sends no request.
-    ///
-    /// # Errors
-    /// If the endpoint or the CA certificates are invalid.
     pub fn connect(config: S3Config) -> Result<Self, S3Error> {
         let endpoint = Url::parse(config.endpoint.trim_end_matches('/')).map_err(|_| S3Error::Endpoint)?;
         let has_extras = endpoint.query().is_some() || endpoint.fragment().is_some() || !endpoint.username().is_empty();
@@ -56,12 +53,12 @@ impl S3Server {
     /// Signs further requests with this login, for all of its buckets. Requests in flight and multipart uploads continue.
     pub fn set_login(&self, login: &S3Login) {
         self.0.credentials.set(login, self.0.config.ca_pem.as_deref());
-        self.0.last_listed().clear();
+        self.0.last_listed.lock().clear();
     }
 
     /// When this bucket was last listed. `None` after a failure that may affect the whole bucket.
     pub fn last_listed(&self, bucket: &str) -> Option<Instant> {
-        self.0.last_listed().get(bucket).copied()
+        self.0.last_listed.lock().get(bucket).copied()
     }
 
     /// Counters of the requests to all of its buckets.
@@ -70,9 +67,6 @@ impl S3Server {
     }
 
     /// Returns a handle for a bucket, which need not exist.
-    ///
-    /// # Errors
-    /// If the name is invalid.
     pub fn bucket(&self, name: &str) -> Result<S3Bucket, S3Error> {
         let invalid = || S3Error::Name(name.to_owned());
         // The name must be exactly one path segment, or the URL would address another resource.

@@ -9,7 +9,7 @@ use reqwest::header::CONTENT_LENGTH;
 use reqwest::{Body, Method, RequestBuilder, Response};
 use tokio::time::timeout;
 
-use super::body::{IdleTimer, Outgoing};
+use super::body::{Outgoing, UploadProgress};
 use super::error_chain::error_chain;
 use super::response::{Document, MAX_DOCUMENT_LEN, MAX_ERROR_LEN, SendError, buffered, retry_after, sanitize};
 use super::retry::{Cause, Transient};
@@ -88,13 +88,12 @@ impl BucketClient {
         stall: Duration,
     ) -> Result<Response, SendError> {
         let mut builder = self.signed(request, content.is_some()).await.map_err(SendError::Fatal)?;
-        let mut progress = Arc::new(IdleTimer::new());
-        let mut body_error = None;
+        let progress = content.as_ref().map_or_else(UploadProgress::new, |content| Arc::clone(&content.progress));
+        *progress.last_sent.lock() = Instant::now();
+        let idle = || progress.last_sent.lock().elapsed();
         if let Some(content) = content {
-            (progress, body_error) = (content.progress(), Some(content.error_slot()));
-            progress.reset();
-            builder = builder.header(CONTENT_LENGTH, content.len());
-            builder = builder.body(if content.len() == 0 { Body::from("") } else { Body::wrap_stream(content) });
+            builder = builder.header(CONTENT_LENGTH, content.len);
+            builder = builder.body(if content.len == 0 { Body::from("") } else { Body::wrap_stream(content) });
         } else if let Some(text) = &request.body {
             builder = builder.header(CONTENT_LENGTH, text.len()).body(text.clone());
         } else if matches!(request.method, Method::POST | Method::PUT) {
@@ -103,16 +102,15 @@ impl BucketClient {
         }
         let mut sending = std::pin::pin!(builder.send());
         let error = loop {
-            match timeout(stall.saturating_sub(progress.idle()), &mut sending).await {
+            match timeout(stall.saturating_sub(idle()), &mut sending).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => break SendError::Transient(self.connection_error(error)),
-                Err(_) if progress.idle() >= stall => break SendError::stalled(stall),
+                Err(_) if idle() >= stall => break SendError::stalled(stall),
                 Err(_) => {}
             }
         };
-        Err(body_error
-            .and_then(|body_error| body_error.take())
-            .map_or(error, |reason| SendError::Fatal(BucketError::Body(reason))))
+        let body_error = progress.error.lock().take();
+        Err(body_error.map_or(error, |reason| SendError::Fatal(BucketError::Body(reason))))
     }
 
     async fn signed(&self, request: &Request, has_content: bool) -> Result<RequestBuilder, BucketError> {

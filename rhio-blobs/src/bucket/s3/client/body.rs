@@ -15,42 +15,25 @@ use reqwest::Response;
 
 use super::error_chain::error_chain;
 use super::retry::{Cause, Retries, Transient};
-use crate::bucket::{Body, BodyError, BucketError, Content};
+use crate::bucket::{BodyError, BucketError, CheckedBody, Content};
 
 /// Uploads advance in chunks of at most this many bytes, so that a slow link does not trigger the idle timeout.
 const MAX_CHUNK_LEN: usize = 64 << 10;
 /// A download that has received this many bytes since its last interruption gets a new set of retries.
 const RETRY_RESET_BYTES: u64 = 1 << 20;
 
-/// Measures the time since the last byte was sent.
+/// What the task that waits for the response knows about the request's body.
 #[derive(Debug)]
-pub(super) struct IdleTimer(Mutex<Instant>);
-
-impl IdleTimer {
-    pub(super) fn new() -> Self {
-        Self(Mutex::new(Instant::now()))
-    }
-
-    pub(super) fn idle(&self) -> Duration {
-        self.0.lock().elapsed()
-    }
-
-    pub(super) fn reset(&self) {
-        *self.0.lock() = Instant::now();
-    }
+pub(super) struct UploadProgress {
+    /// When the last byte was sent, for the idle timeout.
+    pub(super) last_sent: Mutex<Instant>,
+    /// The body's error, which the HTTP client would report as a connection error.
+    pub(super) error: Mutex<Option<String>>,
 }
 
-/// Holds the error of an upload's body, which the HTTP client would report as a connection error.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ErrorSlot(Arc<Mutex<Option<String>>>);
-
-impl ErrorSlot {
-    pub(super) fn take(&self) -> Option<String> {
-        self.0.lock().take()
-    }
-
-    fn set(&self, reason: &str) {
-        *self.0.lock() = Some(reason.to_owned());
+impl UploadProgress {
+    pub(super) fn new() -> Arc<Self> {
+        Arc::new(Self { last_sent: Mutex::new(Instant::now()), error: Mutex::default() })
     }
 }
 
@@ -59,14 +42,13 @@ impl ErrorSlot {
 /// A server commits the object once it has the declared length. The last chunk is therefore withheld until the source
 /// has ended without an error, so that a hash mismatch at the end stores nothing.
 pub(super) struct Outgoing {
-    body: Option<Body>,
-    len: u64,
-    missing: u64,
+    /// `None` once the source has ended or failed.
+    source: Option<CheckedBody>,
+    pub(super) len: u64,
     first: Option<Bytes>,
     withheld: Bytes,
     ready: Bytes,
-    progress: Arc<IdleTimer>,
-    error_slot: ErrorSlot,
+    pub(super) progress: Arc<UploadProgress>,
 }
 
 impl Outgoing {
@@ -74,38 +56,15 @@ impl Outgoing {
     /// its first byte, because SeaweedFS (4.48 at least) then stores an empty object.
     pub(super) async fn new(content: Content) -> Result<Self, BucketError> {
         let mut outgoing = Self {
-            body: Some(content.body),
             len: content.len,
-            missing: content.len,
+            source: Some(CheckedBody::new(content)),
             first: None,
             withheld: Bytes::new(),
             ready: Bytes::new(),
-            progress: Arc::new(IdleTimer::new()),
-            error_slot: ErrorSlot::default(),
+            progress: UploadProgress::new(),
         };
-        if let Some(first) = outgoing.next().await {
-            let first = first.map_err(|e| BucketError::Body(e.0))?;
-            outgoing.first = Some(first);
-        }
+        outgoing.first = outgoing.next().await.transpose().map_err(|e| BucketError::Body(e.0))?;
         Ok(outgoing)
-    }
-
-    pub(super) fn len(&self) -> u64 {
-        self.len
-    }
-
-    pub(super) fn progress(&self) -> Arc<IdleTimer> {
-        Arc::clone(&self.progress)
-    }
-
-    pub(super) fn error_slot(&self) -> ErrorSlot {
-        self.error_slot.clone()
-    }
-
-    fn fail(&mut self, error: BodyError) -> Poll<Option<Result<Bytes, BodyError>>> {
-        self.body = None;
-        self.error_slot.set(&error.0);
-        Poll::Ready(Some(Err(error)))
     }
 }
 
@@ -115,34 +74,28 @@ impl Stream for Outgoing {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
         if let Some(first) = this.first.take() {
-            this.progress.reset();
+            *this.progress.last_sent.lock() = Instant::now();
             return Poll::Ready(Some(Ok(first)));
         }
         loop {
             if !this.ready.is_empty() {
                 let step = this.ready.split_to(this.ready.len().min(MAX_CHUNK_LEN));
-                this.progress.reset();
+                *this.progress.last_sent.lock() = Instant::now();
                 return Poll::Ready(Some(Ok(step)));
             }
-            let Some(body) = &mut this.body else { return Poll::Ready(None) };
-            match std::task::ready!(body.as_mut().poll_next(context)) {
-                Some(Err(error)) => return this.fail(error),
-                Some(Ok(chunk)) if chunk.len() as u64 > this.missing => {
-                    return this.fail(BodyError(format!("body is longer than the declared {} bytes", this.len)));
+            let Some(source) = &mut this.source else { return Poll::Ready(None) };
+            let item = std::task::ready!(source.content.body.as_mut().poll_next(context));
+            match source.check(item) {
+                Err(error) => {
+                    this.source = None;
+                    *this.progress.error.lock() = Some(error.0.clone());
+                    return Poll::Ready(Some(Err(error)));
                 }
-                Some(Ok(chunk)) if chunk.is_empty() => {}
-                Some(Ok(chunk)) => {
-                    this.missing -= chunk.len() as u64;
-                    if this.missing == 0 { this.withheld = chunk } else { this.ready = chunk }
-                }
-                None if this.missing > 0 => {
-                    return this.fail(BodyError(format!(
-                        "body is truncated: {} of {} bytes are missing",
-                        this.missing, this.len
-                    )));
-                }
-                None => {
-                    this.body = None;
+                Ok(Some(chunk)) if chunk.is_empty() => {}
+                Ok(Some(chunk)) if source.missing == 0 => this.withheld = chunk,
+                Ok(Some(chunk)) => this.ready = chunk,
+                Ok(None) => {
+                    this.source = None;
                     this.ready = std::mem::take(&mut this.withheld);
                 }
             }

@@ -18,8 +18,8 @@ use reqwest::header::{CONTENT_RANGE, ETAG, HeaderValue, IF_MATCH, RANGE};
 use reqwest::{Method, Response, StatusCode, Url};
 
 use super::protocol::error::ErrorResponse;
-use super::protocol::headers;
 use super::protocol::request::{Operation, Request};
+use super::protocol::{headers, xml};
 use crate::bucket::{BucketError, Condition, Content};
 use attempt::{Payload, Received};
 use body::{Interrupted, Resume};
@@ -90,10 +90,17 @@ impl BucketClient {
     /// Sends a write whose response is a document, which may report an error despite status 200.
     pub(crate) async fn send_for_result(&self, request: Request) -> Result<Result<String, ErrorResponse>, BucketError> {
         let response = self.send(request).await?;
-        match response.status().is_success() {
-            true => self.read_result(response).await,
-            false => Ok(Err(self.read_error(response).await)),
+        let status = response.status();
+        if !status.is_success() {
+            return Ok(Err(self.read_error(response).await));
         }
+        let headers = response.headers().clone();
+        let text = self.read_text(response).await?;
+        Ok(if xml::error_document(&text).is_some() {
+            Err(self.parse_error(status, &headers, text.as_bytes()))
+        } else {
+            Ok(text)
+        })
     }
 
     /// Returns the body of a successful response, which may not be valid UTF-8.
@@ -102,7 +109,7 @@ impl BucketClient {
         let mut response = self.send_expecting_success(request).await?;
         let bytes = self.read_body(&mut response, MAX_DOCUMENT_LEN, self.server.config.stall).await;
         if bytes.is_ok() && operation == Operation::LIST_OBJECTS {
-            self.server.last_listed().insert(self.name.clone(), Instant::now());
+            self.server.last_listed.lock().insert(self.name.clone(), Instant::now());
         }
         bytes.map_err(|e| self.bucket_error(e))
     }
@@ -120,7 +127,7 @@ impl BucketClient {
             let (error, response) = match self.attempt(request, payload()).await {
                 Ok(Received { response, transient: Some(error), .. }) => (error, Some(response)),
                 Ok(Received { response, refused, transient: None }) => {
-                    if let (Some(earlier), Some(refused)) = (retries.last(), refused)
+                    if let (Some(earlier), Some(refused)) = (retries.last.as_ref(), refused)
                         && operation.creates_object
                         && refused.may_follow_own_write()
                     {

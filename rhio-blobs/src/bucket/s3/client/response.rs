@@ -56,17 +56,6 @@ impl BucketClient {
             .map_err(|_| self.unavailable("the server's response is not valid UTF-8"))
     }
 
-    /// Reads a document that may report an error despite status 200.
-    pub(super) async fn read_result(&self, response: Response) -> Result<Result<String, ErrorResponse>, BucketError> {
-        let status = response.status();
-        let headers = response.headers().clone();
-        let text = self.read_text(response).await?;
-        Ok(match xml::error_document(&text) {
-            Some(_) => Err(self.parse_error(status, &headers, text.as_bytes())),
-            None => Ok(text),
-        })
-    }
-
     pub(crate) async fn read_error(&self, mut response: Response) -> ErrorResponse {
         let body = self.read_body(&mut response, MAX_ERROR_LEN, self.server.config.stall).await.unwrap_or_default();
         self.parse_error(response.status(), response.headers(), &body)
@@ -81,7 +70,7 @@ impl BucketClient {
             self.server.credentials.expire();
         }
         if !matches!(status.as_u16(), 404 | 409 | 412 | 416) || code == "NoSuchBucket" {
-            self.server.last_listed().remove(&self.name);
+            self.server.last_listed.lock().remove(&self.name);
         }
         let mut message = sanitize(&message);
         let configured = &self.server.config.region;
@@ -116,7 +105,7 @@ impl BucketClient {
     }
 
     pub(super) fn bucket_error(&self, error: SendError) -> BucketError {
-        self.server.last_listed().remove(&self.name);
+        self.server.last_listed.lock().remove(&self.name);
         match error {
             SendError::Transient(error) => self.unavailable(error.reason),
             SendError::Fatal(error) => error,
@@ -124,7 +113,7 @@ impl BucketClient {
     }
 
     pub(crate) fn unavailable(&self, reason: impl Into<String>) -> BucketError {
-        self.server.last_listed().remove(&self.name);
+        self.server.last_listed.lock().remove(&self.name);
         BucketError::Unavailable { bucket: self.name.clone(), reason: reason.into() }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use reqwest::{Client, Url};
 
 use super::credentials::CredentialCache;
@@ -18,7 +18,8 @@ pub(crate) struct ServerState {
     pub(crate) config: S3Config,
     pub(crate) credentials: CredentialCache,
     pub(crate) retrier: Retrier,
-    last_listed: Mutex<HashMap<String, Instant>>,
+    /// When each bucket was last listed. Any failure that may affect a whole bucket removes its entry.
+    pub(crate) last_listed: Mutex<HashMap<String, Instant>>,
 }
 
 impl ServerState {
@@ -32,10 +33,5 @@ impl ServerState {
             retrier: Retrier::default(),
             last_listed: Mutex::default(),
         })
-    }
-
-    /// When each bucket was last listed. Any failure that may affect a whole bucket removes its entry.
-    pub(crate) fn last_listed(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.last_listed.lock()
     }
 }

@@ -19,9 +19,6 @@ const MAX_EXPIRY_SECONDS: u64 = 7 * 24 * 60 * 60;
 const SIGNATURE: &str = "X-Amz-Signature";
 
 /// Checks that a request is signed with these keys, for any region, and is valid at `now`.
-///
-/// # Errors
-/// If the signature is missing, malformed, expired or wrong.
 pub fn authenticate(head: RequestHead<'_>, access_key: &str, secret_key: &str, now: SystemTime) -> Result<(), S3Error> {
     let query = head.decoded_query()?;
     let signature = Signature::of(head, &query)?;

@@ -17,7 +17,6 @@ pub fn http_date(millis: u64) -> String {
     utc(millis).format(&Rfc2822).unwrap_or_default().replace("+0000", "GMT")
 }
 
-/// Parses the date of a header.
 pub fn parse_http_date(text: &str) -> Option<u64> {
     timestamp(text)
 }

@@ -5,44 +5,25 @@ use thiserror::Error;
 
 use super::document::Document;
 
-/// An S3 error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// The request is unsigned or expired, or is not allowed.
     AccessDenied,
-    /// The access key is unknown.
     InvalidAccessKeyId,
-    /// The secret key is wrong, or the request was changed.
     SignatureDoesNotMatch,
-    /// The clocks differ by more than 15 minutes.
     RequestTimeTooSkewed,
-    /// The `Authorization` header is invalid.
     AuthorizationHeaderMalformed,
-    /// The parameters of a presigned URL are invalid.
     AuthorizationQueryParametersError,
-    /// The signature version is not supported.
     InvalidRequest,
-    /// A parameter is invalid.
     InvalidArgument,
-    /// The path or query cannot be decoded.
     InvalidUri,
-    /// No bucket has this name.
     NoSuchBucket,
-    /// No object has this key.
     NoSuchKey,
-    /// A condition does not hold.
     PreconditionFailed,
-    /// The range starts past the end of the object.
     InvalidRange,
-    /// The resource has no operation with this method.
     MethodNotAllowed,
-    /// The operation or parameter is not supported.
     NotImplemented,
-    /// Too many requests are in flight.
     SlowDown,
-    /// The catalog or the content is unavailable for now.
     ServiceUnavailable,
-    /// Any other failure.
     InternalError,
 }
 
@@ -94,13 +75,10 @@ impl Code {
     }
 }
 
-/// A refused or failed request.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{}: {message}", .code.as_str())]
 pub struct S3Error {
-    /// What clients branch on.
     pub code: Code,
-    /// What clients show to their user.
     pub message: String,
 }
 

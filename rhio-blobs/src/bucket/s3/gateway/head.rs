@@ -12,13 +12,11 @@ use super::error::{Code, S3Error};
 /// The maximum length of a path, and of a query. An encoded key has up to 3 KiB.
 const MAX_LEN: usize = 16 * 1024;
 
-/// Decoded query parameters.
 pub(super) type Query = BTreeMap<String, String>;
 
 /// A request without its body. Not `Debug`, because it contains the signature.
 #[derive(Clone, Copy)]
 pub struct RequestHead<'a> {
-    /// The method.
     pub method: &'a Method,
     /// The path as sent.
     pub path: &'a str,

@@ -14,21 +14,14 @@ const TOKEN_PREFIX: &str = "r1.";
 const OVERRIDES: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 
-/// A supported request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// `GET /`
     ListBuckets,
     /// `HEAD /bucket`
-    HeadBucket {
-        /// The bucket's S3 name.
-        bucket: String,
-    },
+    HeadBucket { bucket: String },
     /// `GET /bucket?location`
-    GetBucketLocation {
-        /// The bucket's S3 name.
-        bucket: String,
-    },
+    GetBucketLocation { bucket: String },
     /// `GET /bucket`, in version 1 or 2.
     ListObjects(ListRequest),
     /// `HEAD /bucket/key`
@@ -64,7 +57,6 @@ impl Operation {
 /// The parameters of HeadObject and GetObject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectRequest {
-    /// The bucket's S3 name.
     pub bucket: String,
     /// Decoded, and never empty.
     pub key: String,
@@ -72,10 +64,8 @@ pub struct ObjectRequest {
     pub overrides: HeaderMap,
 }
 
-/// The parameters of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListRequest {
-    /// The bucket's S3 name.
     pub bucket: String,
     /// Empty for the whole bucket.
     pub prefix: String,

@@ -14,10 +14,8 @@ use crate::bucket::s3::protocol::request::encoded;
 /// The region that every bucket reports.
 pub const REGION: &str = "us-east-1";
 
-/// An object in a listing.
 #[derive(Clone, Debug)]
 pub struct ListedObject {
-    /// The key.
     pub key: String,
     /// In bytes.
     pub size: u64,

@@ -21,7 +21,8 @@ pub(super) struct Cursor {
     mark: String,
     last_key: Option<String>,
     token: Option<String>,
-    distrusts_tokens: bool,
+    /// The server's tokens have failed, so the listing continues with `start-after`.
+    pub(super) distrusts_tokens: bool,
 }
 
 impl Cursor {
@@ -31,10 +32,6 @@ impl Cursor {
 
     pub(super) fn encode(&self) -> String {
         serde_json::json!(self).to_string()
-    }
-
-    pub(super) fn distrusts_tokens(&self) -> bool {
-        self.distrusts_tokens
     }
 
     /// The parameter that requests the page at this position.

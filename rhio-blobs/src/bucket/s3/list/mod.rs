@@ -11,7 +11,7 @@ use rhio_core::object::ObjectKey;
 use super::client::BucketClient;
 use super::protocol::request::is_addressable;
 use super::protocol::xml::{self, Entry, MASK, NameFidelity};
-use super::protocol::{headers, probe_key};
+use super::protocol::{headers, is_probe_key};
 use super::read::{Reader, lookup};
 use crate::bucket::{BucketError, Etag, Listed, Page, Skipped, Unfit};
 use cache::ListCache;
@@ -33,15 +33,11 @@ pub(super) struct ListCaches {
 }
 
 pub(super) struct Lister<'a> {
-    client: &'a BucketClient,
-    caches: &'a ListCaches,
+    pub(super) client: &'a BucketClient,
+    pub(super) caches: &'a ListCaches,
 }
 
-impl<'a> Lister<'a> {
-    pub(super) fn new(client: &'a BucketClient, caches: &'a ListCaches) -> Self {
-        Self { client, caches }
-    }
-
+impl Lister<'_> {
     pub(super) async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let cursor = from.map_or(Some(Cursor::default()), Cursor::decode);
         let cursor = cursor.ok_or_else(|| self.client.unavailable("invalid listing continuation token"))?;
@@ -50,7 +46,7 @@ impl<'a> Lister<'a> {
         let mut listed = lookup::fetch_page(self.client, request).await?;
         self.unmask_keys(&mut listed.entries).await?;
         let next = cursor.advance(&listed).map_err(|reason| self.client.unavailable(reason))?;
-        if next.as_ref().is_some_and(Cursor::distrusts_tokens) {
+        if next.as_ref().is_some_and(|next| next.distrusts_tokens) {
             self.client.detected.behavior().broken_list_tokens = true;
         }
 
@@ -78,7 +74,7 @@ impl<'a> Lister<'a> {
         let skipped = |why| Ok(Some(Err(Skipped::new(&entry.name, why))));
         let is_usable = entry.fidelity == NameFidelity::Exact && is_addressable(&entry.name);
         let Some(key) = ObjectKey::new(&*entry.name).ok().filter(|_| is_usable) else { return skipped(Unfit::Name) };
-        if probe_key::is_probe(&key) {
+        if is_probe_key(&key) {
             return Ok(None);
         }
         let version = match (entry.size, &entry.etag, entry.modified) {

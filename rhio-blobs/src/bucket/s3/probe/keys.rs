@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use rhio_core::object::{Attributes, ObjectKey};
 
 use super::{MAX_ATTEMPTS, Prober, in_allowed_folder, key_of};
-use crate::bucket::s3::protocol::probe_key::PREFIX;
+use crate::bucket::s3::protocol::PROBE_PREFIX;
 use crate::bucket::{BucketError, Condition, Labels};
 
 /// What a server may normalize in a key.
@@ -35,7 +35,7 @@ impl KeyShape {
 
     /// The probe key of this shape in a folder. No probe key is a parent folder of another.
     fn probe(self, folder: &str) -> String {
-        let mut name = format!("{PREFIX}-");
+        let mut name = format!("{PROBE_PREFIX}-");
         for (is, letter) in [(self.doubled, 'd'), (self.leading, 'l'), (self.backslash, 'b'), (self.trailing, 't')] {
             name.extend(is.then_some(letter));
         }
@@ -102,7 +102,7 @@ async fn is_preserved(prober: &Prober<'_>, shape: KeyShape, folder: String) -> R
 mod tests {
     use super::super::MAX_NAME_LEN;
     use super::*;
-    use crate::bucket::s3::protocol::probe_key::is_probe;
+    use crate::bucket::s3::protocol::is_probe_key;
 
     #[test]
     fn only_ambiguous_keys_are_probed() {
@@ -126,10 +126,14 @@ mod tests {
                 assert_eq!(KeyShape::of(&probe, 1), Some(shape), "{probe}");
                 assert!(probe.len() - folder.len() <= MAX_NAME_LEN && normalized(&probe) != probe, "{probe}");
                 assert!(
-                    [&probe, &normalized(&probe)].iter().all(|key| is_probe(&ObjectKey::new(key.as_str()).unwrap()))
+                    [&probe, &normalized(&probe)]
+                        .iter()
+                        .all(|key| is_probe_key(&ObjectKey::new(key.as_str()).unwrap()))
                 );
                 // None is a folder of another one's.
-                names.insert(normalized(&probe).split('/').find(|name| name.starts_with(PREFIX)).unwrap().to_owned());
+                names.insert(
+                    normalized(&probe).split('/').find(|name| name.starts_with(PROBE_PREFIX)).unwrap().to_owned(),
+                );
             }
         }
         assert_eq!(names.len(), 15);

@@ -4,7 +4,7 @@
 use rhio_core::object::{Attributes, ObjectKey};
 
 use super::{MAX_ATTEMPTS, Prober, in_allowed_folder, key_of};
-use crate::bucket::s3::protocol::probe_key::PREFIX;
+use crate::bucket::s3::protocol::PROBE_PREFIX;
 use crate::bucket::{BucketError, Condition, Labels};
 
 /// The metadata that only the first of two writes has.
@@ -24,7 +24,7 @@ impl Prober<'_> {
 }
 
 async fn probe(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError> {
-    let probe = key_of(format!("{folder}{PREFIX}"))?;
+    let probe = key_of(format!("{folder}{PROBE_PREFIX}"))?;
     let marked = Labels { attributes: Attributes::keep([(MARK.to_owned(), "1".to_owned())]), ..Labels::default() };
     for _ in 0..MAX_ATTEMPTS {
         let first = match prober.write(&probe, &marked, &Condition::None).await {

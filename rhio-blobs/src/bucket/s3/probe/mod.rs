@@ -36,15 +36,11 @@ pub(super) struct ProbeState {
 
 /// Runs the probes, and checks keys against their results.
 pub(super) struct Prober<'a> {
-    writer: Writer<'a>,
-    state: &'a ProbeState,
+    pub(super) writer: Writer<'a>,
+    pub(super) state: &'a ProbeState,
 }
 
 impl<'a> Prober<'a> {
-    pub(super) fn new(writer: Writer<'a>, state: &'a ProbeState) -> Self {
-        Self { writer, state }
-    }
-
     fn client(&self) -> &'a BucketClient {
         self.writer.client
     }

@@ -6,8 +6,8 @@
 use rhio_core::object::ObjectKey;
 
 use super::{Prober, in_allowed_folder, key_of};
+use crate::bucket::s3::protocol::PROBE_PREFIX;
 use crate::bucket::s3::protocol::error::is_permission_denied;
-use crate::bucket::s3::protocol::probe_key::PREFIX;
 use crate::bucket::s3::read::lookup;
 use crate::bucket::{BucketError, Condition, Labels};
 
@@ -35,7 +35,7 @@ impl Prober<'_> {
 }
 
 async fn probe(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError> {
-    let parent = key_of(format!("{folder}{PREFIX}-n"))?;
+    let parent = key_of(format!("{folder}{PROBE_PREFIX}-n"))?;
     let child = key_of(format!("{parent}/k"))?;
     prober.write(&parent, &Labels::default(), &Condition::None).await?;
     let is_hidden = async {

@@ -11,7 +11,7 @@ use data_encoding::{BASE64, HEXLOWER};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 
-use crate::bucket::{BucketError, Content, Etag, Part, Written};
+use crate::bucket::{BucketError, CheckedBody, Content, Etag, Part, Written};
 use crate::hashing::etag::md5_in_etag;
 use crate::hashing::md5::Md5;
 
@@ -40,7 +40,7 @@ impl Md5Sum {
 
     /// `None` if the ETag does not have the form of an MD5.
     pub(crate) fn from_etag(etag: &Etag) -> Option<Self> {
-        decoded(etag).map(Self::Known)
+        md5_in_etag(&etag.0).map(Self::Known)
     }
 
     /// The digest of the bytes read so far.
@@ -63,7 +63,7 @@ impl Md5Sum {
 
     /// The write is verified if the ETag equals this MD5. Another ETag proves nothing, because not all ETags are MD5s.
     pub(crate) fn verify(&self, what: Etag) -> Written<Etag> {
-        Written { checked: decoded(&what) == Some(self.digest()), what }
+        Written { checked: md5_in_etag(&what.0) == Some(self.digest()), what }
     }
 }
 
@@ -74,22 +74,14 @@ pub(crate) struct BufferedContent(Vec<Bytes>);
 impl BufferedContent {
     /// Reads the content without copying it. Fails if the body fails or does not have the declared length.
     pub(crate) async fn read(content: Content) -> Result<Self, BucketError> {
-        let Content { len, mut body } = content;
-        let mut missing = len;
+        let mut body = CheckedBody::new(content);
         let mut chunks = Vec::new();
-        while let Some(chunk) = body.next().await {
-            let chunk = chunk.map_err(|error| BucketError::Body(error.0))?;
-            missing = missing
-                .checked_sub(chunk.len() as u64)
-                .ok_or_else(|| BucketError::Body(format!("body is longer than the declared {len} bytes")))?;
+        while let Some(chunk) = body.next().await? {
             if !chunk.is_empty() {
                 chunks.push(chunk);
             }
         }
-        match missing {
-            0 => Ok(Self(chunks)),
-            missing => Err(BucketError::Body(format!("body is truncated: {missing} of {len} bytes are missing"))),
-        }
+        Ok(Self(chunks))
     }
 
     pub(crate) fn md5(&self) -> Md5Sum {
@@ -117,18 +109,14 @@ impl BufferedContent {
 pub(crate) fn multipart_etag(parts: &[Part]) -> Option<Etag> {
     let mut sum = Md5::default();
     for part in parts {
-        sum.update(&decoded(&part.etag)?);
+        sum.update(&md5_in_etag(&part.etag.0)?);
     }
     Some(Etag(format!("{}-{}", HEXLOWER.encode(&sum.finalize()), parts.len())))
 }
 
 /// Whether an ETag has the form of an MD5.
 pub(crate) fn is_md5(etag: &Etag) -> bool {
-    decoded(etag).is_some()
-}
-
-fn decoded(etag: &Etag) -> Option<[u8; MD5_LEN]> {
-    md5_in_etag(&etag.0)
+    md5_in_etag(&etag.0).is_some()
 }
 
 #[cfg(test)]

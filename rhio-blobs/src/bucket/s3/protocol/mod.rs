@@ -3,7 +3,16 @@
 pub(super) mod checksum;
 pub(super) mod error;
 pub(super) mod headers;
-pub(super) mod probe_key;
 pub(super) mod request;
 pub(super) mod sign;
 pub(super) mod xml;
+
+use rhio_core::object::ObjectKey;
+
+/// The reserved name prefix of probes: the one-byte objects with which the client tests a server's behavior.
+pub(super) const PROBE_PREFIX: &str = ".rhio-probe";
+
+/// A probe is never replicated, even if the server has dropped its metadata.
+pub(super) fn is_probe_key(key: &ObjectKey) -> bool {
+    key.as_str().split('/').any(|name| name.starts_with(PROBE_PREFIX))
+}

@@ -43,7 +43,7 @@ impl Operation {
 
     /// Whether the server may move gigabytes before it responds.
     pub(crate) fn is_slow(self) -> bool {
-        matches!(self.name, "CopyObject" | "UploadPartCopy" | "CompleteMultipartUpload")
+        matches!(self.name, "CopyObject" | "CompleteMultipartUpload")
     }
 }
 
@@ -124,9 +124,7 @@ impl Request {
 
     pub(crate) fn operation(&self) -> Operation {
         let has = |name| self.query.contains_key(name);
-        let is_copy = self.has_header("x-amz-copy-source");
         match self.method {
-            Method::HEAD if self.key.is_none() => Operation::plain("HeadBucket"),
             Method::HEAD => Operation::plain("HeadObject"),
             Method::GET if has("list-type") => Operation::LIST_OBJECTS,
             Method::GET if has("uploads") => Operation::document("ListMultipartUploads"),
@@ -136,10 +134,8 @@ impl Request {
             Method::GET if has("legal-hold") => Operation::document("GetObjectLegalHold"),
             Method::GET if has("versioning") => Operation::document("GetBucketVersioning"),
             Method::GET if self.key.is_some() => Operation::GET_OBJECT,
-            Method::PUT if has("uploadId") && is_copy => Operation::document("UploadPartCopy"),
             Method::PUT if has("uploadId") => Operation::plain("UploadPart"),
-            Method::PUT if has("tagging") => Operation::plain("PutObjectTagging"),
-            Method::PUT if is_copy => Operation::document("CopyObject").creating(),
+            Method::PUT if self.has_header("x-amz-copy-source") => Operation::document("CopyObject").creating(),
             Method::PUT => Operation::plain("PutObject").creating(),
             Method::POST if has("uploads") => Operation::document("CreateMultipartUpload"),
             Method::POST if has("uploadId") => Operation::document("CompleteMultipartUpload").creating(),
@@ -162,11 +158,8 @@ impl Request {
         let url = self.url(base)?;
         let mut headers = self.header_map()?;
         if let Some(credentials) = credentials {
-            let payload = match has_content {
-                true => Payload::Content,
-                false => Payload::Text(self.body.as_deref().unwrap_or_default()),
-            };
-
+            let text = self.body.as_deref().unwrap_or_default();
+            let payload = if has_content { Payload::Content } else { Payload::Text(text) };
             let input = SigningInput {
                 method: &self.method,
                 url: &url,

@@ -63,41 +63,35 @@ pub(crate) struct ListPage {
     pub(crate) token: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct ListBucketResult {
-    #[serde(rename = "IsTruncated", default)]
-    truncated: String,
-    #[serde(rename = "KeyCount")]
-    count: Option<String>,
-    #[serde(rename = "NextContinuationToken", default)]
-    next: String,
-    #[serde(rename = "EncodingType", default)]
-    encoding: String,
-    #[serde(rename = "Contents", default)]
-    objects: Vec<Contents>,
+    is_truncated: String,
+    key_count: Option<String>,
+    next_continuation_token: String,
+    encoding_type: String,
+    contents: Vec<Contents>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct Contents {
-    #[serde(rename = "Key", default)]
     key: String,
-    #[serde(rename = "Size", default)]
     size: String,
-    #[serde(rename = "ETag", default)]
-    etag: String,
-    #[serde(rename = "LastModified", default)]
-    modified: String,
+    e_tag: String,
+    last_modified: String,
 }
 
 pub(crate) fn list_page(body: &[u8]) -> Result<ListPage, String> {
     // A name that is not UTF-8 must not hide the others.
     let text = String::from_utf8_lossy(body);
     let result: ListBucketResult = parse(&text, "ListBucketResult")?;
-    let has_fields = result.count.is_some() || !result.next.is_empty() || !result.objects.is_empty();
+    let token = result.next_continuation_token;
+    let has_fields = result.key_count.is_some() || !token.is_empty() || !result.contents.is_empty();
     // Another document must not pass for an empty listing.
-    let is_truncated = boolean(&result.truncated).or(has_fields.then_some(!result.next.is_empty()));
+    let is_truncated = boolean(&result.is_truncated).or(has_fields.then_some(!token.is_empty()));
     let is_truncated = is_truncated.ok_or("the server's listing has no IsTruncated, KeyCount or Contents")?;
-    let is_encoded = result.encoding.trim() == "url";
+    let is_encoded = result.encoding_type.trim() == "url";
     let entry = |object: Contents| {
         let (name, fidelity) = match is_encoded.then(|| url_decoded(&object.key)) {
             _ if object.key.contains(MASK) && matches!(text, Cow::Owned(_)) => (object.key, NameFidelity::Invalid),
@@ -107,15 +101,12 @@ pub(crate) fn list_page(body: &[u8]) -> Result<ListPage, String> {
             None => (object.key, NameFidelity::Exact),
         };
         let size = object.size.trim().parse().ok();
-        let modified = timestamp(&object.modified).map(whole_seconds);
-        Entry { name, fidelity, size, etag: unquoted(&object.etag), modified }
+        let modified = timestamp(&object.last_modified).map(whole_seconds);
+        Entry { name, fidelity, size, etag: unquoted(&object.e_tag), modified }
     };
-    let entries = result.objects.into_iter().map(entry).collect();
-    Ok(ListPage {
-        entries,
-        is_truncated,
-        token: Some(result.next).filter(|next| !next.is_empty() && !next.contains(MASK)),
-    })
+    let entries = result.contents.into_iter().map(entry).collect();
+    let token = Some(token).filter(|token| !token.is_empty() && !token.contains(MASK));
+    Ok(ListPage { entries, is_truncated, token })
 }
 
 #[derive(Deserialize)]
@@ -129,28 +120,23 @@ pub(crate) fn upload_id(text: &str) -> Result<String, String> {
     parse(text, "InitiateMultipartUploadResult").map(|result: InitiateMultipartUploadResult| result.id)
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct ListPartsResult {
-    #[serde(rename = "IsTruncated", default)]
-    truncated: String,
-    #[serde(rename = "NextPartNumberMarker", default)]
-    next: String,
-    #[serde(rename = "ChecksumAlgorithm")]
-    algorithm: Option<String>,
-    #[serde(rename = "Part", default)]
+    is_truncated: String,
+    next_part_number_marker: String,
+    checksum_algorithm: Option<String>,
+    #[serde(rename = "Part")]
     parts: Vec<ListedPart>,
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct ListedPart {
-    #[serde(rename = "PartNumber")]
-    number: u32,
-    #[serde(rename = "Size")]
+    part_number: u32,
     size: u64,
-    #[serde(rename = "ETag")]
-    etag: String,
-    #[serde(rename = "LastModified")]
-    modified: Option<String>,
+    e_tag: String,
+    last_modified: Option<String>,
     #[serde(rename = "ChecksumCRC64NVME")]
     crc: Option<String>,
 }
@@ -158,8 +144,8 @@ struct ListedPart {
 /// The CRCs in a page of ListParts, by part number. `None` unless the upload has declared this algorithm.
 pub(crate) fn part_crcs(text: &str, algorithm: &str) -> Option<impl Iterator<Item = (u32, String)>> {
     let result: ListPartsResult = parse(text, "ListPartsResult").ok()?;
-    let crcs = result.parts.into_iter().filter_map(|part| Some((part.number, part.crc?)));
-    result.algorithm?.eq_ignore_ascii_case(algorithm).then_some(crcs)
+    let crcs = result.parts.into_iter().filter_map(|part| Some((part.part_number, part.crc?)));
+    result.checksum_algorithm?.eq_ignore_ascii_case(algorithm).then_some(crcs)
 }
 
 /// A part, and when it was written, in milliseconds since the Unix epoch.
@@ -170,38 +156,32 @@ pub(crate) fn parts(text: &str) -> Result<(Vec<TimedPart>, Option<u32>), String>
     let result: ListPartsResult = parse(text, "ListPartsResult")?;
     let mut parts = Vec::with_capacity(result.parts.len());
     for part in result.parts {
-        let etag = unquoted(&part.etag).ok_or("the server's ListParts response has a part without an ETag")?;
-        let modified = part.modified.as_deref().and_then(timestamp).unwrap_or(0);
-        parts.push((Part { number: part.number, size: part.size, etag }, modified));
+        let etag = unquoted(&part.e_tag).ok_or("the server's ListParts response has a part without an ETag")?;
+        let modified = part.last_modified.as_deref().and_then(timestamp).unwrap_or(0);
+        parts.push((Part { number: part.part_number, size: part.size, etag }, modified));
     }
-    let next = result.next.trim().parse().ok().filter(|next| *next > 0);
-    match boolean(&result.truncated).unwrap_or(false) {
-        true => {
-            Ok((parts, Some(next.ok_or("the server's ListParts response is truncated but has no next part marker")?)))
-        }
-        false => Ok((parts, None)),
+    let next = result.next_part_number_marker.trim().parse().ok().filter(|next| *next > 0);
+    if boolean(&result.is_truncated) != Some(true) {
+        return Ok((parts, None));
     }
+    Ok((parts, Some(next.ok_or("the server's ListParts response is truncated but has no next part marker")?)))
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct ListMultipartUploadsResult {
-    #[serde(rename = "IsTruncated", default)]
-    truncated: String,
-    #[serde(rename = "NextKeyMarker")]
-    next_key: Option<String>,
-    #[serde(rename = "NextUploadIdMarker")]
-    next_id: Option<String>,
-    #[serde(rename = "Upload", default)]
+    is_truncated: String,
+    next_key_marker: Option<String>,
+    next_upload_id_marker: Option<String>,
+    #[serde(rename = "Upload")]
     uploads: Vec<UploadEntry>,
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct UploadEntry {
-    #[serde(rename = "Key")]
     key: String,
-    #[serde(rename = "UploadId")]
-    id: String,
-    #[serde(rename = "Initiated")]
+    upload_id: String,
     initiated: Option<String>,
 }
 
@@ -216,12 +196,13 @@ pub(crate) struct Uploads {
 
 pub(crate) fn uploads(text: &str) -> Result<Uploads, String> {
     let result: ListMultipartUploadsResult = parse(text, "ListMultipartUploadsResult")?;
-    let initiated = |upload: &UploadEntry| upload.initiated.as_deref().and_then(timestamp).unwrap_or(0);
     let uploads = result.uploads.into_iter().map(|upload| {
-        let initiated = initiated(&upload);
-        (upload.key, upload.id, initiated)
+        let initiated = upload.initiated.as_deref().and_then(timestamp).unwrap_or(0);
+        (upload.key, upload.upload_id, initiated)
     });
-    let next = boolean(&result.truncated).unwrap_or(false).then_some((result.next_key, result.next_id));
+    let next = boolean(&result.is_truncated)
+        .unwrap_or(false)
+        .then_some((result.next_key_marker, result.next_upload_id_marker));
     Ok(Uploads { uploads: uploads.collect(), next })
 }
 
@@ -283,7 +264,6 @@ struct LegalHold {
     status: String,
 }
 
-/// Whether an object is on legal hold.
 pub(crate) fn is_on_hold(text: &str) -> bool {
     from_str::<LegalHold>(text).is_ok_and(|hold| hold.status == "ON")
 }
@@ -301,10 +281,9 @@ struct LockRule {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct DefaultRetention {
-    #[serde(rename = "Days")]
     days: Option<u64>,
-    #[serde(rename = "Years")]
     years: Option<u64>,
 }
 
@@ -335,11 +314,10 @@ pub(crate) fn etag(text: &str) -> Result<Etag, String> {
     unquoted(&stored.etag).ok_or_else(|| "the server returned no ETag for the write".into())
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 struct ErrorDocument {
-    #[serde(rename = "Code", default)]
     code: String,
-    #[serde(rename = "Message", default)]
     message: String,
 }
 

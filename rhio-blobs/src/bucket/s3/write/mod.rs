@@ -42,11 +42,5 @@ impl WriteState {
 #[derive(Clone, Copy)]
 pub(super) struct Writer<'a> {
     pub(super) client: &'a BucketClient,
-    state: &'a WriteState,
-}
-
-impl<'a> Writer<'a> {
-    pub(super) fn new(client: &'a BucketClient, state: &'a WriteState) -> Self {
-        Self { client, state }
-    }
+    pub(super) state: &'a WriteState,
 }

@@ -22,22 +22,15 @@ const MAX_UPLOAD_ID_LEN: usize = 2048;
 const MAX_UPLOAD_PAGES: usize = 100;
 
 pub(crate) struct Uploader<'a> {
-    writer: Writer<'a>,
-    crcs: &'a PartCrcs,
+    pub(crate) client: &'a BucketClient,
+    pub(crate) writer: Writer<'a>,
+    pub(crate) crcs: &'a PartCrcs,
 }
 
-impl<'a> Uploader<'a> {
-    pub(crate) fn new(writer: Writer<'a>, crcs: &'a PartCrcs) -> Self {
-        Self { writer, crcs }
-    }
-
-    fn client(&self) -> &'a BucketClient {
-        self.writer.client
-    }
-
+impl Uploader<'_> {
     /// Declares part CRCs if parts are small enough to buffer, because a CRC precedes its content.
     pub(crate) async fn create(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
-        let is_supported = self.client().detected.behavior().verifies_part_crc != Some(false);
+        let is_supported = self.client.detected.behavior().verifies_part_crc != Some(false);
         let uses_crc = is_supported && part_size <= MAX_BUFFERED && self.crcs.has_capacity();
         let optional: &[Header] = if uses_crc { &[Header::ChecksumAlgorithm] } else { &[] };
         let mut negotiation = Negotiation::new(self.writer, Operation::CreateUpload, key, &Condition::None, optional)
@@ -49,16 +42,16 @@ impl<'a> Uploader<'a> {
                     .header(Header::ChecksumAlgorithm.name(), part_crc::ALGORITHM)
                     .header("x-amz-checksum-type", "FULL_OBJECT");
             }
-            match self.client().send_for_result(request).await? {
+            match self.client.send_for_result(request).await? {
                 Ok(text) => break text,
                 Err(refused) if negotiation.fall_back(&refused).await? => {}
                 Err(refused) => return Err(refused.into_error()),
             }
         };
         negotiation.accepted();
-        let id = xml::upload_id(&text).map_err(|reason| self.client().unavailable(reason))?;
+        let id = xml::upload_id(&text).map_err(|reason| self.client.unavailable(reason))?;
         if id.is_empty() || id.len() > MAX_UPLOAD_ID_LEN {
-            return Err(self.client().unavailable("the server returned an empty or oversized multipart upload ID"));
+            return Err(self.client.unavailable("the server returned an empty or oversized multipart upload ID"));
         }
         let upload = Upload { key: key.clone(), id };
         if negotiation.sends(Header::ChecksumAlgorithm) {
@@ -99,12 +92,12 @@ impl<'a> Uploader<'a> {
                 request = request.query("part-number-marker", marker.to_string());
             }
             let text =
-                self.client().send_for_text(request).await.inspect_err(|error| self.forget_if_gone(upload, error))?;
-            let (page, next) = xml::parts(&text).map_err(|reason| self.client().unavailable(reason))?;
+                self.client.send_for_text(request).await.inspect_err(|error| self.forget_if_gone(upload, error))?;
+            let (page, next) = xml::parts(&text).map_err(|reason| self.client.unavailable(reason))?;
             // With invalid numbers or markers, the loop might never end.
             let is_valid = |(part, _): &(Part, u64)| (1..=MAX_PARTS).contains(&part.number);
             if !page.iter().all(is_valid) || next.is_some_and(|next| next <= marker || next > MAX_PARTS) {
-                return Err(self.client().unavailable("the server's ListParts response has invalid part numbers"));
+                return Err(self.client.unavailable("the server's ListParts response has invalid part numbers"));
             }
             parts.extend(page);
             self.crcs.restore(upload, &text);
@@ -128,7 +121,7 @@ impl<'a> Uploader<'a> {
             .body(self.crcs.completion(upload, &parts));
         let mut negotiation = Negotiation::new(self.writer, Operation::CompleteUpload, &upload.key, condition, &[]);
         let refused = loop {
-            match self.client().send_for_result(negotiation.prepare(request.clone()).await?).await? {
+            match self.client.send_for_result(negotiation.prepare(request.clone()).await?).await? {
                 Ok(text) => {
                     negotiation.accepted();
                     let written = self.check_completion(upload, &parts, &text);
@@ -142,14 +135,14 @@ impl<'a> Uploader<'a> {
         if is_checksum_mismatch(&refused) {
             return Err(BucketError::NotKept(refused.reason()));
         }
-        let error = explain_denial(self.client(), &upload.key, refused.into_completion_error(condition)).await;
+        let error = explain_denial(self.client, &upload.key, refused.into_completion_error(condition)).await;
         self.forget_if_gone(upload, &error);
         Err(error)
     }
 
     /// Compares a completion's result with the parts: by ETag, or else by the CRC of the whole object.
     fn check_completion(&self, upload: &Upload, parts: &[Part], result: &str) -> Result<Written<Etag>, BucketError> {
-        let what = xml::etag(result).map_err(|reason| self.client().unavailable(reason))?;
+        let what = xml::etag(result).map_err(|reason| self.client.unavailable(reason))?;
         let checked = checksum::multipart_etag(parts).as_ref() == Some(&what)
             || xml::object_crc(result).is_some_and(|crc| self.crcs.combined(upload, parts) == Some(crc));
         Ok(Written { what, checked })
@@ -157,11 +150,11 @@ impl<'a> Uploader<'a> {
 
     pub(crate) async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {
         self.crcs.forget(upload);
-        let response = self.client().send(Request::for_upload(Method::DELETE, upload)).await?;
+        let response = self.client.send(Request::for_upload(Method::DELETE, upload)).await?;
         if response.status().is_success() {
             return Ok(());
         }
-        match self.client().read_error(response).await.into_error() {
+        match self.client.read_error(response).await.into_error() {
             BucketError::NoUpload => Ok(()),
             error => Err(error),
         }
@@ -176,8 +169,8 @@ impl<'a> Uploader<'a> {
             if let Some((key, id)) = &from {
                 request = request.maybe_query("key-marker", key).maybe_query("upload-id-marker", id);
             }
-            let text = self.client().send_for_text(request).await?;
-            let page = xml::uploads(&text).map_err(|reason| self.client().unavailable(reason))?;
+            let text = self.client.send_for_text(request).await?;
+            let page = xml::uploads(&text).map_err(|reason| self.client.unavailable(reason))?;
             // Not every server sorts them, so all pages are read.
             for (name, id, begun) in page.uploads {
                 if name == key.as_str() && id.len() <= MAX_UPLOAD_ID_LEN {
@@ -201,7 +194,7 @@ impl<'a> Uploader<'a> {
         buffered: BufferedContent,
     ) -> Result<Result<Written<Etag>, ErrorResponse>, BucketError> {
         let uses_crc =
-            self.crcs.is_declared(upload) && self.client().detected.behavior().verifies_part_crc != Some(false);
+            self.crcs.is_declared(upload) && self.client.detected.behavior().verifies_part_crc != Some(false);
         let optional: &[Header] = if uses_crc { &[Header::Crc, Header::ContentMd5] } else { &[Header::ContentMd5] };
         let mut negotiation =
             Negotiation::new(self.writer, Operation::UploadPart, &upload.key, &Condition::None, optional);
@@ -215,20 +208,20 @@ impl<'a> Uploader<'a> {
             if let Some(md5) = &md5 {
                 request = negotiation.add(request, Header::ContentMd5, || md5.base64());
             }
-            let response = self.client().send_replayable(request, || buffered.content()).await?;
+            let response = self.client.send_replayable(request, || buffered.content()).await?;
             if !response.status().is_success() {
-                let refused = self.client().read_error(response).await;
+                let refused = self.client.read_error(response).await;
                 if negotiation.fall_back(&refused).await? {
                     continue;
                 }
                 return Ok(Err(refused));
             }
             negotiation.accepted();
-            let etag = self.client().written_etag(&response)?;
+            let etag = self.client.written_etag(&response)?;
             let echoed = response.headers().get(Header::Crc.name());
             let confirmed = crc.as_ref().is_some_and(|crc| echoed.is_some_and(|echoed| echoed == crc));
             if crc.is_some() {
-                self.client().detected.behavior().verifies_part_crc = Some(confirmed);
+                self.client.detected.behavior().verifies_part_crc = Some(confirmed);
             }
             self.crcs.record(upload, number, crc.filter(|_| confirmed));
             return Ok(Ok(match confirmed {
@@ -245,16 +238,16 @@ impl<'a> Uploader<'a> {
         content: Content,
     ) -> Result<Result<Written<Etag>, ErrorResponse>, BucketError> {
         let (md5, content) = Md5Sum::streaming(content);
-        let response = self.client().send_streamed(request, content).await?;
+        let response = self.client.send_streamed(request, content).await?;
         Ok(match response.status().is_success() {
-            true => Ok(md5.verify(self.client().written_etag(&response)?)),
-            false => Err(self.client().read_error(response).await),
+            true => Ok(md5.verify(self.client.written_etag(&response)?)),
+            false => Err(self.client.read_error(response).await),
         })
     }
 
     fn part_error(&self, number: u32, size: u64, refused: ErrorResponse) -> BucketError {
         if refused.status == StatusCode::PAYLOAD_TOO_LARGE {
-            return body_too_large(&self.client().detected, size, &refused);
+            return body_too_large(&self.client.detected, size, &refused);
         }
         if is_checksum_mismatch(&refused) {
             return BucketError::NotKept(refused.reason());
@@ -262,7 +255,7 @@ impl<'a> Uploader<'a> {
         if number > REDUCED_MAX_PARTS
             && matches!(&*refused.code, "InvalidArgument" | "InvalidPart" | "InvalidPartNumber")
         {
-            self.client().detected.behavior().limits_part_count = true;
+            self.client.detected.behavior().limits_part_count = true;
             return BucketError::NotAtOnce(format!("the server rejected part number {number}: {}", refused.reason()));
         }
         refused.into_error()

@@ -11,7 +11,7 @@ use super::metadata::Metadata;
 use super::optional_headers::{Header, Operation, OptionalHeaders};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers::is_derived;
-use crate::bucket::s3::protocol::probe_key;
+use crate::bucket::s3::protocol::is_probe_key;
 use crate::bucket::s3::protocol::request::{Request, quoted};
 use crate::bucket::s3::read::Reader;
 use crate::bucket::{BucketError, Condition, Etag, Labels};
@@ -92,7 +92,7 @@ impl<'a> Negotiation<'a> {
     /// Adds the metadata, options and conditions for the next attempt.
     pub(super) async fn prepare(&self, mut request: Request) -> Result<Request, BucketError> {
         if let Some(metadata) = &self.metadata {
-            let options = self.writer.state.options.headers(probe_key::is_probe(self.key));
+            let options = self.writer.state.options.headers(is_probe_key(self.key));
             request = request.headers(metadata.headers()).headers(options);
         }
         if let Some((_, etag)) = self.source {

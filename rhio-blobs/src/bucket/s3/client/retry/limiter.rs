@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::stats::S3Stats;
-
-const MAX: usize = S3Stats::MAX_CONCURRENCY;
+/// The limit while the server does not throttle.
+pub(super) const MAX: usize = 512;
 /// One slow request must not block all others.
 const MIN: usize = 2;
 /// The limit is lifted after this long without throttling.

@@ -3,8 +3,8 @@
 
 mod limiter;
 mod policy;
-mod stats;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
@@ -14,10 +14,30 @@ use tracing::{debug, warn};
 use limiter::{Limiter, Permit};
 pub(super) use policy::Cause;
 use policy::{Budget, RetryState};
-pub use stats::S3Stats;
 
 /// The minimum time between two warnings about one server.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The requests to one server since it was connected.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct S3Stats {
+    /// Attempts by S3 operation, such as `ListObjectsV2`. Retries count too, as they do on a bill.
+    pub requests: BTreeMap<&'static str, u64>,
+    /// Attempts that followed a transient error.
+    pub retries: u64,
+    /// Responses that asked for a lower request rate.
+    pub throttled: u64,
+    /// How many requests may be in flight: [`Self::MAX_CONCURRENCY`] unless the server throttles.
+    pub concurrency_limit: usize,
+    /// The time and the cause of the last retry.
+    pub last_retry: Option<(SystemTime, String)>,
+}
+
+impl S3Stats {
+    /// The concurrency limit for a server that does not throttle.
+    pub const MAX_CONCURRENCY: usize = limiter::MAX;
+}
 
 /// An error that a retry may overcome.
 #[derive(Clone, Debug)]
@@ -37,14 +57,8 @@ impl Transient {
 #[derive(Debug, Default)]
 pub(super) struct Retries {
     backoff: RetryState,
-    last: Option<Transient>,
-}
-
-impl Retries {
     /// The error that caused the last retry.
-    pub(super) fn last(&self) -> Option<&Transient> {
-        self.last.as_ref()
-    }
+    pub(super) last: Option<Transient>,
 }
 
 /// The concurrency limit, retry budget and counters that all requests to one server share.
@@ -126,11 +140,13 @@ impl Retrier {
     /// Records a response that is not a transient error. Logs earlier attempts' errors, which the caller never sees.
     pub(super) fn succeeded(&self, bucket: &str, operation: &'static str, retries: &Retries) {
         self.limiter.succeeded();
-        let count = retries.backoff.retries();
+        let count = retries.backoff.retries;
         let mut state = self.state.lock();
         state.budget.deposit(count);
         state.succeeded_at = Some(Instant::now());
-        let Some(error) = retries.last().filter(|error| count > 1 || error.cause != Cause::Closed) else { return };
+        let Some(error) = retries.last.as_ref().filter(|error| count > 1 || error.cause != Cause::Closed) else {
+            return;
+        };
         if !state.warnings.allow(Instant::now()) {
             return;
         }

@@ -35,16 +35,12 @@ pub(in super::super) enum Cause {
 /// The retries of one request.
 #[derive(Debug, Default)]
 pub(super) struct RetryState {
-    retries: u32,
+    pub(super) retries: u32,
     waited: Duration,
     timed_out: bool,
 }
 
 impl RetryState {
-    pub(super) fn retries(&self) -> u32 {
-        self.retries
-    }
-
     /// How long to wait before the next attempt; `None` if there is none. `jitter` is in `0.0..=1.0`.
     pub(super) fn next(&mut self, cause: Cause, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
         if self.retries + 1 >= MAX_ATTEMPTS || cause == Cause::Timeout && self.timed_out {
