@@ -1,4 +1,5 @@
-//! A QUIC connection with a peer, with its protocol version, capabilities and send state.
+//! A QUIC connection with a peer, with its protocol version, its send state, and the peer's capabilities: the names of
+//! the optional protocol features that it supports, which each side sends after the handshake.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -11,7 +12,7 @@ use rhio_core::wire::packed::Effort;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use crate::congestion::flow::Flow;
+use crate::congestion::send_state::SendState;
 use crate::congestion::windows::{MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS};
 use crate::priority::{Priority, StreamLimits, StreamPermit};
 use crate::protocol::{Capabilities, Version};
@@ -24,7 +25,7 @@ const CAPABILITIES_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Connection {
     pub(crate) quic: iroh::endpoint::Connection,
-    pub(crate) flow: Arc<Flow>,
+    pub(crate) send_state: Arc<SendState>,
     content_streams: Arc<StreamLimits>,
     version: Version,
     capabilities: Arc<SetOnce<Capabilities>>,
@@ -33,10 +34,11 @@ pub struct Connection {
     savings: Savings,
 }
 
-/// Schedules the writes of one bulk response.
+/// Applies priority, backpressure and rate limits to the writes of one response with object content.
 #[derive(Debug)]
+// rename: ResponseScheduler
 pub struct Lane {
-    flow: Arc<Flow>,
+    send_state: Arc<SendState>,
     priority: Priority,
     is_expedited: bool,
 }
@@ -47,15 +49,15 @@ impl Lane {
         self.is_expedited.into()
     }
 
-    /// How hard to compress what is written next; `None` for not at all.
+    /// The zstd effort for the next write; `None` for no compression.
     pub fn effort(&self) -> Option<Effort> {
-        self.flow.effort()
+        self.send_state.effort()
     }
 
     /// Waits for send capacity and for the rate limits. Returns how many of `bytes` may be written.
     pub async fn acquire(&self, bytes: usize) -> usize {
-        let len = bytes.min(self.flow.max_write_len());
-        self.flow.acquire_bulk(len, self.priority, self.is_expedited).await;
+        let len = bytes.min(self.send_state.max_write_len());
+        self.send_state.acquire_bulk(len, self.priority, self.is_expedited).await;
         len
     }
 }
@@ -97,20 +99,25 @@ impl From<ConnectionError> for CloseReason {
 }
 
 impl Connection {
-    pub(crate) fn new(quic: iroh::endpoint::Connection, flow: Arc<Flow>, version: Version, ephemeral: bool) -> Self {
+    pub(crate) fn new(
+        quic: iroh::endpoint::Connection,
+        send_state: Arc<SendState>,
+        version: Version,
+        ephemeral: bool,
+    ) -> Self {
         let capabilities = Arc::new(SetOnce::new_with((version == Version::V1).then(Capabilities::default)));
         let content_streams = Arc::new(StreamLimits::new([MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS]));
         let established = Instant::now();
         let savings = Savings::default();
-        Self { quic, flow, content_streams, version, capabilities, established, ephemeral, savings }
+        Self { quic, send_state, content_streams, version, capabilities, established, ephemeral, savings }
     }
 
-    /// Counts the bytes that the peer did not have to send.
+    /// Counts the bytes that compression and delta transfers have saved on this connection.
     pub fn savings(&self) -> &Savings {
         &self.savings
     }
 
-    /// Whether it uses another local port than the configured one.
+    /// Whether it uses another local port than the configured one, as a dial may after a failover.
     pub fn is_ephemeral(&self) -> bool {
         self.ephemeral
     }
@@ -131,7 +138,8 @@ impl Connection {
         self.try_supports(capability).await == Some(true)
     }
 
-    /// Like [`Self::supports`], but `None` without the list: for safeguards that only an older release may go without.
+    /// Like [`Self::supports`], but `None` if the list has not arrived. Use it where a safeguard may be skipped only
+    /// for a peer that is known to lack it.
     pub async fn try_supports(&self, capability: &str) -> Option<bool> {
         tokio::select! {
             biased;
@@ -147,30 +155,32 @@ impl Connection {
     }
 
     /// Schedules a response of `len` bytes. A user's short read is expedited: it also passes what is already buffered.
+    // rename: schedule_response
     pub fn lane(&self, priority: Priority, len: u64) -> Lane {
-        let is_expedited = priority == Priority::User && self.flow.expedite(len);
-        Lane { flow: Arc::clone(&self.flow), priority, is_expedited }
+        let is_expedited = priority == Priority::User && self.send_state.expedite(len);
+        Lane { send_state: Arc::clone(&self.send_state), priority, is_expedited }
     }
 
     /// The minimum RTT; zero while unknown.
     pub fn min_rtt(&self) -> Duration {
-        self.flow.min_rtt()
+        self.send_state.min_rtt()
     }
 
     /// The bandwidth-delay product in bytes; 0 while unknown.
     pub fn bdp(&self) -> u64 {
-        (self.flow.rate().unwrap_or(0) as f64 * self.min_rtt().as_secs_f64()) as u64
+        (self.send_state.rate().unwrap_or(0) as f64 * self.min_rtt().as_secs_f64()) as u64
     }
 
-    /// Waits for a permit to open a content stream; hold it as long as the stream. This leaves streams for logs,
-    /// however many objects are requested.
+    /// Waits for a permit to open a stream for object content; hold it as long as the stream. However many objects are
+    /// requested, this leaves streams for other replication.
     pub async fn content_permit(&self, priority: Priority) -> Option<StreamPermit> {
         self.content_streams.acquire(priority).await
     }
 
     /// Whether this node waits for content with a higher priority, which the peer sends first.
+    // rename: has_higher_priority_request
     pub fn is_yielding(&self, priority: Priority) -> bool {
-        self.content_streams.has_above(priority)
+        self.content_streams.has_higher_priority(priority)
     }
 
     /// Unique among the open connections of this process.

@@ -1,8 +1,9 @@
-//! Finds peers, and the replicas of their logs.
+//! Finds peers' addresses, and the replicas: nodes that hold another node's data and can forward it.
 //!
-//! [`gossip`] carries three kinds of signed statements: peer records ([`Discovery`]), availability advertisements
-//! ([`advertiser`]) and introductions ([`introducer`]). [`mdns`] finds known peers on the local network. [`own_addresses`]
-//! collects the addresses that this node announces.
+//! [`gossip`] carries three kinds of signed statements. A peer record ([`Discovery`]) lists a node's addresses. An
+//! availability advertisement ([`advertiser`]) says how much of a publisher's data a node holds. An introduction
+//! ([`introducer`]) gives a replica's addresses to one publisher's subscribers. [`mdns`] finds configured peers on the
+//! local network, and [`own_addresses`] collects the addresses that this node announces.
 
 pub mod advertiser;
 pub mod gossip;

@@ -1,4 +1,6 @@
-//! The QUIC endpoint: binds the configured port under this node's key, accepts connections and dials peers.
+//! The node's QUIC endpoint, built on iroh: binds the configured UDP port under this node's key, accepts connections
+//! and dials peers. A dial may open a further endpoint on an ephemeral port, to get past a load balancer that pins the
+//! configured port to a dead backend. Relays connect nodes that have no direct path.
 
 mod acceptor;
 mod dial;
@@ -21,21 +23,21 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::congestion::LibraryController;
-use crate::congestion::windows::Windows;
+use crate::congestion::windows::WindowBudget;
 use crate::connection::Connection;
 use crate::protocol::{Alpns, Version};
 use crate::relay::proxy::RelayProxy;
 use crate::{relay, udp};
-use acceptor::{Acceptor, Limits};
+use acceptor::{Acceptor, HandshakeLimits};
 use port_search::PortSearch;
-use registry::Registry;
+use registry::ConnectionRegistry;
 use settings::Transport;
 
 pub use error::NetworkError;
 
 /// Accepted connections that are queued for the receiver.
 const BACKLOG: usize = 64;
-/// How often port 0 is tried. Another process may take the port between the check and the bind.
+/// How many times port 0 is tried. Another process may take the port between the check and the bind.
 const MAX_PORT_PICKS: usize = 8;
 
 /// The endpoint. Cheap to clone; it closes on [`Self::close`], or when the last clone is dropped.
@@ -43,18 +45,18 @@ const MAX_PORT_PICKS: usize = 8;
 pub struct Network {
     inner: iroh::Endpoint,
     alpns: Alpns,
-    pub(crate) windows: Windows,
+    pub(crate) windows: WindowBudget,
     relays: Vec<RelayUrl>,
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
-    registry: Arc<Registry>,
+    registry: Arc<ConnectionRegistry>,
     ports: PortSearch,
     /// Limits the endpoints on ephemeral ports.
     ephemeral: Arc<Semaphore>,
-    /// Limits the dials that resolve their names again.
+    /// Limits the dials that repeat their DNS lookups during a failover.
     resolving: Semaphore,
     accepted: mpsc::WeakSender<Connection>,
     /// Ends dials and accepting, and starts to close the connections.
@@ -78,23 +80,26 @@ impl Network {
     ///
     /// Fails if the port is taken for IPv4 or IPv6. It does not fall back to another port, which no firewall rule would
     /// allow.
+    // rename: bind_with_transport
     pub async fn bind_as(
         key: &SigningKey,
         network_id: &str,
         port: u16,
         transport: &Transport,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_with(key, Alpns::new(network_id, Version::LATEST), port, transport, Limits::default()).await
+        Self::bind_with(key, Alpns::new(network_id, Version::LATEST), port, transport, HandshakeLimits::default()).await
     }
 
     /// As [`bind`](Self::bind), offering no protocol version after `latest`. Tests stand in for older nodes with it.
+    // rename: bind_with_max_version
     pub async fn bind_up_to(
         key: &SigningKey,
         network_id: &str,
         port: u16,
         latest: Version,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_with(key, Alpns::new(network_id, latest), port, &Transport::loopback(), Limits::default()).await
+        Self::bind_with(key, Alpns::new(network_id, latest), port, &Transport::loopback(), HandshakeLimits::default())
+            .await
     }
 
     pub(crate) async fn bind_with(
@@ -102,9 +107,9 @@ impl Network {
         alpns: Alpns,
         port: u16,
         transport: &Transport,
-        limits: Limits,
+        limits: HandshakeLimits,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        let windows = Windows::new(transport.compression);
+        let windows = WindowBudget::new(transport.compression);
         let relays = relay_urls(transport)?;
         let proxy = match &relays[..] {
             [] => None,
@@ -117,7 +122,7 @@ impl Network {
                 open(key, &alpns, port, &windows, &relays, proxy.as_ref(), transport).await
             };
             match opened.await {
-                // It was free for IPv4; another pick may be free for both.
+                // The port was free only for IPv4; another one may be free for both.
                 Err(NetworkError::Port { .. }) if port == 0 && picks.next().is_some() => {}
                 opened => break opened?,
             }
@@ -125,7 +130,7 @@ impl Network {
         let (connections, receiver) = mpsc::channel(BACKLOG);
         let stop = CancellationToken::new();
         let closed = CancellationToken::new();
-        let registry = Arc::<Registry>::default();
+        let registry = Arc::<ConnectionRegistry>::default();
         let shared = Shared {
             registry: Arc::clone(&registry),
             ports: PortSearch::new(transport.bind_address),
@@ -166,7 +171,7 @@ impl Network {
         self.windows.use_controller(controller);
     }
 
-    /// Whether nodes can be reached whose addresses are unknown.
+    /// Whether a relay is configured, so that a node can be dialled without an address.
     pub(crate) fn has_relays(&self) -> bool {
         !self.relays.is_empty()
     }
@@ -208,7 +213,7 @@ impl Network {
 }
 
 /// What the endpoints on the configured port and on ephemeral ports have in common.
-fn builder(key: SecretKey, alpns: &Alpns, windows: &Windows, dns: DnsResolver) -> Builder {
+fn builder(key: SecretKey, alpns: &Alpns, windows: &WindowBudget, dns: DnsResolver) -> Builder {
     // rhio's relays do not serve the page that this check requests.
     let mut net_report = NetReportConfig::default();
     net_report.captive_portal_check = false;
@@ -217,7 +222,7 @@ fn builder(key: SecretKey, alpns: &Alpns, windows: &Windows, dns: DnsResolver) -
         .net_report_config(net_report)
         .secret_key(key)
         .alpns(alpns.offered())
-        .transport_config(windows.dialled().0)
+        .transport_config(windows.outbound_config().0)
 }
 
 /// Binds the sockets of one port. The library requests buffers of 7 MiB, which the kernel may cap.
@@ -225,7 +230,7 @@ async fn open(
     key: &SigningKey,
     alpns: &Alpns,
     port: u16,
-    windows: &Windows,
+    windows: &WindowBudget,
     relays: &[RelayUrl],
     proxy: Option<&RelayProxy>,
     transport: &Transport,

@@ -1,5 +1,9 @@
-//! The table of peer connections. It admits inbound connections, dials the peers in the [`Directory`], and passes on
-//! the streams that peers open.
+//! The table of peer connections, which the daemon runs as long as its endpoint is open. A link is one QUIC connection.
+//!
+//! It admits an inbound connection if the peer's key is in the configured [`Directory`], or if [`Guests`] allows it. It
+//! keeps dialling the peers that this node needs, and passes every stream that a peer opens to the router. An author is
+//! a node whose data this one subscribes to, and an introduction is an address of a forwarding node that an author has
+//! passed on.
 
 mod dialling;
 mod directory;
@@ -35,7 +39,7 @@ use tracing::{debug, info, warn};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::Network;
 use crate::stream::{FrameReader, FrameWriter};
-use discovered::{Discovered, Origin};
+use discovered::{DiscoveredAddresses, Origin};
 use report::{ConnectionFailure, ConnectionStats, PeerReport, StatsTable};
 
 pub use directory::Directory;
@@ -62,34 +66,38 @@ struct RecentRefusal {
 
 /// Who refused a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// rename: ConnectionRefusal
 pub enum Refused {
     ByUs,
     ByPeer,
 }
 
-/// Admits nodes that are not in the directory, such as the readers in a forwarding grant.
+/// Admits nodes that are not configured here, such as the subscribers to which an author allows this node to forward
+/// its data.
+// rename: GuestPolicy
 pub trait Guests: Send + Sync {
     fn admits(&self, peer: &PublicKey) -> bool;
 }
 
 /// Receives connection events for the metrics.
+// rename: ConnectionMetrics
 pub trait Counters: Send + Sync {
     fn refused(&self, by: Refused);
 }
 
 /// Why a connection is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Purpose {
+enum DialReason {
     /// The peer is the author of a subscription.
-    Wanted,
-    /// It has a name, and may depend on this node to dial.
+    Author,
+    /// The peer has a local name. It may have invited this node, and then knows no address to dial.
     Named,
     /// To exchange peer records.
     Discovery,
 }
 
 /// The running dial tasks, each with the token that stops it.
-type Dials = BTreeMap<(PublicKey, Purpose), CancellationToken>;
+type Dials = BTreeMap<(PublicKey, DialReason), CancellationToken>;
 
 struct Link {
     connection: Connection,
@@ -125,18 +133,18 @@ struct Inner {
     me: PublicKey,
     network: Network,
     directory: RwLock<Directory>,
-    discovered: RwLock<Discovered>,
+    discovered: RwLock<DiscoveredAddresses>,
     guests: OnceLock<Arc<dyn Guests>>,
     inviter: OnceLock<Weak<dyn Inviter>>,
-    /// Limits the unknown nodes that may be about to join.
-    candidates: Arc<Semaphore>,
+    /// Limits the unknown nodes that are given time to present an invite token.
+    join_slots: Arc<Semaphore>,
     live: Mutex<HashMap<PublicKey, Vec<Link>>>,
     /// Lock order: `live` first.
-    records: Mutex<StatsTable>,
+    stats: Mutex<StatsTable>,
     counters: Arc<dyn Counters>,
     /// Recent refusals in either direction.
     refusals: Mutex<HashMap<(PublicKey, Refused), RecentRefusal>>,
-    losses: Mutex<HashMap<PublicKey, failover::Loss>>,
+    losses: Mutex<HashMap<PublicKey, failover::ConnectionLoss>>,
     changed: watch::Sender<u64>,
     streams: mpsc::Sender<Incoming>,
     tasks: TaskTracker,
@@ -159,9 +167,9 @@ impl Links {
             discovered: RwLock::default(),
             guests: OnceLock::new(),
             inviter: OnceLock::new(),
-            candidates: Arc::new(Semaphore::new(joining::MAX_CANDIDATES)),
+            join_slots: Arc::new(Semaphore::new(joining::MAX_PENDING_JOINS)),
             live: Mutex::default(),
-            records: Mutex::new(StatsTable::new(MAX_LINKS)),
+            stats: Mutex::new(StatsTable::new(MAX_LINKS)),
             counters,
             refusals: Mutex::default(),
             losses: Mutex::default(),
@@ -206,14 +214,14 @@ impl Links {
         directory.admits(peer) || self.inner.guests.get().is_some_and(|guests| guests.admits(peer))
     }
 
-    /// Replaces the directory, closes connections that it no longer admits, and dials those that it wants.
+    /// Replaces the directory, closes connections that it no longer admits, and dials the peers that it needs.
     pub fn set_directory(&self, directory: Directory) {
         // Update the directory before closing connections, because a closed peer may redial at once.
         *self.inner.directory.write() = directory.clone();
         self.inner.network.windows.set_max_rate(directory.max_rate);
         for (peer, links) in self.inner.live.lock().iter() {
             let rate = directory.max_rates.get(peer).copied();
-            links.iter().for_each(|link| link.connection.flow.set_max_rate(rate));
+            links.iter().for_each(|link| link.connection.send_state.set_max_rate(rate));
         }
         self.close_unadmitted();
         self.inner.changed.send_modify(|version| *version += 1);
@@ -248,6 +256,7 @@ impl Links {
     }
 
     /// Every node whose key is configured.
+    // rename: configured_peers
     pub fn known(&self) -> BTreeSet<PublicKey> {
         self.inner.directory.read().known()
     }
@@ -256,7 +265,7 @@ impl Links {
         self.inner.directory.read().names.get(peer).cloned()
     }
 
-    /// The nodes that may receive this node's peer record.
+    /// The nodes that may learn this node's addresses by gossip.
     pub fn audience(&self) -> Readers {
         let directory = self.inner.directory.read();
         if directory.open { Readers::Anyone } else { Readers::Listed(directory.known()) }
@@ -275,6 +284,7 @@ impl Links {
     }
 
     /// The live outbound connections.
+    // rename: outbound_connections
     pub fn dialled(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();
         let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));
@@ -297,7 +307,7 @@ impl Links {
             known.iter().copied().chain(connected).filter(|peer| *peer != self.inner.me).collect();
         let report = |peer: PublicKey| {
             let links = live.get(&peer).map(Vec::as_slice).unwrap_or_default();
-            let mut record = self.inner.records.lock().get(&peer);
+            let mut record = self.inner.stats.lock().get(&peer);
             for link in links {
                 record.add_traffic(&link.connection);
             }
@@ -383,7 +393,7 @@ impl Links {
         let before = links.len();
         links.retain(|link| link.connection.id() != connection.id());
         if links.len() < before {
-            self.retire(peer, connection, reason);
+            self.record_closed(peer, connection, reason);
         }
         live.retain(|_, links| !links.is_empty());
         self.resize_windows(&mut live);
@@ -392,7 +402,7 @@ impl Links {
     /// Divides the receive budget among the connections. This also lifts a new inbound connection's small initial
     /// window.
     fn resize_windows(&self, live: &mut HashMap<PublicKey, Vec<Link>>) {
-        let window = self.inner.network.windows.share(live.values().map(Vec::len).sum());
+        let window = self.inner.network.windows.receive_window_for(live.values().map(Vec::len).sum());
         for link in live.values_mut().flatten().filter(|link| link.window != window) {
             link.connection.quic.set_receive_window(window.into());
             link.window = window;
@@ -400,8 +410,8 @@ impl Links {
     }
 
     /// Adds a closed connection's counters to its peer's statistics.
-    fn retire(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
-        self.inner.records.lock().update(peer, |record| {
+    fn record_closed(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
+        self.inner.stats.lock().update(peer, |record| {
             record.add_traffic(connection);
             record.last_error = reason.map(ConnectionFailure::Closed).or(record.last_error.take());
         });
@@ -411,13 +421,14 @@ impl Links {
     fn reconcile(&self, dials: &mut Dials) {
         let directory = self.inner.directory.read().clone();
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
-        let wanted = directory.wanted.iter().filter(others).map(|peer| (*peer, Purpose::Wanted));
+        let wanted = directory.wanted.iter().filter(others).map(|peer| (*peer, DialReason::Author));
         let known = if directory.dials_known_peers { directory.known() } else { BTreeSet::new() };
         let unwanted = |peer: &&PublicKey| !directory.wanted.contains(peer) && others(peer);
-        let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, Purpose::Named));
+        let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, DialReason::Named));
         let discovery =
             known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_DISCOVERY_PEERS);
-        let kept: BTreeSet<_> = wanted.chain(named).chain(discovery.map(|peer| (*peer, Purpose::Discovery))).collect();
+        let kept: BTreeSet<_> =
+            wanted.chain(named).chain(discovery.map(|peer| (*peer, DialReason::Discovery))).collect();
         dials.retain(|link, stop| {
             let keep = kept.contains(link) && !stop.is_cancelled();
             if !keep {
@@ -439,7 +450,7 @@ impl Links {
     fn accept(&self, connection: Connection) {
         let Ok(peer) = PublicKey::from_bytes(*connection.quic.remote_id().as_bytes()) else { return };
         if !self.admits(&self.inner.directory.read(), &peer) {
-            return self.screen(peer, connection);
+            return self.refuse_or_await_join(peer, connection);
         }
         if !self.has_capacity_for(&peer) {
             debug!(peer = %peer, "rejected a connection: the limit for introduced peers is reached");
@@ -461,7 +472,7 @@ impl Links {
     }
 
     fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
-        connection.flow.set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
+        connection.send_state.set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
         let is_introduced = dialled && self.is_only_introduced(&peer);
         {
             let mut live = self.inner.live.lock();
@@ -469,7 +480,7 @@ impl Links {
                 links.retain(|link| {
                     let reason = link.connection.close_reason();
                     if let Some(reason) = &reason {
-                        self.retire(*peer, &link.connection, Some(reason.clone()));
+                        self.record_closed(*peer, &link.connection, Some(reason.clone()));
                     }
                     reason.is_none()
                 });
@@ -492,10 +503,10 @@ impl Links {
             if links.len() >= MAX_PER_PEER {
                 let oldest = links.remove(0);
                 oldest.connection.close(CloseCode::Superseded);
-                self.retire(peer, &oldest.connection, None);
+                self.record_closed(peer, &oldest.connection, None);
             }
             for older in links.iter() {
-                self.supersede_if_dead(peer, older.connection.clone(), connection.clone());
+                self.close_if_dead(peer, older.connection.clone(), connection.clone());
             }
             links.push(Link {
                 connection: connection.clone(),
@@ -505,7 +516,7 @@ impl Links {
                 window: 0,
             });
             self.resize_windows(&mut live);
-            self.inner.records.lock().update(peer, |record| record.connects += 1);
+            self.inner.stats.lock().update(peer, |record| record.connects += 1);
         }
         self.inner.changed.send_modify(|version| *version += 1);
         let links = self.clone();

@@ -1,7 +1,7 @@
-//! Priorities of bulk data, and the queues that enforce them.
+//! Priorities of bulk data on one connection, and the queues that enforce them.
 //!
-//! Priority decides who may write to a connection next. QUIC's stream priorities are strict, so they would starve history
-//! for as long as a large read lasts; here a waiting class gets one turn in eight.
+//! Priority decides who may write next. QUIC's stream priorities are strict, so they would starve a backlog for as long
+//! as a large read lasts. Here a lower priority that waits gets one write in eight.
 
 #![expect(clippy::indexing_slicing, reason = "arrays have one element per priority")]
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Turns that higher priorities may take while a lower one waits.
+/// How many writes of higher priorities may pass a lower one that waits.
 const MAX_SKIPPED: u32 = 7;
 
 /// How urgent bulk data is, in ascending order.
@@ -30,15 +30,15 @@ pub enum Priority {
 pub(crate) struct WriteQueue {
     /// Held by the first writer of each priority.
     heads: [tokio::sync::Mutex<()>; 3],
-    /// For each priority that waits, the turns that it has yielded.
+    /// For each priority that waits, how many writes have passed it.
     skipped: Mutex<[Option<u32>; 3]>,
     changed: Notify,
 }
 
 /// The first writer of a priority, while it waits.
-struct Head<'a>(&'a WriteQueue, usize);
+struct FirstWaiter<'a>(&'a WriteQueue, usize);
 
-impl Drop for Head<'_> {
+impl Drop for FirstWaiter<'_> {
     fn drop(&mut self) {
         self.0.skipped.lock()[self.1] = None;
         self.0.wake();
@@ -51,12 +51,13 @@ impl WriteQueue {
         self.changed.notify_waiters();
     }
 
-    /// Waits for the caller's turn and until `take` succeeds. On failure, `take` returns when to retry at the latest.
+    /// Waits until the caller is first in line and `take` succeeds. On failure, `take` returns when to retry at the
+    /// latest.
     pub(crate) async fn acquire<T>(&self, priority: Priority, mut take: impl FnMut() -> Result<T, Duration>) -> T {
         let class = priority as usize;
         let _first = self.heads[class].lock().await;
         self.skipped.lock()[class] = Some(0);
-        let _head = Head(self, class);
+        let _head = FirstWaiter(self, class);
         loop {
             let changed = self.changed.notified();
             let is_next = next(&self.skipped.lock()) == Some(class);
@@ -72,13 +73,13 @@ impl WriteQueue {
     }
 }
 
-/// The class whose turn it is.
+/// The index of the priority that writes next.
 fn next(skipped: &[Option<u32>; 3]) -> Option<usize> {
     let overdue = skipped.iter().position(|skipped| skipped.is_some_and(|turns| turns >= MAX_SKIPPED));
     overdue.or_else(|| skipped.iter().rposition(Option::is_some))
 }
 
-/// Limits the content streams that this node opens on one connection. History cannot use up those of other priorities.
+/// Limits the streams for object content that this node opens on one connection. Each priority has its own limit.
 #[derive(Debug)]
 pub(crate) struct StreamLimits {
     permits: [Arc<Semaphore>; 3],
@@ -110,7 +111,7 @@ impl StreamLimits {
     }
 
     /// Whether a request with a higher priority is in flight.
-    pub(crate) fn has_above(&self, priority: Priority) -> bool {
+    pub(crate) fn has_higher_priority(&self, priority: Priority) -> bool {
         self.in_use[priority as usize + 1..].iter().any(|in_use| Arc::strong_count(in_use) > 1)
     }
 }
@@ -161,12 +162,12 @@ mod tests {
     async fn history_leaves_streams_for_other_priorities() {
         let limits = StreamLimits::new([1, 1, 1]);
         let _backlog = limits.acquire(History).await;
-        assert!(!limits.has_above(History));
+        assert!(!limits.has_higher_priority(History));
         let live = limits.acquire(Live).await;
-        assert!(limits.has_above(History) && !limits.has_above(Live));
+        assert!(limits.has_higher_priority(History) && !limits.has_higher_priority(Live));
         let user = limits.acquire(User).await;
-        assert!(limits.has_above(Live) && !limits.has_above(User));
+        assert!(limits.has_higher_priority(Live) && !limits.has_higher_priority(User));
         drop((live, user));
-        assert!(!limits.has_above(History));
+        assert!(!limits.has_higher_priority(History));
     }
 }

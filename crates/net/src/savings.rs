@@ -1,4 +1,4 @@
-//! Counts the bytes that a peer did not have to send.
+//! Counts the bytes that compression and similar methods have saved on each connection, for the status and metrics.
 
 use std::ops::AddAssign;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: SavingMethod
 pub enum Method {
     /// zstd, for objects and messages.
     Compression,

@@ -1,7 +1,9 @@
-//! A standby's UDP proxy to the leader, for peers that cannot pick another route: older nodes, and those behind a load
-//! balancer with source affinity.
+//! A standby's UDP proxy to the leader. With high availability a node has several instances: the leader replicates, and
+//! the standbys wait to take over. A peer's packets may reach any of them. This proxy serves the peers that cannot pick
+//! another route: older nodes, and those behind a load balancer with source affinity.
 //!
-//! Like NAT, it gives each source address its own upstream socket. Packets stay encrypted between the peer and the leader.
+//! Like NAT, it gives each source address its own upstream socket. It ignores a new source for [`HOLD_OFF`], so that a
+//! peer that can reach the leader directly does. Packets stay encrypted between the peer and the leader.
 
 mod leader;
 mod listener;
@@ -25,9 +27,9 @@ use crate::udp::version_probe::{HOLD_OFF, is_leader_probe};
 use crate::udp::{self, buffers};
 use listener::Listener;
 
-/// Forwarded sources, each with a socket.
+/// The maximum number of forwarded sources. Each has a socket.
 const MAX_FLOWS: usize = 512;
-/// Sources that are tracked before they are forwarded.
+/// The maximum number of sources that are waiting to be forwarded.
 const MAX_PENDING: usize = 16_384;
 /// A source that sends nothing for this long is forgotten. Nodes send a keep-alive every 2 s and give up after 8.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +44,7 @@ const ERROR_BACKOFF: Duration = Duration::from_millis(10);
 pub struct Forwarder {
     sockets: Vec<SocketAddr>,
     advertised: watch::Sender<Vec<SocketAddr>>,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<FlowTable>>,
     tasks: TaskTracker,
     stop: DropGuard,
 }
@@ -54,7 +56,7 @@ impl Forwarder {
         let listeners =
             Listener::bind_all(address, port).map_err(|reason| NetworkError::bind(address, port, reason))?;
         let sockets = listeners.iter().map(|listener| listener.address).collect();
-        let table = Arc::<Mutex<Table>>::default();
+        let table = Arc::<Mutex<FlowTable>>::default();
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         for listener in listeners {
@@ -125,7 +127,7 @@ struct Flow {
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct FlowTable {
     leader: Option<SocketAddr>,
     is_draining: bool,
     /// When each source that is not forwarded yet sent its first packet.
@@ -133,7 +135,7 @@ struct Table {
     flows: HashMap<Source, Flow>,
 }
 
-impl Table {
+impl FlowTable {
     fn set_leader(&mut self, leader: Option<SocketAddr>) {
         if self.leader != leader {
             debug!(?leader, "changed the forwarding target");
@@ -165,7 +167,7 @@ struct Proxy {
     /// The address of upstream sockets, if one is configured.
     local: Option<IpAddr>,
     listener: Arc<Listener>,
-    table: Arc<Mutex<Table>>,
+    table: Arc<Mutex<FlowTable>>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }

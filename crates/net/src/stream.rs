@@ -1,4 +1,8 @@
 //! Reads and writes length-prefixed frames on a QUIC stream, with compression and backpressure.
+//!
+//! A frame is a basic [`Frame`], or an [`extension`] of an optional protocol feature. A batch is the frame that carries
+//! messages. On a slow link it is sent packed (compressed with zstd), or [`compact`] (without the fields that the
+//! receiver can compute, and compressed against the history of earlier batches).
 
 #![expect(clippy::indexing_slicing, reason = "the buffer is filled first")]
 
@@ -13,7 +17,7 @@ use rhio_core::codec::DecodeError;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};
 use thiserror::Error;
 
-use crate::congestion::flow::{Flow, SMALL_FRAME_LEN};
+use crate::congestion::send_state::{SMALL_FRAME_LEN, SendState};
 use crate::connection::Connection;
 use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension};
 use crate::savings::{Method, Savings};
@@ -35,7 +39,8 @@ const MAX_READ_LEN: usize = 256 * 1024;
 const MAX_PREALLOCATION: usize = 1024 * 1024;
 /// The kind of a [`packed`] batch.
 const PACKED_BATCH: u8 = 132;
-/// Above this many bytes per second, the CPU limits a backlog, and hashing its records again would slow it.
+/// Above this many bytes per second, the CPU limits a backlog, and hashing its messages again for a compact frame would
+/// slow it.
 const MAX_COMPACT_RATE: u64 = 25_000_000;
 
 #[derive(Debug, Error)]
@@ -253,7 +258,7 @@ pub struct FrameWriter {
     /// A frame is only partly written.
     is_mid_frame: bool,
     /// The connection's backpressure and rate limits; `None` bypasses them.
-    flow: Option<Arc<Flow>>,
+    send_state: Option<Arc<SendState>>,
     priority: AtomicI32,
     /// Batches to send uncompressed before the next attempt.
     skip_compression: u32,
@@ -277,7 +282,7 @@ impl FrameWriter {
         Self {
             stream: Some(stream),
             is_mid_frame: false,
-            flow: None,
+            send_state: None,
             priority: AtomicI32::new(0),
             skip_compression: 0,
             compression_backoff: COMPRESSION_BACKOFF.start(),
@@ -289,7 +294,7 @@ impl FrameWriter {
     /// Writes to a stream of `connection`, with its backpressure, rate limits and compression.
     pub fn on(connection: &Connection, stream: SendStream) -> Self {
         let mut writer = Self::new(stream);
-        writer.flow = Some(Arc::clone(&connection.flow));
+        writer.send_state = Some(Arc::clone(&connection.send_state));
         writer
     }
 
@@ -306,11 +311,12 @@ impl FrameWriter {
     /// Sends an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains from that and the
     /// peer is known to accept it. Not cancel-safe.
     pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
-        let flow = &connection.flow;
-        // On such a path, only `compression: always` enables compression.
-        let is_local = flow.min_rtt() < Duration::from_millis(1) && flow.max_rate().is_none();
-        let effort = flow.effort().filter(|_| {
-            let is_cheap = frame.len() <= SMALL_FRAME_LEN || flow.usable_rate() < Some(MAX_COMPACT_RATE) || is_local;
+        let send_state = &connection.send_state;
+        // On a local path, `effort` is `None` unless `compression: always` is set.
+        let is_local = send_state.min_rtt() < Duration::from_millis(1) && send_state.max_rate().is_none();
+        let effort = send_state.effort().filter(|_| {
+            let is_cheap =
+                frame.len() <= SMALL_FRAME_LEN || send_state.usable_rate() < Some(MAX_COMPACT_RATE) || is_local;
             is_cheap && connection.capabilities().is_some_and(|peer| peer.contains(compact::CAPABILITY))
         });
         let compact = effort.and_then(|effort| self.compact.get_or_insert_default().encode(&frame, effort));
@@ -329,9 +335,10 @@ impl FrameWriter {
         }
     }
 
-    /// Whether bytes on this path are worth saving, by `network.compression`.
+    /// Whether compression pays on this path, according to its speed and `network.compression`.
+    // rename: is_compression_worthwhile
     pub fn is_metered(&self) -> bool {
-        self.flow.as_ref().is_some_and(|flow| flow.effort().is_some())
+        self.send_state.as_ref().is_some_and(|send_state| send_state.effort().is_some())
     }
 
     /// Sends an encoded frame, and compresses a batch if that pays on this path. It times out only if it stops making
@@ -343,11 +350,14 @@ impl FrameWriter {
         self.is_mid_frame = true;
         self.written += frame.len() as u64;
         while !frame.is_empty() {
-            let max_len = self.flow.as_ref().map_or(MAX_WRITE_LEN, |flow| flow.max_write_len().min(MAX_WRITE_LEN));
+            let max_len = self
+                .send_state
+                .as_ref()
+                .map_or(MAX_WRITE_LEN, |send_state| send_state.max_write_len().min(MAX_WRITE_LEN));
             let chunk = frame.split_to(frame.len().min(max_len));
             let write = async {
-                if let Some(flow) = &self.flow {
-                    flow.acquire(chunk.len(), urgent).await;
+                if let Some(send_state) = &self.send_state {
+                    send_state.acquire(chunk.len(), urgent).await;
                 }
                 stream.write_chunk(chunk).await
             };
@@ -363,7 +373,7 @@ impl FrameWriter {
     }
 
     fn pack(&mut self, frame: Bytes) -> Bytes {
-        let Some(effort) = self.flow.as_ref().and_then(|flow| flow.effort()) else { return frame };
+        let Some(effort) = self.send_state.as_ref().and_then(|send_state| send_state.effort()) else { return frame };
         if self.skip_compression > 0 {
             self.skip_compression -= 1;
             return frame;

@@ -1,5 +1,6 @@
-//! The congestion controller that the QUIC library calls for each path. It feeds the bandwidth estimator, and copies the
-//! results into the connection's [`Flow`].
+//! The congestion controller that the QUIC library calls for each network path of a connection. It feeds
+//! acknowledgements and losses to rhio's BBR-like bandwidth [`Estimator`], and copies the results into the
+//! [`SendState`] on which the connection's writers wait.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -10,9 +11,9 @@ use noq_proto::RttEstimator;
 use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 
 use super::estimator::{Estimator, INITIAL_WINDOW};
-use super::flow::{Flow, LOW_RTT, MAX_BURST};
+use super::send_state::{LOW_RTT, MAX_BURST, SendState};
 
-/// Of every 16 acknowledged bytes, so many count as payload. The rest is allowed for packet overhead.
+/// The share of acknowledged bytes that counts as payload, in sixteenths. The rest is packet overhead.
 const PAYLOAD_SIXTEENTHS: u64 = 15;
 
 /// A congestion controller of the QUIC library, which the benchmark compares with ours.
@@ -25,7 +26,7 @@ pub enum LibraryController {
 /// Creates the controller for each path of one connection.
 #[derive(Debug)]
 pub(crate) struct PathControllerFactory {
-    pub(crate) flow: Arc<Flow>,
+    pub(crate) send_state: Arc<SendState>,
     /// Replaces our controller on every path.
     pub(crate) forced: Option<LibraryController>,
 }
@@ -42,7 +43,7 @@ impl ControllerFactory for PathControllerFactory {
             is_forced,
             estimator,
             mtu: current_mtu,
-            flow: Arc::clone(&self.flow),
+            send_state: Arc::clone(&self.send_state),
             path,
             lost: 0,
         })
@@ -59,7 +60,8 @@ pub(crate) struct PathController {
     is_forced: bool,
     estimator: Estimator,
     mtu: u16,
-    flow: Arc<Flow>,
+    send_state: Arc<SendState>,
+    /// A process-wide id of this path.
     path: u64,
     /// Packets lost since the last acknowledgement. They count with the next one, so those of an abandoned path never do.
     lost: u64,
@@ -76,7 +78,7 @@ fn build_library_controller(controller: LibraryController, now: Instant, mtu: u1
 
 impl Controller for PathController {
     fn on_sent(&mut self, now: Instant, bytes: u64, last: u64) {
-        self.flow.active_path.store(self.path, Ordering::Relaxed);
+        self.send_state.active_path.store(self.path, Ordering::Relaxed);
         if let Some(library) = &mut self.library {
             library.on_sent(now, bytes, last);
         }
@@ -95,13 +97,13 @@ impl Controller for PathController {
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, packet: u64, app_limited: bool, rtt: &RttEstimator) {
-        self.flow.acked.fetch_add(1, Ordering::Relaxed);
+        self.send_state.acked.fetch_add(1, Ordering::Relaxed);
         let payload = bytes * PAYLOAD_SIXTEENTHS / 16;
         let subtract = |unacked: u64| Some(unacked.saturating_sub(payload));
-        let _ = self.flow.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        let _ = self.send_state.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         let refill = |left: u64| (left < MAX_BURST).then(|| (left + bytes / 2).min(MAX_BURST));
-        let _ = self.flow.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
-        self.flow.min_rtt.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        let _ = self.send_state.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
+        self.send_state.min_rtt.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.estimator.on_ack(now, sent, bytes, app_limited);
         if rtt.min() >= LOW_RTT && !self.is_forced {
             self.library = None;
@@ -118,16 +120,16 @@ impl Controller for PathController {
             library.on_end_acks(now, in_flight, app_limited, largest);
         }
         self.estimator.on_end_acks(now, in_flight);
-        let flow = &self.flow;
-        flow.lost.fetch_add(std::mem::take(&mut self.lost), Ordering::Relaxed);
-        if flow.active_path.load(Ordering::Relaxed) == self.path {
-            flow.window.store(self.window(), Ordering::Relaxed);
-            flow.rate.store(self.estimator.rate() as u64, Ordering::Relaxed);
+        let send_state = &self.send_state;
+        send_state.lost.fetch_add(std::mem::take(&mut self.lost), Ordering::Relaxed);
+        if send_state.active_path.load(Ordering::Relaxed) == self.path {
+            send_state.window.store(self.window(), Ordering::Relaxed);
+            send_state.rate.store(self.estimator.rate() as u64, Ordering::Relaxed);
             if app_limited {
-                flow.unacked.store(in_flight, Ordering::Relaxed);
+                send_state.unacked.store(in_flight, Ordering::Relaxed);
             }
         }
-        flow.wake();
+        send_state.wake();
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, persistent: bool, ecn: bool, lost: u64, last: u64) {
@@ -192,7 +194,7 @@ impl Controller for PathController {
             is_forced: self.is_forced,
             estimator: self.estimator.clone(),
             mtu: self.mtu,
-            flow: Arc::clone(&self.flow),
+            send_state: Arc::clone(&self.send_state),
             path: self.path,
             lost: self.lost,
         })
@@ -215,19 +217,19 @@ mod tests {
 
     #[test]
     fn loss_excludes_ack_only_packets_and_abandoned_paths() {
-        let flow = Flow::new(Arc::default(), Compression::Auto);
+        let send_state = SendState::new(Arc::default(), Compression::Auto);
         let now = Instant::now();
-        let control = Arc::new(PathControllerFactory { flow: Arc::clone(&flow), forced: None });
+        let control = Arc::new(PathControllerFactory { send_state: Arc::clone(&send_state), forced: None });
         let [mut used, mut abandoned] = [(); 2].map(|()| Arc::clone(&control).build(now, 1200));
-        assert_eq!(flow.loss(), None);
-        flow.acked.store(3, Ordering::Relaxed);
+        assert_eq!(send_state.loss(), None);
+        send_state.acked.store(3, Ordering::Relaxed);
         abandoned.on_packet_lost(1200, 1, now);
         used.on_packet_lost(0, 1, now);
         used.on_end_acks(now, 0, true, None);
-        assert_eq!(flow.loss(), Some(0.0));
+        assert_eq!(send_state.loss(), Some(0.0));
         used.on_packet_lost(1200, 2, now);
         used.on_end_acks(now, 0, true, None);
         used.on_end_acks(now, 0, true, None);
-        assert_eq!(flow.loss(), Some(0.25));
+        assert_eq!(send_state.loss(), Some(0.25));
     }
 }

@@ -8,7 +8,7 @@
 //! startup the window doubles each round until the rate stops growing. The queue that this built is then drained. After
 //! that, one round in eight probes for bandwidth with a larger window, and the next compensates with a smaller one.
 //!
-//! When other flows build a queue, [`share`] sets the window instead.
+//! When other flows build a queue (contention), the [`Probe`] of [`share`] sets the window instead.
 
 #![expect(clippy::indexing_slicing, reason = "lengths are checked first, and the phase wraps around")]
 
@@ -39,7 +39,7 @@ const LONG_RTT: Duration = Duration::from_millis(250);
 const CONTENDED: f64 = 0.45;
 /// The same just after startup on a path with a [`LONG_RTT`], whose minimum may include another flow's queue.
 const CONTENDED_EARLY: f64 = 0.75;
-/// Contention within so many rounds was probably there from the start.
+/// Contention within this many rounds was probably there from the start.
 const EARLY_ROUNDS: u64 = 20;
 /// Pacing rate under contention, in windows per RTT. Below 1, so that the pacer spaces the packets, not bursts of ACKs.
 const PACING_GAIN: f64 = 0.95;
@@ -90,7 +90,7 @@ pub(crate) struct Estimator {
     last_loss: Option<u64>,
     /// The round in which a shallow queue last overflowed.
     last_overflow: Option<u64>,
-    /// Bytes per second to defend against other flows.
+    /// The rate to maintain when other flows compete, in bytes per second.
     target: f64,
     /// Present while a queue would hold the rate below the target.
     probe: Option<Probe>,

@@ -1,4 +1,6 @@
-//! Send rate limits. A [`Pacer`] computes delays without IO, and a [`RateLimit`] shares one among concurrent writers.
+//! The configured send rate limits, of one peer or of the whole node. A [`Pacer`] computes delays without IO, and a
+//! [`RateLimit`] shares one among concurrent writers. Bulk writes (objects and backlogs) queue by priority. Urgent
+//! writes (requests, acknowledgements and live messages) skip that queue.
 
 use std::time::{Duration, Instant};
 

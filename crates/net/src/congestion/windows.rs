@@ -5,10 +5,10 @@
 //! reservations: memory holds only unread and unacknowledged data.
 //!
 //! The memory that peers can occupy is bounded in total. An inbound connection gets [`UNADMITTED_WINDOW`] until its
-//! peer is admitted. Admitted connections share [`RECEIVE_TOTAL`], so each window shrinks and grows with their number.
-//! The library cannot change the send window of an open connection, so a new connection gets a fixed part of
-//! [`SEND_TOTAL`]: at most `SEND_TOTAL / (n + 1)` beside `n` others. The sum is at most `SEND_TOTAL × (1 + ln(1024 /
-//! 21))`, or 2.5 GiB, if 1,024 admitted peers all stop reading.
+//! peer is admitted, that is, until its key has passed the access check. Admitted connections share [`RECEIVE_TOTAL`],
+//! so each window shrinks and grows with their number. The library cannot change the send window of an open connection,
+//! so a new connection gets a fixed part of [`SEND_TOTAL`]: at most `SEND_TOTAL / (n + 1)` beside `n` others. The sum
+//! is at most `SEND_TOTAL × (1 + ln(1024 / 21))`, or 2.5 GiB, if 1,024 admitted peers all stop reading.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,8 +18,8 @@ use iroh::endpoint::{MtuDiscoveryConfig, QuicTransportConfig, VarInt};
 use rhio_core::settings::net::Compression;
 
 use super::controller::{LibraryController, PathControllerFactory};
-use super::flow::Flow;
 use super::rate_limit::RateLimit;
+use super::send_state::SendState;
 
 /// The receive window of one stream, in bytes.
 const STREAM_WINDOW: u32 = 24 * MIB;
@@ -42,9 +42,9 @@ const MIN_MTU_GAIN: u16 = 127;
 /// Streams that a peer may have open at once.
 const MAX_STREAMS: u32 = 1024;
 /// Concurrent content requests to one peer. A finished stream counts against [`MAX_STREAMS`] for one more RTT, so they
-/// may occupy twice as many. The rest is for logs.
+/// may occupy twice as many. The rest is for the streams that replicate messages and object listings.
 pub(crate) const MAX_CONTENT_STREAMS: usize = MAX_STREAMS as usize * 3 / 8;
-/// Further streams for live objects, and for users' reads.
+/// Further streams for objects that were just published, and for reads that a user waits for.
 pub(crate) const MAX_LIVE_STREAMS: usize = 8;
 pub(crate) const MAX_USER_STREAMS: usize = 32;
 
@@ -52,15 +52,15 @@ const MIB: u32 = 1024 * 1024;
 
 /// The budgets and settings that all connections share. Clones share them too.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Windows {
-    links: Arc<AtomicUsize>,
+pub(crate) struct WindowBudget {
+    connections: Arc<AtomicUsize>,
     /// The rate limit of the whole node.
     limit: Arc<RateLimit>,
     compression: Compression,
     controller: Arc<OnceLock<LibraryController>>,
 }
 
-impl Windows {
+impl WindowBudget {
     pub(crate) fn new(compression: Compression) -> Self {
         Self { compression, ..Self::default() }
     }
@@ -75,29 +75,30 @@ impl Windows {
     }
 
     /// Records the number of admitted connections, and returns the receive window of each in bytes.
-    pub(crate) fn share(&self, links: usize) -> u32 {
-        self.links.store(links, Ordering::Relaxed);
-        fair_share(RECEIVE_TOTAL, links).min(CONNECTION_WINDOW)
+    pub(crate) fn receive_window_for(&self, connections: usize) -> u32 {
+        self.connections.store(connections, Ordering::Relaxed);
+        fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW)
     }
 
     /// The settings of a connection that this node dials.
-    pub(crate) fn dialled(&self) -> (QuicTransportConfig, Arc<Flow>) {
-        let links = self.links.load(Ordering::Relaxed) + 1;
+    pub(crate) fn outbound_config(&self) -> (QuicTransportConfig, Arc<SendState>) {
+        let connections = self.connections.load(Ordering::Relaxed) + 1;
         self.transport(
-            fair_share(RECEIVE_TOTAL, links).min(CONNECTION_WINDOW),
-            fair_share(SEND_TOTAL, links).min(SEND_WINDOW),
+            fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW),
+            fair_share(SEND_TOTAL, connections).min(SEND_WINDOW),
         )
     }
 
     /// The settings of a connection that a peer makes. Its window is opened when the peer is admitted.
-    pub(crate) fn accepted(&self) -> (QuicTransportConfig, Arc<Flow>) {
-        let links = self.links.load(Ordering::Relaxed) + 1;
-        self.transport(UNADMITTED_WINDOW, fair_share(SEND_TOTAL, links).min(SEND_WINDOW))
+    pub(crate) fn inbound_config(&self) -> (QuicTransportConfig, Arc<SendState>) {
+        let connections = self.connections.load(Ordering::Relaxed) + 1;
+        self.transport(UNADMITTED_WINDOW, fair_share(SEND_TOTAL, connections).min(SEND_WINDOW))
     }
 
-    fn transport(&self, receive_window: u32, send_window: u32) -> (QuicTransportConfig, Arc<Flow>) {
-        let flow = Flow::new(Arc::clone(&self.limit), self.compression);
-        let control = PathControllerFactory { flow: Arc::clone(&flow), forced: self.controller.get().copied() };
+    fn transport(&self, receive_window: u32, send_window: u32) -> (QuicTransportConfig, Arc<SendState>) {
+        let send_state = SendState::new(Arc::clone(&self.limit), self.compression);
+        let control =
+            PathControllerFactory { send_state: Arc::clone(&send_state), forced: self.controller.get().copied() };
         let mut config = QuicTransportConfig::builder()
             // CUBIC, the library's default, treats every loss as congestion, and nearly stalls at 100 ms and 1 % loss.
             .congestion_controller_factory(Arc::new(control))
@@ -114,12 +115,12 @@ impl Windows {
         if let Ok(idle) = IDLE_TIMEOUT.try_into() {
             config = config.max_idle_timeout(Some(idle));
         }
-        (config.build(), flow)
+        (config.build(), send_state)
     }
 }
 
-fn fair_share(total: u32, links: usize) -> u32 {
-    total / u32::try_from(links).unwrap_or(u32::MAX).max(1)
+fn fair_share(total: u32, connections: usize) -> u32 {
+    total / u32::try_from(connections).unwrap_or(u32::MAX).max(1)
 }
 
 /// Each MTU probe is a full-size packet, in both directions, and most paths have Ethernet's MTU or a tunnel's. So the
@@ -139,22 +140,23 @@ mod tests {
 
     #[test]
     fn few_connections_get_windows_for_a_large_bdp() {
-        let windows = Windows::default();
-        for links in 1..=20 {
-            assert!(windows.share(links) >= BDP);
+        let windows = WindowBudget::default();
+        for connections in 1..=20 {
+            assert!(windows.receive_window_for(connections) >= BDP);
         }
         const { assert!(STREAM_WINDOW >= BDP && SEND_WINDOW >= BDP) };
     }
 
     #[test]
     fn many_connections_share_a_bounded_total() {
-        let windows = Windows::default();
-        for links in [21, 22, 100, 1024, 5000] {
-            let sum = u64::from(windows.share(links)) * links as u64;
-            assert!(sum <= u64::from(RECEIVE_TOTAL), "{links} links may send {sum} bytes");
+        let windows = WindowBudget::default();
+        for connections in [21, 22, 100, 1024, 5000] {
+            let sum = u64::from(windows.receive_window_for(connections)) * connections as u64;
+            assert!(sum <= u64::from(RECEIVE_TOTAL), "{connections} links may send {sum} bytes");
         }
-        assert_eq!(windows.share(1024), MIB);
-        let sent: u64 = (1..=1024).map(|links| u64::from(fair_share(SEND_TOTAL, links).min(SEND_WINDOW))).sum();
+        assert_eq!(windows.receive_window_for(1024), MIB);
+        let sent: u64 =
+            (1..=1024).map(|connections| u64::from(fair_share(SEND_TOTAL, connections).min(SEND_WINDOW))).sum();
         assert!(sent <= 2560 * u64::from(MIB), "{sent}");
     }
 }

@@ -1,5 +1,8 @@
-//! Signs this node's availability advertisements and receives those of peers. [`Advertisements`] decides which are
-//! stored and forwarded.
+//! Signs this node's availability advertisements and receives those of peers, by gossip.
+//!
+//! A node that publishes data (the author) writes it as a log of signed operations. A replica is a node that stores a
+//! copy of that log and can forward it. An advertisement is a node's signed statement of how much of a log it holds, so
+//! that subscribers can choose whom to pull from. The [`Advertisements`] table decides which are stored and forwarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +44,7 @@ pub struct StoredLog {
 pub trait AdvertisedLogs: Send + Sync {
     /// The stored logs, with this node's own last: beyond the per-node limit, peers keep the last ones.
     fn holds(&self) -> Vec<StoredLog>;
-    /// Whether this node wants to know the replicas of `author`.
+    /// Whether this node replicates from `author`, and so needs to know its replicas.
     fn follows(&self, author: &PublicKey) -> bool;
     /// Whether this node forwards the logs of `author`.
     fn serves(&self, author: &PublicKey) -> bool;

@@ -1,5 +1,7 @@
-//! Exchanges peer records, availability advertisements and introductions. Each connection has one gossip stream. The
-//! dialling node opens it, and both sides send whatever is new.
+//! Exchanges signed statements with each peer: peer records (a node's addresses), availability advertisements (how much
+//! of a publisher's data a node holds) and introductions (the addresses of a node that forwards a publisher's data).
+//! Each connection has one gossip stream. The dialling node opens it, and both sides send whatever is new. The frames
+//! have older names: `Whereabouts`, `Claim` and `Invitation`, in that order.
 //!
 //! Replication never waits for gossip. Addresses are only hints, because a dial authenticates the peer's key.
 

@@ -1,5 +1,9 @@
-//! Connects an author's subscribers to its replicas. A node signs introductions as a replica, forwards them as an
-//! author, and dials their addresses as a subscriber. [`Introductions`] decides which are stored and forwarded.
+//! Lets subscribers dial a replica that they have no configuration for.
+//!
+//! A replica holds the data of a publishing node (the author) and can forward it. An introduction is the replica's
+//! signed list of its addresses, for one author's subscribers. A node signs introductions as a replica, forwards them
+//! as an author, and dials their addresses as a subscriber. The [`Introductions`] table decides which are stored and
+//! forwarded.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -120,8 +124,8 @@ impl Introducer {
         self.table.lock().holders(author, now()).map(|(replica, _)| replica).collect()
     }
 
-    /// The signed introduction of `replica`, if a redirected subscriber may receive it. `is_listed` means that this
-    /// node lists that subscriber explicitly.
+    /// The signed introduction of `replica`, if a subscriber that this node redirects there may receive it. `is_listed`
+    /// means that the configuration names that subscriber.
     pub fn to_forward(&self, replica: &PublicKey, is_listed: bool) -> Option<Bytes> {
         self.table.lock().to_forward(replica, is_listed, now())
     }

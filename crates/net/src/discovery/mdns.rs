@@ -1,7 +1,8 @@
-//! Discovers peers on the local network with mDNS. Announcements supply only addresses, and only for known peers.
+//! Discovers peers on the local network with mDNS. Announcements supply only addresses, and only for peers whose key is
+//! configured.
 //!
-//! It shares the listening port with the host's mDNS responder, and sends from ephemeral ports so that it takes none of
-//! that responder's packets.
+//! The node shares the listening port with the host's mDNS responder, and sends from ephemeral ports so that it takes
+//! none of that responder's packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

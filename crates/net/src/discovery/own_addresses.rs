@@ -1,4 +1,5 @@
-//! Collects this node's own addresses: the configured ones, those that peers observe, and those of its interfaces.
+//! Collects the addresses that this node announces to peers: the configured ones, those at which peers report seeing it
+//! (its public addresses behind NAT), and those of its interfaces.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,11 +38,11 @@ impl OwnAddresses {
 
     /// Resolves the configured names, unless the last result is recent.
     pub async fn resolve_configured(&self) {
-        let is_fresh = {
+        let is_recent = {
             let resolved = self.resolved.lock();
             resolved.as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE_INTERVAL)
         };
-        if self.configured.is_empty() || is_fresh {
+        if self.configured.is_empty() || is_recent {
             return;
         }
         let found = match tokio::time::timeout(RESOLVE_INTERVAL, resolve(&self.configured)).await {

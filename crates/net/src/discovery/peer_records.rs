@@ -1,5 +1,7 @@
-//! Signs this node's peer record, which lists its addresses, and makes the records of peers available for dialling. The
-//! [`AddressBook`] decides which records are stored and forwarded.
+//! Signs this node's peer record, and passes the addresses in other nodes' records to the dialler.
+//!
+//! A peer record is a node's signed list of its addresses, and of the nodes that may receive that list. Records travel
+//! by gossip, and the [`AddressBook`] decides which are stored and forwarded.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -32,6 +34,7 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3600);
 const MAX_HOLD_DOWN: Duration = Duration::from_secs(30);
 
 /// This node's table of peer records.
+// rename: PeerRecordTable
 pub struct Discovery {
     me: PublicKey,
     key: SigningKey,
@@ -42,6 +45,7 @@ pub struct Discovery {
 
 /// The content of this node's record.
 struct OwnRecord {
+    /// The nodes that may receive the record.
     known: Readers,
     /// Best first.
     addresses: Vec<SocketAddr>,

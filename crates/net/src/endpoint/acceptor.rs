@@ -10,8 +10,8 @@ use iroh::endpoint::Incoming;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::registry::Registry;
-use crate::congestion::windows::Windows;
+use super::registry::ConnectionRegistry;
+use crate::congestion::windows::WindowBudget;
 use crate::connection::Connection;
 use crate::protocol::Alpns;
 
@@ -19,14 +19,14 @@ use crate::protocol::Alpns;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct HandshakeLimits {
     /// The maximum in flight. Further clients get no response, and retransmit.
     pub(crate) handshakes: usize,
     /// From this many in flight, a client must first validate its address with a QUIC Retry.
     pub(crate) retry_threshold: usize,
 }
 
-impl Default for Limits {
+impl Default for HandshakeLimits {
     fn default() -> Self {
         Self { handshakes: 256, retry_threshold: 32 }
     }
@@ -40,15 +40,15 @@ pub(crate) struct Acceptor {
     pub(crate) alpns: Alpns,
     /// The endpoint's port, unless it is the configured one.
     pub(crate) ephemeral_port: Option<u16>,
-    pub(crate) windows: Windows,
-    pub(crate) registry: Arc<Registry>,
+    pub(crate) windows: WindowBudget,
+    pub(crate) registry: Arc<ConnectionRegistry>,
     /// Receives the established connections.
     pub(crate) connections: mpsc::Sender<Connection>,
 }
 
 impl Acceptor {
     /// Accepts until the endpoint closes, or until it is stopped, which abandons the handshakes in flight.
-    pub(crate) async fn run(self, limits: Limits, stop: CancellationToken) {
+    pub(crate) async fn run(self, limits: HandshakeLimits, stop: CancellationToken) {
         let slots = Arc::new(Semaphore::new(limits.handshakes));
         while let Some(Some(incoming)) = stop.run_until_cancelled(self.endpoint.accept()).await {
             let in_flight = limits.handshakes - slots.available_permits();
@@ -73,7 +73,7 @@ impl Acceptor {
 
     fn handshake(&self, incoming: Incoming) -> impl Future<Output = ()> + Send + use<> {
         let config = self.endpoint.create_server_config_builder(self.alpns.offered());
-        let (transport, flow) = self.windows.accepted();
+        let (transport, send_state) = self.windows.inbound_config();
         let config = Arc::new(config.set_transport_config(transport).build());
         let connections = self.connections.clone();
         let alpns = self.alpns.clone();
@@ -88,7 +88,7 @@ impl Acceptor {
                 Ok(quic) => {
                     registry.add(&quic, ephemeral_port);
                     let version = alpns.version_of(quic.alpn());
-                    let connection = Connection::new(quic, flow, version, ephemeral_port.is_some());
+                    let connection = Connection::new(quic, send_state, version, ephemeral_port.is_some());
                     // If the receiver is gone, dropping the connection closes it.
                     drop(connections.send(connection).await);
                 }

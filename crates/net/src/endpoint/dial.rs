@@ -1,4 +1,8 @@
-//! One dial: a handshake from the configured port, raced against a search for a source port that works.
+//! Dials a peer: a QUIC handshake from the configured port, raced against a search for another source port that works.
+//!
+//! NAT and load balancers pin a source port to one backend, even after the peer's process there has died and a standby
+//! has taken over. The search probes from new ports. A [`Route`] is a local and a remote address between which a probe
+//! got a response.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -16,31 +20,31 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
-use super::acceptor::{Acceptor, Limits};
+use super::acceptor::{Acceptor, HandshakeLimits};
 use super::error::{DIAL_TIMEOUT, NetworkError};
-use super::port_search::{Route, Urgency};
+use super::port_search::{DialUrgency, Route};
 use super::resolver::resolve;
 use super::{Network, builder};
 use crate::connection::Connection;
 
-/// Endpoints on ephemeral ports. Each carries one dialled connection.
+/// The maximum number of endpoints on ephemeral ports. Each carries one dialled connection.
 pub(super) const MAX_EPHEMERAL: usize = 128;
 /// Only its one peer has a reason to dial an ephemeral port.
-const EPHEMERAL_LIMITS: Limits = Limits { handshakes: 4, retry_threshold: 2 };
-/// Routes that one dial tries.
+const EPHEMERAL_LIMITS: HandshakeLimits = HandshakeLimits { handshakes: 4, retry_threshold: 2 };
+/// The maximum number of routes that one dial tries.
 const MAX_ROUTES: usize = 8;
 /// How long a handshake on a working route may take, on top of a few round trips.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How often names are resolved during a failover. A headless Service changes its addresses then.
+/// How often DNS names are resolved again during a failover, when a headless Kubernetes Service changes its addresses.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Dials that do so at once.
+/// The maximum number of dials that repeat their lookups concurrently.
 pub(super) const MAX_RESOLVING: usize = 8;
 
 impl Network {
     /// Connects to a node within 10 s. Names are resolved each time. When the configured port gets no prompt response,
     /// other source ports are tried too.
     pub async fn dial(&self, peer: PublicKey, endpoints: &[NodeEndpoint]) -> Result<Connection, NetworkError> {
-        self.dial_with(peer, endpoints, Urgency::Normal).await
+        self.dial_with(peer, endpoints, DialUrgency::Normal).await
     }
 
     /// Boxed, because the future's type is too deep for callers to prove that it is `Send`.
@@ -48,7 +52,7 @@ impl Network {
         &'a self,
         peer: PublicKey,
         endpoints: &'a [NodeEndpoint],
-        urgency: Urgency,
+        urgency: DialUrgency,
     ) -> BoxFuture<'a, Result<Connection, NetworkError>> {
         let race = timeout(DIAL_TIMEOUT, self.race(peer, endpoints, urgency));
         let outcome = self.shared.stop.run_until_cancelled(race).map(|outcome| match outcome {
@@ -62,7 +66,7 @@ impl Network {
         &self,
         peer: PublicKey,
         endpoints: &[NodeEndpoint],
-        urgency: Urgency,
+        urgency: DialUrgency,
     ) -> Result<Connection, NetworkError> {
         let id = iroh::PublicKey::from_bytes(peer.as_bytes()).map_err(NetworkError::library)?;
         let direct = match resolve(endpoints).await {
@@ -85,7 +89,7 @@ impl Network {
         ephemeral_port: Option<u16>,
         target: EndpointAddr,
     ) -> Result<Connection, NetworkError> {
-        let (transport, flow) = self.windows.dialled();
+        let (transport, send_state) = self.windows.outbound_config();
         let mut alpns = self.alpns.offered();
         let preferred = alpns.remove(0);
         let options = ConnectOptions::new().with_transport_config(transport).with_additional_alpns(alpns);
@@ -93,7 +97,7 @@ impl Network {
         let quic = connecting.map_err(|e| NetworkError::Dial(e.to_string()))?.await?;
         self.shared.registry.add(&quic, ephemeral_port);
         let version = self.alpns.version_of(quic.alpn());
-        Ok(Connection::new(quic, flow, version, ephemeral_port.is_some()))
+        Ok(Connection::new(quic, send_state, version, ephemeral_port.is_some()))
     }
 
     /// Connects over a route that responds to a probe. Pending forever when there is none.
@@ -102,7 +106,7 @@ impl Network {
         id: iroh::PublicKey,
         endpoints: &[NodeEndpoint],
         mut addresses: Vec<SocketAddr>,
-        urgency: Urgency,
+        urgency: DialUrgency,
     ) -> Connection {
         let mut attempts = FuturesUnordered::new();
         let mut failed = Vec::new();
@@ -125,21 +129,21 @@ impl Network {
                 route = find, if is_searching => {
                     routes += 1;
                     attempts.push(self.attempt(id, route, urgency).boxed());
-                    // A leader that is shutting down responds to probes but not to handshakes, so the search goes on.
+                    // A process that is shutting down responds to probes but not to handshakes, so the search goes on.
                     next_search = Instant::now() + 3 * (urgency.grace() + route.rtt);
                 }
-                changed = changed, if is_searching && urgency == Urgency::Failover => addresses = changed,
+                changed = changed, if is_searching && urgency == DialUrgency::Failover => addresses = changed,
                 else => return pending().await,
             }
         }
     }
 
-    /// Fails with the remote address, unless it merely timed out.
+    /// Connects over one route. The error is the remote address to avoid, or `None` after a mere timeout.
     async fn attempt(
         &self,
         id: iroh::PublicKey,
         route: Route,
-        urgency: Urgency,
+        urgency: DialUrgency,
     ) -> Result<Connection, Option<SocketAddr>> {
         // The first handshake may be about to finish.
         sleep(urgency.grace()).await;
@@ -157,13 +161,13 @@ impl Network {
         if untried.is_empty() { retried } else { untried }
     }
 
-    /// The peer is up. The configured port goes first again, because it may only be waiting to retransmit, and because only
-    /// its connections can fall back to a relay.
+    /// Connects to a peer that has responded to a probe. The configured port is tried first again, because it may only
+    /// be waiting to retransmit, and because only its connections can fall back to a relay.
     async fn connect_over(
         &self,
         id: iroh::PublicKey,
         route: Route,
-        urgency: Urgency,
+        urgency: DialUrgency,
     ) -> Result<Connection, NetworkError> {
         let target = EndpointAddr::from_parts(id, [TransportAddr::Ip(route.remote)]);
         let ephemeral = async {

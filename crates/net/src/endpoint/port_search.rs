@@ -1,7 +1,8 @@
-//! Finds a source port from which a peer responds.
+//! Finds a source port from which a peer responds, while a dial from the configured port is still unanswered.
 //!
 //! NAT and load balancers pin a source port to one backend for as long as packets flow, even when that backend is dead or a
-//! standby. Another source port gets another backend. Each candidate port costs one socket and one small probe per address.
+//! standby (an instance of the peer that waits to take over). Another source port gets another backend. Each candidate
+//! port costs one socket and one small UDP probe per address.
 
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
@@ -19,13 +20,14 @@ use crate::udp::version_probe::{HOLD_OFF, VersionProbe};
 const PORTS_PER_ROUND: usize = 4;
 /// Addresses of a peer that are probed.
 const MAX_ADDRESSES: usize = 8;
-/// How long a probe waits for its response. A second probe from the same port passes a standby's hold-off.
+/// How long a probe waits for its response. A standby ignores a new source for [`HOLD_OFF`], so it forwards a second
+/// probe from the same port to the active instance.
 const RESPONSE_TIMEOUT: Duration = HOLD_OFF.saturating_add(Duration::from_millis(100));
 
 /// How much effort a dial spends on other source ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Urgency {
-    /// A link was just lost, and another replica may take over at any moment.
+pub(crate) enum DialUrgency {
+    /// A connection was just lost, and another instance of the peer may take over at any moment.
     Failover,
     /// The peer has not failed recently.
     Normal,
@@ -33,7 +35,7 @@ pub(crate) enum Urgency {
     Background,
 }
 
-impl Urgency {
+impl DialUrgency {
     /// When the rounds start, in milliseconds.
     fn rounds(self) -> Vec<u64> {
         match self {
@@ -52,7 +54,7 @@ impl Urgency {
 /// A pair of addresses between which packets flow.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Route {
-    /// Its port is free.
+    /// The probe has released this port, so the caller can bind it.
     pub(crate) local: SocketAddr,
     pub(crate) remote: SocketAddr,
     pub(crate) rtt: Duration,
@@ -74,11 +76,11 @@ impl PortSearch {
     }
 
     /// The first route that responds. Pending forever when none does.
-    pub(crate) async fn find(&self, addresses: &[SocketAddr], urgency: Urgency) -> Route {
+    pub(crate) async fn find(&self, addresses: &[SocketAddr], urgency: DialUrgency) -> Route {
         let sockets = match urgency {
-            Urgency::Failover => &self.failover,
-            Urgency::Normal => &self.normal,
-            Urgency::Background => &self.background,
+            DialUrgency::Failover => &self.failover,
+            DialUrgency::Normal => &self.normal,
+            DialUrgency::Background => &self.background,
         };
         let (v4, v6): (Vec<_>, Vec<_>) = addresses.iter().copied().take(MAX_ADDRESSES).partition(SocketAddr::is_ipv4);
         let start = Instant::now();

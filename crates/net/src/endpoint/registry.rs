@@ -1,4 +1,5 @@
-//! Tracks every connection of the node, so that they can be closed together.
+//! Tracks every QUIC connection of the node by a weak handle, so that they can be closed together: at shutdown, or when
+//! a temporary endpoint on an ephemeral port is dropped. A close waits briefly for the peers to confirm it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(100);
 const MAX_CLOSE: Duration = Duration::from_millis(750);
 
 #[derive(Debug, Default)]
-pub(crate) struct Registry(Mutex<State>);
+pub(crate) struct ConnectionRegistry(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -26,7 +27,7 @@ struct State {
     closed: bool,
 }
 
-impl Registry {
+impl ConnectionRegistry {
     /// Tracks a connection without keeping it open.
     pub(crate) fn add(&self, connection: &Connection, ephemeral_port: Option<u16>) {
         let mut state = self.0.lock();

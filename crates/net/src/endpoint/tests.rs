@@ -80,7 +80,7 @@ async fn both_ends_use_our_controller_and_transfer_data() {
     assert!(has_own_controller(&dialled) && has_own_controller(&accepted));
     assert_eq!(dialled.quic.remote_id(), b.inner.id());
     assert_eq!(accepted.quic.remote_id(), a.inner.id());
-    accepted.quic.set_receive_window(b.windows.share(1).into());
+    accepted.quic.set_receive_window(b.windows.receive_window_for(1).into());
     let len = 3 << 20;
     assert_eq!(transfer(&dialled, &accepted, len).await, len);
     assert_eq!(transfer(&accepted, &dialled, len).await, len);
@@ -104,7 +104,7 @@ async fn peer_has_a_small_window_until_it_is_admitted() {
     let sent = fill_window(&dialled).await;
     let (min, max) = (UNADMITTED_WINDOW as usize / 2, 2 * UNADMITTED_WINDOW as usize);
     assert!((min..max).contains(&sent), "{sent} bytes were sent");
-    accepted.quic.set_receive_window(b.windows.share(1).into());
+    accepted.quic.set_receive_window(b.windows.receive_window_for(1).into());
     let sent = fill_window(&dialled).await;
     assert!(sent > 10 << 20, "{sent} bytes were sent");
 }
@@ -112,7 +112,7 @@ async fn peer_has_a_small_window_until_it_is_admitted() {
 #[tokio::test]
 async fn both_ends_have_windows_for_a_large_bdp() {
     let (_a, dialled, b, accepted) = pair().await;
-    accepted.quic.set_receive_window(b.windows.share(1).into());
+    accepted.quic.set_receive_window(b.windows.receive_window_for(1).into());
     for from in [&dialled, &accepted] {
         let sent = fill_window(from).await;
         assert!(sent >= 20_000_000, "{sent} bytes were sent without a read");
@@ -196,14 +196,14 @@ async fn initial_packets(count: u8) -> Vec<Vec<u8>> {
 async fn handshake_flood_does_not_disturb_established_connections() {
     let flood = initial_packets(24).await;
     for (handshakes, is_accepted) in [(4, false), (5, true)] {
-        let limits = Limits { handshakes, retry_threshold: 4 };
+        let limits = HandshakeLimits { handshakes, retry_threshold: 4 };
         let alpns = Alpns::new(NETWORK, Version::LATEST);
         let (b, mut incoming) =
             Network::bind_with(&key(2), alpns, 0, &Transport::loopback(), limits).await.expect("a free port");
         let (a, _) = node(1).await;
         let dialled = a.dial(key(2).verifying_key().into(), &local(&b)).await.expect("a connection");
         let accepted = soon(incoming.recv()).await.expect("a connection");
-        accepted.quic.set_receive_window(b.windows.share(1).into());
+        accepted.quic.set_receive_window(b.windows.receive_window_for(1).into());
 
         let target = SocketAddr::from(([127, 0, 0, 1], local(&b)[0].port));
         let mut sockets = Vec::new();

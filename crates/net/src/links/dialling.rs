@@ -1,4 +1,6 @@
-//! The task that keeps a connection with one peer, and redials with backoff.
+//! The task that keeps a connection with one peer, and redials with backoff. For some seconds after a connection is
+//! lost, it assumes a failover to another instance of the peer, and dials more often. A discovery peer is one that is
+//! dialled only to exchange addresses.
 
 use std::time::Duration;
 
@@ -12,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::report::ConnectionFailure;
-use super::{LOG_INTERVAL, Links, Purpose, path_probe};
+use super::{DialReason, LOG_INTERVAL, Links, path_probe};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
-use crate::endpoint::port_search::Urgency;
+use crate::endpoint::port_search::DialUrgency;
 
 /// The first delay between dials.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
@@ -27,16 +29,16 @@ const MAX_DISCOVERY_BACKOFF: Duration = Duration::from_secs(60);
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(600);
 /// The wait between dials during a failover.
 const FAILOVER_BACKOFF: Duration = Duration::from_millis(100);
-/// The same once dials keep failing.
+/// The longest wait during a failover, once dials keep failing.
 const MAX_FAILOVER_BACKOFF: Duration = Duration::from_millis(500);
 /// Failed dials in a row after which a peer counts as down.
 const DOWN_AFTER: u32 = 3;
 
 impl Links {
     /// Dials whenever there is no connection, until stopped. The backoff is skipped when the peer's addresses change or
-    /// a connection with it is lost. Except for [`Purpose::Wanted`], an inbound connection suffices.
-    pub(super) async fn keep_connected(&self, peer: PublicKey, purpose: Purpose, stop: CancellationToken) {
-        let max_backoff = if purpose == Purpose::Discovery { MAX_DISCOVERY_BACKOFF } else { MAX_BACKOFF };
+    /// a connection with it is lost. Except for [`DialReason::Author`], an inbound connection suffices.
+    pub(super) async fn keep_connected(&self, peer: PublicKey, purpose: DialReason, stop: CancellationToken) {
+        let max_backoff = if purpose == DialReason::Discovery { MAX_DISCOVERY_BACKOFF } else { MAX_BACKOFF };
         let backoff = Backoff::new(MIN_BACKOFF, max_backoff);
         let mut wait = MIN_BACKOFF;
         let mut failure_log = Throttle::new(LOG_INTERVAL);
@@ -45,10 +47,10 @@ impl Links {
             let endpoints = self.endpoints(&peer);
             let loss = self.recent_loss(&peer);
             let urgency = match self.urgency(&peer) {
-                Urgency::Normal if failures >= DOWN_AFTER => Urgency::Background,
+                DialUrgency::Normal if failures >= DOWN_AFTER => DialUrgency::Background,
                 urgency => urgency,
             };
-            let existing = self.get(&peer).filter(|_| purpose != Purpose::Wanted);
+            let existing = self.get(&peer).filter(|_| purpose != DialReason::Author);
             let is_existing = existing.is_some();
             let connection = match existing {
                 Some(connection) => Some(connection),
@@ -60,7 +62,7 @@ impl Links {
                         failures = 0;
                         continue;
                     }
-                    () = self.next_loss(&peer, loss), if urgency != Urgency::Failover => continue,
+                    () = self.next_loss(&peer, loss), if urgency != DialUrgency::Failover => continue,
                     dialled = self.inner.network.dial_with(peer, &endpoints, urgency) => {
                         self.finish_dial(peer, purpose, &endpoints, dialled, &mut failure_log)
                     }
@@ -93,7 +95,7 @@ impl Links {
                     wait = MIN_BACKOFF;
                 }
                 is_rejected = matches!(ended, CloseReason::ByPeer(code) if code != CloseCode::Done);
-                if purpose == Purpose::Discovery && ended == CloseReason::ByPeer(CloseCode::Refused) {
+                if purpose == DialReason::Discovery && ended == CloseReason::ByPeer(CloseCode::Refused) {
                     wait = REFUSAL_BACKOFF;
                 }
             }
@@ -114,7 +116,7 @@ impl Links {
     fn finish_dial(
         &self,
         peer: PublicKey,
-        purpose: Purpose,
+        purpose: DialReason,
         endpoints: &[NodeEndpoint],
         dialled: Result<Connection, NetworkError>,
         failure_log: &mut Throttle<Instant>,
@@ -128,7 +130,7 @@ impl Links {
             Err(error) => error,
         };
         let failure = ConnectionFailure::Dial(error.to_string());
-        self.inner.records.lock().update(peer, |record| record.last_error = Some(failure));
+        self.inner.stats.lock().update(peer, |record| record.last_error = Some(failure));
         if matches!(error, NetworkError::Dial(_)) && self.recent_loss(&peer).is_some() {
             // A peer that is still shutting down aborts the handshake.
             debug!(peer = %peer, %error, "failed to reconnect to peer; retrying");
@@ -136,7 +138,7 @@ impl Links {
             let addresses: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let addresses = addresses.join(", ");
             match purpose {
-                Purpose::Wanted if self.get(&peer).is_none() => warn!(
+                DialReason::Author if self.get(&peer).is_none() => warn!(
                     code = "peer_connect_failed",
                     peer = %peer,
                     peer_name = self.name(&peer),

@@ -14,12 +14,15 @@ pub struct Directory {
     /// this node knows no address for it.
     pub names: BTreeMap<PublicKey, String>,
     /// Any node of the network may connect.
+    // rename: admits_any_node
     pub open: bool,
-    /// Nodes that a publication lists as readers.
+    /// Nodes that the configuration allows to read this node's data.
+    // rename: subscribers
     pub allowed: BTreeSet<PublicKey>,
-    /// Authors of subscriptions. A connection is kept with each.
+    /// Nodes whose data this node subscribes to. A connection is kept with each.
+    // rename: authors
     pub wanted: BTreeSet<PublicKey>,
-    /// Whether to keep connections with other known nodes too, to exchange peer records.
+    /// Whether to keep connections with other known nodes too, to exchange addresses by gossip.
     pub dials_known_peers: bool,
     /// The node's total send rate limit, in bytes per second.
     pub max_rate: Option<u64>,

@@ -8,9 +8,9 @@ use rhio_core::id::PublicKey;
 /// How an address was discovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// The peer's signed record, which other nodes may have forwarded.
+    /// The peer's signed list of its addresses, which other nodes may have forwarded by gossip.
     PeerRecord,
-    /// The peer's signed introduction, which an author forwarded.
+    /// The peer holds a copy of a publisher's data, and that publisher passed on its signed addresses.
     Introduction,
     /// An announcement on the local network.
     Mdns,
@@ -18,9 +18,9 @@ pub enum Origin {
 
 /// Discovered addresses, by origin and peer.
 #[derive(Debug, Default)]
-pub(crate) struct Discovered(BTreeMap<Origin, BTreeMap<PublicKey, Vec<SocketAddr>>>);
+pub(crate) struct DiscoveredAddresses(BTreeMap<Origin, BTreeMap<PublicKey, Vec<SocketAddr>>>);
 
-impl Discovered {
+impl DiscoveredAddresses {
     /// Replaces all addresses from `origin`. Returns whether they changed.
     pub(crate) fn replace(&mut self, origin: Origin, addresses: BTreeMap<PublicKey, Vec<SocketAddr>>) -> bool {
         let before = self.0.entry(origin).or_default();
@@ -56,7 +56,7 @@ mod tests {
     fn addresses_are_deduplicated_and_removed_with_their_origin() {
         let peer: PublicKey = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
         let [a, b] = [1, 2].map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
-        let mut discovered = Discovered::default();
+        let mut discovered = DiscoveredAddresses::default();
         assert!(discovered.replace(Origin::PeerRecord, [(peer, vec![a, b])].into()));
         assert!(!discovered.replace(Origin::PeerRecord, [(peer, vec![a, b])].into()));
         assert!(discovered.replace(Origin::Mdns, [(peer, vec![b])].into()));

@@ -1,4 +1,6 @@
-//! Follows a peer whose process is replaced: by another replica, or by a restart.
+//! Recovers quickly when a peer's process is replaced, by a standby instance or by a restart. It records lost
+//! connections, so that dials are more aggressive for a while, and closes an old connection that is dead while a new
+//! one works.
 
 use std::time::Duration;
 
@@ -9,18 +11,18 @@ use tracing::debug;
 
 use super::{Links, MAX_LINKS, path_probe};
 use crate::connection::Connection;
-use crate::endpoint::port_search::Urgency;
+use crate::endpoint::port_search::DialUrgency;
 
-/// For this long after a link is lost, dials have [`Urgency::Failover`] and a short backoff.
+/// For this long after a connection is lost, dials have [`DialUrgency::Failover`] and a short backoff.
 const FAILOVER_WINDOW: Duration = Duration::from_secs(10);
-/// Losses in a row that start a window. A peer that keeps closing its connections gets the usual backoff.
+/// How many consecutive losses restart that period. A peer that keeps closing its connections gets the usual backoff.
 const MAX_LOSSES: u32 = 16;
 /// How long an older connection may ignore a probe, on top of a few round trips.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last time a peer shut down or went silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Loss {
+pub(super) struct ConnectionLoss {
     at: Instant,
     in_a_row: u32,
 }
@@ -31,17 +33,17 @@ impl Links {
         losses.retain(|_, loss| loss.at.elapsed() < FAILOVER_WINDOW);
         let in_a_row = losses.get(&peer).map_or(1, |loss| loss.in_a_row + 1);
         if in_a_row <= MAX_LOSSES && losses.len() < MAX_LINKS {
-            losses.insert(peer, Loss { at: Instant::now(), in_a_row });
+            losses.insert(peer, ConnectionLoss { at: Instant::now(), in_a_row });
         }
     }
 
-    pub(super) fn recent_loss(&self, peer: &PublicKey) -> Option<Loss> {
+    pub(super) fn recent_loss(&self, peer: &PublicKey) -> Option<ConnectionLoss> {
         let losses = self.inner.losses.lock();
         losses.get(peer).copied().filter(|loss| loss.at.elapsed() < FAILOVER_WINDOW)
     }
 
     /// Waits for a loss after `known`.
-    pub(super) async fn next_loss(&self, peer: &PublicKey, known: Option<Loss>) {
+    pub(super) async fn next_loss(&self, peer: &PublicKey, known: Option<ConnectionLoss>) {
         let mut changed = self.changes();
         while self.recent_loss(peer).is_none_or(|loss| Some(loss) == known) {
             let _ = changed.changed().await;
@@ -49,12 +51,12 @@ impl Links {
     }
 
     /// The urgency of a dial that has not failed before.
-    pub(super) fn urgency(&self, peer: &PublicKey) -> Urgency {
-        if self.recent_loss(peer).is_some() { Urgency::Failover } else { Urgency::Normal }
+    pub(super) fn urgency(&self, peer: &PublicKey) -> DialUrgency {
+        if self.recent_loss(peer).is_some() { DialUrgency::Failover } else { DialUrgency::Normal }
     }
 
     /// Closes `older` if it is dead while the peer responds on `newer`. Otherwise requests would use it until its idle timeout.
-    pub(super) fn supersede_if_dead(&self, peer: PublicKey, older: Connection, newer: Connection) {
+    pub(super) fn close_if_dead(&self, peer: PublicKey, older: Connection, newer: Connection) {
         self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(async move {
             if is_dead(&older, &newer).await && older.close_reason().is_none() {
                 debug!(peer = %peer, "closing an unresponsive connection; the peer has a newer one");

@@ -1,5 +1,6 @@
-//! Limits for guests: peers that are not in the directory. A guest connects because a forwarding grant admits it, or is
-//! dialled because an author has introduced it.
+//! Limits for guests: peers that are not in this node's configured directory. A guest connects because a publisher's
+//! signed grant allows it to read that publisher's data from this node. Or it is dialled because a publisher has
+//! introduced it, that is, passed on its address as that of a node with a copy.
 
 use rhio_core::id::PublicKey;
 use rhio_core::peers::limits::MAX_GUESTS;

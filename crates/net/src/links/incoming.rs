@@ -1,4 +1,5 @@
-//! A stream that a peer opened, and its first frame.
+//! A QUIC stream that a peer opened, and the reading of its first frame, which is the request. A request is either a
+//! basic [`Frame`], or an extension frame that belongs to an optional protocol feature.
 
 use rhio_core::id::PublicKey;
 use rhio_core::wire::{CloseCode, Frame};
@@ -17,7 +18,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// The kind of the request, if it is one that a capability adds. It stays unread.
+    /// The frame kind of the request, if it is an extension frame. The frame stays unread.
     pub async fn extension_kind(&mut self) -> Result<Option<u8>, StreamError> {
         if self.connection.version() < Version::V2 {
             return Ok(None);

@@ -1,8 +1,8 @@
-//! Both sides of a join, in which a new node redeems an invite token. The joiner uses a connection of its own, which
-//! carries one request and is then closed.
+//! Both sides of a join, in which a new node becomes a peer by redeeming a single-use invite token. The joiner opens a
+//! connection of its own and sends one [`Proof`], a hash of the token. The inviter responds with a [`Verdict`].
 //!
 //! While an invite is open, an unknown node gets a short time to send that request. Its connection is never registered,
-//! keeps the small initial receive window, and is sent nothing but a verdict.
+//! keeps the small initial receive window, and is sent nothing but the verdict.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
@@ -25,8 +25,8 @@ use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
 use crate::protocol::token::Token;
 use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
-/// Unknown nodes that are screened at once.
-pub(super) const MAX_CANDIDATES: usize = 32;
+/// The maximum number of unknown nodes whose join request is awaited at once.
+pub(super) const MAX_PENDING_JOINS: usize = 32;
 /// How long a request may take to arrive. Shorter than `ADMISSION_TIMEOUT`, so that a refused node never believes it is
 /// connected.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -48,7 +48,7 @@ pub trait Inviter: Send + Sync {
 pub enum JoinError {
     #[error(transparent)]
     Dial(#[from] NetworkError),
-    /// The inviter was rolled back.
+    /// The inviter was downgraded after it issued the token.
     #[error("the inviter runs a version of rhio without invites")]
     Unsupported,
     /// The inviter may have accepted.
@@ -62,7 +62,7 @@ impl Links {
         let _ = self.inner.inviter.set(inviter);
     }
 
-    /// The bound addresses, with loopback last: as many as a token takes.
+    /// This node's addresses for a new token, with loopback last.
     pub fn own_endpoints(&self) -> Vec<NodeEndpoint> {
         let others = self.own_addresses().into_iter().filter(|own| is_usable(own) && !own.ip().is_loopback());
         let loopback = self.sockets().into_iter().find_map(|socket| match socket.ip() {
@@ -82,7 +82,8 @@ impl Links {
     pub async fn join(&self, token: &Token) -> Result<(Verdict, Vec<NodeEndpoint>), JoinError> {
         let own: Vec<IpAddr> = self.own_addresses().iter().map(SocketAddr::ip).collect();
         let is_local = |ip: IpAddr| ip.is_loopback() || own.contains(&ip);
-        // Two hosts share loopback and bridge addresses, and often the port. This node would answer first, with the wrong key.
+        // Two hosts may have the same loopback or bridge address and port. Dialling such an address would reach this
+        // node itself, which has the wrong key.
         let mut endpoints = token.endpoints.clone();
         endpoints.retain(|at| !at.host.parse().is_ok_and(|ip| self.inner.network.is_own(SocketAddr::new(ip, at.port))));
 
@@ -129,11 +130,11 @@ impl Links {
     }
 
     /// Refuses an unknown node, unless an invite is open and it asks to join.
-    pub(super) fn screen(&self, peer: PublicKey, connection: Connection) {
+    pub(super) fn refuse_or_await_join(&self, peer: PublicKey, connection: Connection) {
         if connection.version() < Version::V2 || !self.inviter().is_some_and(|inviter| inviter.has_open_invite()) {
             return self.refuse_unknown(peer, &connection);
         }
-        let Ok(slot) = Arc::clone(&self.inner.candidates).try_acquire_owned() else {
+        let Ok(slot) = Arc::clone(&self.inner.join_slots).try_acquire_owned() else {
             debug!(peer = %peer, "rejected a connection: too many unknown nodes are being screened");
             return connection.close(CloseCode::Unavailable);
         };

@@ -1,5 +1,6 @@
-//! The capability exchange. Each side sends one frame on a unidirectional stream as soon as it has admitted the peer, beside
-//! its first requests, so replication waits for nothing.
+//! Exchanges capabilities, the names of the optional protocol features that a node supports. Each side sends one frame
+//! on a unidirectional stream as soon as it has accepted the peer's key. Its first requests go out at the same time, so
+//! replication waits for nothing.
 
 use iroh::endpoint::{ReadError, ReadToEndError};
 use rhio_core::codec::DecodeError;

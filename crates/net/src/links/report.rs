@@ -22,7 +22,7 @@ pub struct PeerStats {
     pub received: u64,
     /// UDP payload bytes sent.
     pub sent: u64,
-    /// Bytes that the peer did not have to send.
+    /// Bytes that compression and delta transfers have saved.
     pub saved: Saved,
     /// Why the last attempt failed, or the last connection ended.
     pub last_error: Option<ConnectionFailure>,
@@ -112,8 +112,8 @@ impl ConnectionStats {
             remote,
             is_relayed: path.as_ref().is_some_and(|path| path.is_relay()),
             round_trip: path.map(|path| path.rtt()),
-            loss: connection.flow.loss(),
-            rate: connection.flow.rate(),
+            loss: connection.send_state.loss(),
+            rate: connection.send_state.rate(),
             version: connection.version(),
             capabilities: connection.capabilities().cloned(),
         }
@@ -136,11 +136,13 @@ pub struct PeerReport {
     pub addresses: Vec<String>,
     /// Its discovered addresses.
     pub discovered: Vec<(SocketAddr, Origin)>,
-    /// Whether it is the author of a subscription.
+    /// Whether this node subscribes to its data.
+    // rename: is_author
     pub wanted: bool,
     /// The preferred open connection.
     pub live: Option<ConnectionStats>,
     /// Sums over all connections.
+    // rename: totals
     pub record: PeerStats,
 }
 

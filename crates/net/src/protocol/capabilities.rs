@@ -1,4 +1,5 @@
-//! The frame in which a node lists the optional features it supports. Its payload is names, each after its length u8.
+//! The frame in which a node lists its capabilities: the optional protocol features that it supports. Each side sends
+//! it once, after the QUIC handshake. Its payload is the names, each after its length as u8.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,9 @@
-//! Batches of messages without the fields that the receiver can compute, compressed against the stream's earlier records.
+//! A smaller encoding of message batches, for slow links.
+//!
+//! A batch is a signed operation, whose manifest lists the positions and digests of some messages, and one slot per
+//! message, which holds the message or marks it as absent. The compact frame leaves out the fields that the receiver
+//! can compute, such as the digests, and compresses the slots against the history: the last slots sent on this QUIC
+//! stream.
 //!
 //! Each stream has one [`Encoder`] and one [`Decoder`]. The decoder rebuilds the exact batch and verifies nothing: the
 //! signature covers every computed field. `docs/design/protocol.md` has the layout.
@@ -13,7 +18,7 @@ use rhio_core::wire::packed::Effort;
 use rhio_core::wire::{Batch, Frame, FrameHeader, HEADER_LEN, VERSION};
 
 use super::extension;
-use operation::Previous;
+use operation::Prediction;
 use section::History;
 
 /// The node accepts [`KIND`].
@@ -23,11 +28,11 @@ pub const KIND: u8 = 37;
 pub const MAX_PLAIN_LEN: usize = 1024 * 1024;
 /// The longest payload.
 pub const MAX_LEN: usize = MAX_PLAIN_LEN + 1024;
-/// Larger records gain too little from dropping 32 bytes.
+/// Larger messages gain too little from dropping their 32-byte digest.
 const MAX_MEAN_SLOT_LEN: usize = 4096;
 /// The kind of a plain batch frame.
 const BATCH: u8 = 4;
-/// The operation length that starts a plain batch.
+/// The size of the length field that starts a plain batch.
 const LENGTH_LEN: usize = 4;
 /// The flag that empties the history before the frame is decoded. [`operation`] has the other flags.
 const RESET: u8 = 1;
@@ -35,7 +40,7 @@ const RESET: u8 = 1;
 /// The sending side of one stream.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    previous: Option<Previous>,
+    previous: Option<Prediction>,
     history: History,
 }
 
@@ -87,7 +92,7 @@ pub struct Decoded {
 /// The receiving side of one stream.
 #[derive(Debug, Default)]
 pub struct Decoder {
-    previous: Option<Previous>,
+    previous: Option<Prediction>,
     history: History,
 }
 
@@ -116,7 +121,7 @@ impl Decoder {
     }
 }
 
-/// Reads slots and an omission as a plain batch with an empty operation.
+/// Decodes the part of a plain batch that follows its operation, by prefixing an empty operation.
 fn read_slots(slots: &[u8]) -> Result<Batch, DecodeError> {
     let payload = Bytes::from([&[0; LENGTH_LEN], slots].concat());
     let [a, b, c, d] = (payload.len() as u32).to_be_bytes();

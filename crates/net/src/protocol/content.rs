@@ -1,4 +1,6 @@
-//! A request for content with a priority. It takes the place of `Frame::Blob`, which has the priority of history.
+//! The frames that start a request for an object's content with a priority. They replace the older `Frame::Blob`, which
+//! always has the lowest. An iroh-blobs request follows on the same stream. A node sends a frame only to peers that
+//! list its capability.
 
 use rhio_core::codec::DecodeError;
 

@@ -1,4 +1,6 @@
-//! The request for the hashes of a blob's blocks, with which a subscriber finds what its local copy lacks.
+//! The request for a delta transfer. A subscriber that has an older version of an object asks for the BLAKE3 hashes of
+//! the new content's 64 KiB blocks, and then fetches only the blocks that differ. A blob is an object's content, named
+//! by its hash.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! The request with which a subscriber asks an author whether it publishes an object.
+//! The request with which a subscriber asks a bucket's publisher (the author) whether an object still exists there. The
+//! author's catalog is its signed log of the bucket's objects, and an epoch is one generation of that log.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder, put_string16};

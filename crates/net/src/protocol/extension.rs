@@ -1,4 +1,5 @@
-//! The framing of requests and responses that capabilities add. Each feature defines its own payloads.
+//! The framing of extensions: the requests and responses of optional protocol features. A frame is the format version
+//! u8, its kind u8, the payload's length u32, and the payload, which each feature defines.
 
 use bytes::Bytes;
 use rhio_core::codec::DecodeError;

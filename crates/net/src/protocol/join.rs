@@ -1,4 +1,5 @@
-//! The frames of the capability `join`: the joiner's proof, and the inviter's verdict.
+//! The two frames with which a new node redeems an invite token: the joiner's proof that it holds the token, and the
+//! inviter's verdict.
 
 use std::fmt;
 

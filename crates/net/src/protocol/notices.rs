@@ -1,4 +1,5 @@
-//! The stream on which an author reports to a subscriber what its publications do not deliver. The payloads are JSON.
+//! The frame kinds of the QUIC stream on which a publishing node (the author) tells a subscriber what its publications
+//! do not deliver. The payloads are JSON. `CAPABILITY` is the feature name that a node announces after the handshake.
 
 /// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "publication-notices";

@@ -1,5 +1,5 @@
-//! A subscriber's notice to an author that it stores only part of a bucket. The payload is the bucket's name. It has no
-//! response, and holds until the subscriber ends the stream.
+//! A subscriber's notice to a bucket's publisher that it stores only some of the objects. The payload is the bucket's
+//! name. The notice has no response, and applies until the subscriber ends the QUIC stream.
 
 /// The node accepts [`NOTICE`].
 pub const CAPABILITY: &str = "partial-replica";

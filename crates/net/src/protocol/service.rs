@@ -1,4 +1,5 @@
-//! A request to a named service. Each service defines its own bodies.
+//! A request from one node to a named service of a peer, and the names of the services. Each service defines its own
+//! bodies. A node announces each service that it offers as a capability of the same name, after the handshake.
 
 use bytes::Bytes;
 
@@ -17,13 +18,14 @@ pub const DESCRIBE: &str = "stream-describe";
 pub const LOCATE: &str = "stream-locate";
 /// Service and capability: how many messages in a range of a source stream match a consumer.
 pub const BACKLOG: &str = "consumer-backlog";
-/// Service and capability: a replica has the author confirm the delete of an object that a new epoch omits.
+/// Service and capability: a forwarding node asks the publisher to confirm the delete of an object that its rebuilt
+/// listing lacks.
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
 /// Service and capability: a random id that distinguishes processes with the same key.
 pub const INSTANCE: &str = "instance-id";
-/// Service and capability: the author's signed statements of which records it no longer holds.
+/// Service and capability: the publisher's signed statements of which messages it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";
 
 /// The payload of a [`REQUEST`].

@@ -1,4 +1,5 @@
-//! The request with which a shard member asks an owner to confirm copies. Both payloads are JSON.
+//! The frame kinds for sharded buckets, where several subscribers divide a bucket's objects among them. One asks the
+//! node to which some objects are assigned to confirm that it stores them. Both payloads are JSON.
 
 /// The node responds to [`REQUEST`].
 pub const CAPABILITY: &str = "shard";

@@ -1,5 +1,6 @@
-//! A subscriber's notice to a queue's author that it has skipped messages up to a position. It follows the `Pull`,
-//! before any `Applied`. The payload is the sequence u64 and the timestamp u64.
+//! A subscriber's notice to the publisher of a work queue that it has skipped the messages up to a position. It is sent
+//! after the `Pull` frame that starts replication, and before any `Applied` frame, which reports progress. The payload
+//! is the stream sequence u64 and the timestamp u64.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder};

@@ -1,4 +1,5 @@
-//! The invite token: `rhio1_` and the unpadded base64url of a body and its checksum. `docs/design/protocol.md` has the layout.
+//! The invite token: the single-use secret that `rhio invite` prints, and with which a new node becomes a peer. Its
+//! text is `rhio1_` and the unpadded base64url of a body and its checksum. `docs/design/protocol.md` has the layout.
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
-//! Picks the address at which this standby reaches the leader. The leader advertises all of its addresses, and some of them
-//! may be unreachable from here or lead to this host.
+//! Picks the address to which a standby instance forwards peers' UDP packets: one at which the leader, the node's
+//! active instance, responds to a probe. The leader advertises all of its addresses, and some of them may be
+//! unreachable from here or lead to this host.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A UDP socket that responds from the address to which the peer sent.
+//! The UDP socket on which a standby instance receives the packets that it forwards. It responds from the local address
+//! to which the peer sent, even if it is bound to a wildcard.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,7 +11,7 @@ use tokio::net::UdpSocket;
 
 use crate::udp::{self, buffers};
 
-/// How often port 0 is retried when the pick is taken for IPv6.
+/// How many times port 0 is tried, because the port that IPv4 gets may be in use for IPv6.
 const MAX_PICKS: usize = 8;
 
 #[derive(Debug)]

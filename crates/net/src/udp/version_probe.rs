@@ -2,6 +2,9 @@
 //!
 //! An endpoint responds to a packet of a reserved version with Version Negotiation and keeps no state (RFC 9000, section 6).
 //! The response echoes the connection id. It does not authenticate the endpoint.
+//!
+//! Probes are sent by a node that searches for a working source port, and by a standby instance that looks for its
+//! node's leader. A standby forwards peers' packets to that leader.
 
 use std::time::Duration;
 

@@ -71,7 +71,7 @@ impl Sender {
     }
 }
 
-struct Flow {
+struct SendState {
     sender: Sender,
     start: Instant,
     /// When the acknowledgement or the loss is noticed, when the packet was sent, and whether it arrived.
@@ -95,32 +95,32 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
     fastrand::seed(3);
     let epoch = Instant::now();
     let at = |seconds| epoch + Duration::from_secs(seconds);
-    let flow = |&(is_own, start): &(bool, u64)| {
+    let send_state = |&(is_own, start): &(bool, u64)| {
         let sender = if is_own {
             Sender::Own(Box::new(Estimator::new(1452, (epoch, Duration::ZERO))))
         } else {
             Sender::Cubic { window: 10.0, max: 0.0, reduced: None, reno: 0.0, ssthresh: link.ssthresh }
         };
         let (start, rtt) = (at(start), 2 * link.one_way);
-        Flow { sender, start, in_flight: VecDeque::new(), rtt, next_send: start, delivered: 0 }
+        SendState { sender, start, in_flight: VecDeque::new(), rtt, next_send: start, delivered: 0 }
     };
-    let mut flows: Vec<_> = flows.iter().map(flow).collect();
+    let mut flows: Vec<_> = flows.iter().map(send_state).collect();
     let (mut now, mut free, mut sent, mut dropped, mut queued) = (epoch, epoch, 0.0, 0.0, Duration::ZERO);
     while now < at(seconds.end) {
         let is_measured = now >= at(seconds.start);
-        for flow in flows.iter_mut().filter(|flow| flow.start <= now) {
-            while let Some((_, sent, arrived)) = flow.in_flight.pop_front_if(|(due, ..)| *due <= now) {
-                flow.sender.on_result(now, sent, arrived, flow.in_flight.len() as u64 * PACKET);
-                flow.rtt = (flow.rtt * 7 + (now - sent)) / 8;
-                flow.delivered += PACKET * u64::from(arrived && is_measured);
+        for send_state in flows.iter_mut().filter(|send_state| send_state.start <= now) {
+            while let Some((_, sent, arrived)) = send_state.in_flight.pop_front_if(|(due, ..)| *due <= now) {
+                send_state.sender.on_result(now, sent, arrived, send_state.in_flight.len() as u64 * PACKET);
+                send_state.rtt = (send_state.rtt * 7 + (now - sent)) / 8;
+                send_state.delivered += PACKET * u64::from(arrived && is_measured);
             }
-            let window = flow.sender.window();
-            while (flow.in_flight.len() as u64 + 1) * PACKET <= window && flow.next_send <= now {
+            let window = send_state.sender.window();
+            while (send_state.in_flight.len() as u64 + 1) * PACKET <= window && send_state.next_send <= now {
                 // By default the library paces at 1.25 windows per RTT, in short bursts.
-                let default = 1.25 * window as f64 / flow.rtt.as_secs_f64();
-                let rate = flow.sender.pacing_rate().map_or(default, |rate| rate as f64);
+                let default = 1.25 * window as f64 / send_state.rtt.as_secs_f64();
+                let rate = send_state.sender.pacing_rate().map_or(default, |rate| rate as f64);
                 let interval = Duration::from_secs_f64(PACKET as f64 / rate);
-                flow.next_send = flow.next_send.max(now - 8 * STEP) + interval;
+                send_state.next_send = send_state.next_send.max(now - 8 * STEP) + interval;
                 (sent, free) = (sent + 1.0, free.max(now));
                 let is_full = free - now > link.queue;
                 if is_full {
@@ -129,7 +129,7 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
                     free += Duration::from_secs_f64(PACKET as f64 / link.rate);
                 }
                 let due = free + 2 * link.one_way + STEP.mul_f64(4.0 * fastrand::f64());
-                flow.in_flight.push_back((due, now, !is_full && fastrand::f64() >= link.loss));
+                send_state.in_flight.push_back((due, now, !is_full && fastrand::f64() >= link.loss));
             }
         }
         queued += free.saturating_duration_since(now) * u32::from(is_measured);
@@ -137,7 +137,7 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
     }
     let time = (seconds.end - seconds.start) as f64;
     Outcome {
-        shares: flows.iter().map(|flow| flow.delivered as f64 / link.rate / time).collect(),
+        shares: flows.iter().map(|send_state| send_state.delivered as f64 / link.rate / time).collect(),
         dropped: dropped / sent,
         mean_queue: queued.mul_f64(STEP.as_secs_f64() / time),
     }

@@ -1,4 +1,8 @@
-//! Reduces an operation to what does not follow from its slots and from the previous operation, and rebuilds it.
+//! Reduces a signed operation to the fields that the receiver cannot compute, and rebuilds its exact bytes.
+//!
+//! An operation is an entry in a publisher's hash-chained log. Its manifest lists the stream position and digest of
+//! each message (record) in a batch, and the batch's slots carry the messages themselves. Digests follow from the
+//! slots, and the place in the log from the previous operation. Positions are sent as differences.
 
 use bytes::{BufMut, Bytes};
 use rhio_core::codec::{DecodeError, Decoder, put_varint};
@@ -10,9 +14,9 @@ use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::log::total::Total;
 use rhio_core::wire::Slot;
 
-/// The operation does not follow the previous one, so its [`Link`] is sent.
+/// The operation does not follow the previous one, so its [`LogPosition`] is sent.
 const HAS_LINK: u8 = 2;
-/// Losses, and the bytes of absent records, are sent. Otherwise all are 0.
+/// The manifest's counts of lost messages, and the bytes of those that the slots lack, are sent. Otherwise all are 0.
 const HAS_LOSSES: u8 = 4;
 pub(super) const FLAGS: u8 = HAS_LINK | HAS_LOSSES;
 
@@ -24,37 +28,39 @@ const SIGNATURE_LEN: usize = 64;
 
 /// An operation's place in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Link {
+struct LogPosition {
     author: [u8; 32],
     log: [u8; 32],
     seq: u64,
-    /// `None` exactly when `seq` is 0.
+    /// The previous operation's hash; `None` exactly when `seq` is 0.
     backlink: Option<[u8; 32]>,
+    /// The items and bytes of all earlier operations.
     before: Total,
 }
 
 /// What the previous compact frame predicts of the next.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Previous {
-    link: Link,
+pub(super) struct Prediction {
+    link: LogPosition,
+    /// The position of the last message so far.
     through: Position,
 }
 
 /// A reduced operation.
-pub(super) struct Fields {
+pub(super) struct ReducedOperation {
     pub flags: u8,
     /// Varints, which compress.
     pub numbers: Vec<u8>,
     /// Keys, hashes and the signature, which do not.
     pub opaque: Vec<u8>,
-    pub next: Previous,
+    pub next: Prediction,
 }
 
 /// `None` when [`decode`] would not give the same bytes.
-pub(super) fn encode(operation: &Operation, slots: &[Slot], previous: Option<&Previous>) -> Option<Fields> {
+pub(super) fn encode(operation: &Operation, slots: &[Slot], previous: Option<&Prediction>) -> Option<ReducedOperation> {
     let manifest = operation.body().manifest()?;
     let raw = operation.raw();
-    let link = Link {
+    let link = LogPosition {
         author: *operation.author().as_bytes(),
         log: *operation.log().as_bytes(),
         seq: operation.seq().0,
@@ -94,7 +100,7 @@ pub(super) fn encode(operation: &Operation, slots: &[Slot], previous: Option<&Pr
             None => opaque.put_slice(entry.digest.as_bytes()),
         }
     }
-    Some(Fields { flags, numbers, opaque, next })
+    Some(ReducedOperation { flags, numbers, opaque, next })
 }
 
 /// The operation's bytes, not verified.
@@ -103,8 +109,8 @@ pub(super) fn decode(
     numbers: Bytes,
     mut opaque: Decoder,
     slots: &[Slot],
-    previous: Option<&Previous>,
-) -> Result<(Bytes, Previous), DecodeError> {
+    previous: Option<&Prediction>,
+) -> Result<(Bytes, Prediction), DecodeError> {
     let mut numbers = Decoder::new(numbers);
     let signature = opaque.take(SIGNATURE_LEN, "signature")?;
     let link = if flags & HAS_LINK == 0 {
@@ -114,7 +120,7 @@ pub(super) fn decode(
         let before = Total { items: numbers.varint("items before")?, bytes: numbers.varint("bytes before")? };
         let author = opaque.array32("author")?;
         let log = opaque.array32("log")?;
-        Link { author, log, seq, backlink: (seq > 0).then(|| opaque.array32("backlink")).transpose()?, before }
+        LogPosition { author, log, seq, backlink: (seq > 0).then(|| opaque.array32("backlink")).transpose()?, before }
     };
     let mut losses = [0; 4];
     if flags & HAS_LOSSES != 0 {
@@ -150,7 +156,7 @@ pub(super) fn decode(
 }
 
 /// Writes an operation in its frozen format: p2panda's CBOR header, then the body.
-fn build(link: Link, signature: &[u8], signed_at: u64, body: &Body) -> (Bytes, Previous) {
+fn build(link: LogPosition, signature: &[u8], signed_at: u64, body: &Body) -> (Bytes, Prediction) {
     let encoded = body.encode();
     let mut header = Vec::with_capacity(288);
     // An array of 8 or 9 elements, and p2panda's version.
@@ -170,9 +176,9 @@ fn build(link: Link, signature: &[u8], signed_at: u64, body: &Body) -> (Bytes, P
 
     let raw = [&[VERSION][..], &(header.len() as u16).to_be_bytes(), &header, &encoded].concat();
     let seq = link.seq.saturating_add(1);
-    let link = Link { seq, backlink: Some(*blake3::hash(&header).as_bytes()), before: body.after(), ..link };
+    let link = LogPosition { seq, backlink: Some(*blake3::hash(&header).as_bytes()), before: body.after(), ..link };
     let through = body.manifest().and_then(|manifest| manifest.entries().last()).map(|entry| entry.position);
-    (raw.into(), Previous { link, through: through.unwrap_or_default() })
+    (raw.into(), Prediction { link, through: through.unwrap_or_default() })
 }
 
 /// A byte string of 24 to 255 bytes.

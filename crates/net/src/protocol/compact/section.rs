@@ -1,4 +1,5 @@
-//! A compact frame's sections, and the history that serves as their zstd prefix.
+//! Compresses the sections of a compact batch frame, which carries messages over slow links. The history, the last 16
+//! KiB of messages sent on the same QUIC stream, serves as zstd's prefix.
 //!
 //! Each section is a zstd frame of its own. Between frames a stream holds only its history: a streaming context would take
 //! hundreds of kilobytes. Decoding writes into a buffer of the checked length, so no window is allocated.
@@ -15,9 +16,10 @@ use super::MAX_PLAIN_LEN;
 
 /// Bytes of history. Both sides must agree, so it is part of the format.
 pub(super) const HISTORY_LEN: usize = 16 * 1024;
-/// Sending streams of this process that may have a history at once: 32 MiB. The others compress each frame alone.
+/// How many sending streams of this process may have a history at once: 32 MiB in total. The others compress each frame
+/// alone.
 const MAX_HISTORIES: usize = 2048;
-/// Shorter sections are stored.
+/// Shorter sections are sent uncompressed.
 const MIN_COMPRESSED_LEN: usize = 32;
 /// Shorter sections always get the fast level: a higher one would spend its time on indexing the history.
 const MIN_THOROUGH_LEN: usize = 4096;
@@ -51,7 +53,7 @@ impl Drop for Permit {
     }
 }
 
-/// The last [`HISTORY_LEN`] bytes of a stream's slots.
+/// The last [`HISTORY_LEN`] bytes of a stream's encoded messages.
 #[derive(Debug, Default)]
 pub(super) struct History {
     bytes: Vec<u8>,
@@ -74,7 +76,7 @@ impl History {
         self.bytes.extend_from_slice(new);
     }
 
-    /// For senders, whose streams others open. Without a permit the history stays empty.
+    /// Appends for a sender. Peers decide how many streams it has, so the history stays empty without a permit.
     pub fn append_within_budget(&mut self, new: &[u8]) {
         self.permit = self.permit.take().or_else(Permit::try_acquire);
         if self.permit.is_some() {
@@ -83,7 +85,7 @@ impl History {
     }
 }
 
-/// Appends a section: its length, its compressed length or 0 if it is stored, and its bytes.
+/// Appends a section: its length, its compressed length or 0 if it is uncompressed, and its bytes.
 pub(super) fn put(out: &mut Vec<u8>, plain: &[u8], prefix: &[u8], effort: Effort) {
     put_varint(out, plain.len() as u64);
     let frame = (plain.len() >= MIN_COMPRESSED_LEN).then(|| compress(plain, prefix, effort)).flatten();

@@ -28,9 +28,10 @@ const MIN_WRITE_AHEAD: u64 = 128 * 1024;
 const WRITE_AHEAD: Duration = Duration::from_millis(50);
 /// Further unacknowledged bytes that only urgent writes may use.
 const URGENT_ALLOWANCE: u64 = 8 * 1024 * 1024;
-/// Bytes of users' reads that may be expedited at once. The allowance refills at half the rate of the connection.
+/// How many bytes of responses to users' reads may be expedited, which means that they skip the queue of bulk writers.
+/// The allowance refills at half the rate of the connection.
 pub(super) const MAX_BURST: u64 = 3 * 1024 * 1024;
-/// One write carries this much time at the path's rate, so that other writers get their turn soon, but at least
+/// One write carries this much time at the path's rate, so that other writers do not wait long, but at least
 /// [`MIN_WRITE_LEN`] bytes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 const MIN_WRITE_LEN: u64 = 16 * 1024;
@@ -46,7 +47,7 @@ const SLOW_RATE: u64 = 1_000_000;
 
 /// The send state of one connection. The congestion controller updates it, and writers wait on it.
 #[derive(Debug)]
-pub(crate) struct Flow {
+pub(crate) struct SendState {
     /// Bytes written to the connection and not yet acknowledged.
     pub(super) unacked: AtomicU64,
     /// The congestion window, in bytes.
@@ -71,7 +72,7 @@ pub(crate) struct Flow {
     compression: Compression,
 }
 
-impl Flow {
+impl SendState {
     pub(crate) fn new(node_limit: Arc<RateLimit>, compression: Compression) -> Arc<Self> {
         Arc::new(Self {
             unacked: AtomicU64::new(0),
@@ -120,7 +121,7 @@ impl Flow {
         Duration::from_micros(self.min_rtt.load(Ordering::Relaxed))
     }
 
-    /// How hard to compress; `None` for not at all.
+    /// The zstd effort that pays on this path; `None` for no compression.
     pub(crate) fn effort(&self) -> Option<Effort> {
         let rate = self.usable_rate().unwrap_or(FAST_RATE);
         let is_capped = self.max_rate().is_some_and(|max| max < FAST_RATE);
@@ -132,7 +133,7 @@ impl Flow {
         }
     }
 
-    /// The longest single write in bytes, so that other writers get their turn.
+    /// The longest single write in bytes, so that other writers do not wait long.
     pub(crate) fn max_write_len(&self) -> usize {
         let path =
             self.rate().map_or(u64::MAX, |rate| (rate / 1000 * WRITE_INTERVAL.as_millis() as u64).max(MIN_WRITE_LEN));
@@ -140,8 +141,8 @@ impl Flow {
         limits.min().unwrap_or(usize::MAX).min(usize::try_from(path).unwrap_or(usize::MAX))
     }
 
-    /// Waits until `bytes` may be written. A small urgent write waits only for the rate limits. Other writes than
-    /// urgent ones have [`Priority::History`].
+    /// Waits until `bytes` may be written. A small urgent write waits only for the rate limits. A write that is not
+    /// urgent has the lowest priority.
     pub(crate) async fn acquire(&self, bytes: usize, urgent: bool) {
         if !urgent {
             return self.acquire_bulk(bytes, Priority::History, false).await;
@@ -209,36 +210,36 @@ impl Flow {
 mod tests {
     use super::*;
 
-    fn flow(compression: Compression) -> Arc<Flow> {
-        Flow::new(Arc::default(), compression)
+    fn send_state(compression: Compression) -> Arc<SendState> {
+        SendState::new(Arc::default(), compression)
     }
 
-    async fn is_admitted(flow: &Flow, bytes: usize, urgent: bool) -> bool {
-        tokio::time::timeout(Duration::from_millis(20), flow.acquire(bytes, urgent)).await.is_ok()
+    async fn is_admitted(send_state: &SendState, bytes: usize, urgent: bool) -> bool {
+        tokio::time::timeout(Duration::from_millis(20), send_state.acquire(bytes, urgent)).await.is_ok()
     }
 
     #[tokio::test]
     async fn bulk_writes_wait_for_capacity_and_urgent_ones_do_not() {
-        let flow = flow(Compression::Auto);
-        assert!(is_admitted(&flow, 1 << 20, false).await, "nothing is in flight");
-        assert!(!is_admitted(&flow, 1 << 20, false).await);
-        assert!(is_admitted(&flow, 1 << 20, true).await);
-        flow.unacked.store(u64::MAX / 2, Ordering::Relaxed);
-        assert!(!is_admitted(&flow, 1 << 20, true).await);
-        assert!(is_admitted(&flow, 100, true).await);
-        flow.unacked.store(0, Ordering::Relaxed);
-        assert!(is_admitted(&flow, 1 << 20, false).await);
+        let send_state = send_state(Compression::Auto);
+        assert!(is_admitted(&send_state, 1 << 20, false).await, "nothing is in flight");
+        assert!(!is_admitted(&send_state, 1 << 20, false).await);
+        assert!(is_admitted(&send_state, 1 << 20, true).await);
+        send_state.unacked.store(u64::MAX / 2, Ordering::Relaxed);
+        assert!(!is_admitted(&send_state, 1 << 20, true).await);
+        assert!(is_admitted(&send_state, 100, true).await);
+        send_state.unacked.store(0, Ordering::Relaxed);
+        assert!(is_admitted(&send_state, 1 << 20, false).await);
     }
 
     #[tokio::test]
     async fn bulk_writers_take_turns() {
-        let flow = flow(Compression::Auto);
+        let send_state = send_state(Compression::Auto);
         let turns: Arc<[AtomicU64; 3]> = Arc::default();
         for writer in 0..3 {
-            let (flow, turns) = (Arc::clone(&flow), Arc::clone(&turns));
+            let (send_state, turns) = (Arc::clone(&send_state), Arc::clone(&turns));
             tokio::spawn(async move {
                 for _ in 0..100 {
-                    flow.acquire(1 << 20, false).await;
+                    send_state.acquire(1 << 20, false).await;
                     turns[writer].fetch_add(1, Ordering::Relaxed);
                 }
             });
@@ -246,8 +247,8 @@ mod tests {
         let counts = || turns.iter().map(|turns| turns.load(Ordering::Relaxed)).collect::<Vec<_>>();
         for written in 1..=9 {
             // There is capacity for one writer.
-            flow.unacked.store(0, Ordering::Relaxed);
-            flow.wake();
+            send_state.unacked.store(0, Ordering::Relaxed);
+            send_state.wake();
             while counts().iter().sum::<u64>() < written {
                 tokio::task::yield_now().await;
             }
@@ -257,22 +258,22 @@ mod tests {
 
     #[test]
     fn writes_are_short_on_a_slow_path() {
-        let flow = flow(Compression::Auto);
-        assert_eq!(flow.max_write_len(), usize::MAX, "no estimate yet");
+        let send_state = send_state(Compression::Auto);
+        assert_eq!(send_state.max_write_len(), usize::MAX, "no estimate yet");
         for (rate, len) in [(1000, 16_384), (32_000, 16_384), (400_000, 100_000), (100_000_000, 25_000_000)] {
-            flow.rate.store(rate, Ordering::Relaxed);
-            assert_eq!(flow.max_write_len(), len, "{rate} bytes a second");
+            send_state.rate.store(rate, Ordering::Relaxed);
+            assert_eq!(send_state.max_write_len(), len, "{rate} bytes a second");
         }
     }
 
     #[tokio::test]
     async fn small_writes_obey_the_rate_limit() {
         for urgent in [false, true] {
-            let flow = flow(Compression::Auto);
-            flow.set_max_rate(Some(32_000));
+            let send_state = send_state(Compression::Auto);
+            send_state.set_max_rate(Some(32_000));
             let mut written = 0;
             // Each is 100 ms' worth.
-            while written < 20 && is_admitted(&flow, flow.max_write_len(), urgent).await {
+            while written < 20 && is_admitted(&send_state, send_state.max_write_len(), urgent).await {
                 written += 1;
             }
             assert!(written < 20, "urgent: {urgent}");
@@ -281,42 +282,42 @@ mod tests {
 
     #[tokio::test]
     async fn urgent_writes_overtake_rate_limited_bulk_writes() {
-        let flow = flow(Compression::Auto);
-        flow.set_max_rate(Some(32_000));
+        let send_state = send_state(Compression::Auto);
+        send_state.set_max_rate(Some(32_000));
         for _ in 0..20 {
-            let flow = Arc::clone(&flow);
-            tokio::spawn(async move { flow.acquire(flow.max_write_len(), false).await });
+            let send_state = Arc::clone(&send_state);
+            tokio::spawn(async move { send_state.acquire(send_state.max_write_len(), false).await });
         }
         // Let all of them start waiting.
         tokio::task::yield_now().await;
-        assert!(is_admitted(&flow, 100, true).await);
+        assert!(is_admitted(&send_state, 100, true).await);
     }
 
     #[test]
     fn compression_effort_rises_as_the_path_slows() {
-        let flow = flow(Compression::Auto);
-        assert_eq!(flow.effort(), None, "no estimate yet");
+        let send_state = send_state(Compression::Auto);
+        assert_eq!(send_state.effort(), None, "no estimate yet");
         for (micros, rate, effort) in [
             (200, 10_000_000, None),
             (100_000, 125_000_000, None),
             (2000, 12_000_000, Some(Effort::Little)),
             (600_000, 32_000, Some(Effort::Much)),
         ] {
-            flow.min_rtt.store(micros, Ordering::Relaxed);
-            flow.rate.store(rate, Ordering::Relaxed);
-            assert_eq!(flow.effort(), effort, "{micros} µs, {rate} bytes a second");
+            send_state.min_rtt.store(micros, Ordering::Relaxed);
+            send_state.rate.store(rate, Ordering::Relaxed);
+            assert_eq!(send_state.effort(), effort, "{micros} µs, {rate} bytes a second");
         }
-        assert_eq!(self::flow(Compression::Never).effort(), None);
-        assert!(self::flow(Compression::Always).effort().is_some());
+        assert_eq!(self::send_state(Compression::Never).effort(), None);
+        assert!(self::send_state(Compression::Always).effort().is_some());
     }
 
     #[test]
     fn a_rate_limit_makes_a_fast_path_worth_compressing() {
         for (micros, rate) in [(0, 0), (200, 500_000_000), (100_000, 125_000_000)] {
             let node = Arc::<RateLimit>::default();
-            let flow = Flow::new(Arc::clone(&node), Compression::Auto);
-            flow.min_rtt.store(micros, Ordering::Relaxed);
-            flow.rate.store(rate, Ordering::Relaxed);
+            let send_state = SendState::new(Arc::clone(&node), Compression::Auto);
+            send_state.min_rtt.store(micros, Ordering::Relaxed);
+            send_state.rate.store(rate, Ordering::Relaxed);
             for (of_peer, of_node, effort) in [
                 (Some(10_000_000), None, Some(Effort::Little)),
                 (None, Some(10_000_000), Some(Effort::Little)),
@@ -324,12 +325,12 @@ mod tests {
                 (Some(FAST_RATE), None, None),
                 (None, None, None),
             ] {
-                flow.set_max_rate(of_peer);
+                send_state.set_max_rate(of_peer);
                 node.set(of_node);
-                assert_eq!(flow.effort(), effort, "{micros} µs, {rate} bytes a second, {of_peer:?}, {of_node:?}");
+                assert_eq!(send_state.effort(), effort, "{micros} µs, {rate} bytes a second, {of_peer:?}, {of_node:?}");
             }
         }
-        let never = flow(Compression::Never);
+        let never = send_state(Compression::Never);
         never.set_max_rate(Some(100_000));
         assert_eq!(never.effort(), None);
     }
