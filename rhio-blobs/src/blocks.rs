@@ -1,4 +1,6 @@
-//! The chaining values of a blob's aligned blocks, which show what a local copy of another version has in common with it.
+//! Block hashes for delta transfers, in which a subscriber compares its older copy of an object with the new content (a
+//! blob) and fetches only the 64 KiB blocks that differ. A block's hash is its chaining value, the inner node of
+//! BLAKE3's tree. The sender reads these from the outboard, its cached copy of that tree.
 //!
 //! A proof for a range of blocks is the chaining values of the subtrees that cover the blob, from left to right: the largest
 //! ones before the range, each block in it, and the largest ones after it.
@@ -10,8 +12,8 @@ use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges};
 use rhio_core::id::BlobHash;
 
 use crate::hashing::MAX_SIZE;
-use crate::hashing::tree::{self, CHUNK, Cv};
-use crate::outboard::{Outboard, ReadPairs};
+use crate::hashing::tree::{self, CHUNK, ChainingValue};
+use crate::outboard::{Outboard, PairCache};
 use crate::serve::{RequestError, ServeError};
 
 /// Bytes of a block. The blob's last may be shorter.
@@ -39,7 +41,7 @@ pub fn prove(outboard: &Outboard, blocks: Range<u64>) -> Result<Vec<u8>, ServeEr
     let mut proof = Vec::new();
     let mut after = Vec::new();
     let mut stack = vec![*outboard.hash().as_bytes()];
-    let mut neighbours = ReadPairs::default();
+    let mut pair_cache = PairCache::default();
     for item in ResponseIter::new(tree, chunks) {
         // The traversal never pops more than was pushed.
         let expected = stack.pop().unwrap_or_default();
@@ -47,7 +49,7 @@ pub fn prove(outboard: &Outboard, blocks: Range<u64>) -> Result<Vec<u8>, ServeEr
             proof.push(expected);
             continue;
         };
-        let pair = outboard.verified_pair(node, is_root, expected, &mut neighbours).map_err(ServeError::Outboard)?;
+        let pair = outboard.verified_pair(node, is_root, expected, &mut pair_cache).map_err(ServeError::Outboard)?;
         if right { &mut stack } else { &mut after }.push(pair.1);
         if left { &mut stack } else { &mut proof }.push(pair.0);
     }
@@ -60,7 +62,7 @@ pub fn prove(outboard: &Outboard, blocks: Range<u64>) -> Result<Vec<u8>, ServeEr
 pub struct BlockHashes {
     size: u64,
     blocks: Range<u64>,
-    values: Vec<Cv>,
+    values: Vec<ChainingValue>,
 }
 
 impl BlockHashes {
@@ -74,7 +76,7 @@ impl BlockHashes {
     }
 
     /// Computes a subtree's chaining value from the front of `proof`, and keeps those of the wanted blocks.
-    fn subtree(&mut self, Range { start, end }: Range<u64>, is_root: bool, proof: &mut &[u8]) -> Option<Cv> {
+    fn subtree(&mut self, Range { start, end }: Range<u64>, is_root: bool, proof: &mut &[u8]) -> Option<ChainingValue> {
         let is_wanted = start < self.blocks.end && self.blocks.start < end;
         if is_wanted && end - start > 1 {
             let middle = start + (end - start).next_power_of_two() / 2;

@@ -1,4 +1,5 @@
-//! Holds a blob's content in memory, so that it can be served without reading the bucket again.
+//! Holds an object's content in memory after it was hashed, so that it can be served to peers without reading the
+//! bucket again.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
 //! The [`Bucket`] trait and its types, with implementations for S3-compatible servers and for folders.
+//!
+//! The node that publishes an object is its author. When rhio writes a replicated object, it stores [`Labels`] with it:
+//! the author's metadata and tags, and an [`Origin`] that distinguishes the object from one that an application wrote.
 
 #[deprecated(note = "a test helper that rhio no longer uses; implement `Bucket` for a wrapper of your own")]
 pub mod faulty;
@@ -503,13 +506,14 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
-    /// Gives this version of an application's object these labels, and marks it as adopted until it is written again.
+    /// Adopts an object that an application wrote and that equals the replicated one: stores these labels on this
+    /// version, and flags it as adopted until it is written again.
     #[doc(hidden)]
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         self.copy((key, version), key, labels, &Condition::Is(version.clone())).await
     }
 
-    /// Whether an object has the mark of [`Bucket::adopt`].
+    /// Whether an object has the flag of [`Bucket::adopt`].
     #[doc(hidden)]
     async fn is_adopted(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(false)

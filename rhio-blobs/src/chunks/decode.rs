@@ -1,4 +1,5 @@
-//! Decodes chunks from an untrusted peer.
+//! Decodes a compressed transfer of object content from an untrusted peer. The stream is a sequence of chunks: the
+//! decoded length u32, the compressed length u32 (0 for a raw chunk), and the bytes, raw or as one zstd frame.
 
 use std::cell::RefCell;
 use std::io;

@@ -1,4 +1,5 @@
-//! Compresses chunks, and skips those that are unlikely to shrink.
+//! Compresses object content for a peer, in independent zstd chunks. A sample predicts whether a chunk shrinks, and
+//! after one that does not, the next few are sent raw.
 
 use std::sync::LazyLock;
 

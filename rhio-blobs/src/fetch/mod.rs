@@ -1,7 +1,9 @@
-//! The getter side of the iroh-blobs protocol: requests a range of a blob and verifies the response.
+//! Downloads a range of a blob (an object's content, named by its BLAKE3 hash) from a peer, and verifies it while it
+//! arrives.
 //!
-//! The wire format is that of iroh-blobs' own getter. Content is read directly into the output buffer and verified
-//! there, one 16 KiB group at a time.
+//! The wire format is that of iroh-blobs. The response interleaves the content with the parent nodes of BLAKE3's hash
+//! tree, each of which holds the hashes (chaining values) of its two children. Content is read directly into the output
+//! buffer and verified there, one 16 KiB leaf (a group) at a time.
 
 #![expect(clippy::indexing_slicing, reason = "the buffer is sliced at its length before a resize")]
 
@@ -19,7 +21,7 @@ use rhio_core::id::BlobHash;
 use thiserror::Error;
 
 use crate::chunks::InvalidChunk;
-use crate::hashing::tree::{self, CHUNK, Cv};
+use crate::hashing::tree::{self, CHUNK, ChainingValue};
 use crate::hashing::{GROUP, MAX_SIZE};
 use crate::serve::request::encode_request;
 
@@ -225,7 +227,7 @@ struct Response<R> {
     /// The remaining parent nodes and leaves, in wire order.
     items: ResponseIter,
     /// A stack of the verified chaining values of the remaining subtrees.
-    expected: Vec<Cv>,
+    expected: Vec<ChainingValue>,
     /// Verified content that has not been yielded yet.
     piece: BytesMut,
     /// The blob offset of the next content.

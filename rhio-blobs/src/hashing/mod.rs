@@ -1,7 +1,8 @@
-//! Computes an object's hash and its outboard in one pass.
+//! Computes an object's BLAKE3 hash and its outboard in one pass.
 //!
-//! The hash is plain BLAKE3. The outboard holds the chaining values of every parent node above the 16 KiB groups. It is
-//! in post-order, so it can be written while the content is streamed, without knowing the length in advance.
+//! The outboard is the hash tree, stored apart from the content, with which a peer can verify any 16 KiB leaf (a
+//! group). It holds the two child hashes (chaining values) of every parent node. It is in post-order, so it can be
+//! written while the content is streamed, without knowing the length in advance.
 
 use std::io;
 use std::num::NonZero;
@@ -12,7 +13,7 @@ pub mod etag;
 pub(crate) mod md5;
 pub(crate) mod tree;
 
-use tree::{Cv, GROUP_CHUNKS};
+use tree::{ChainingValue, GROUP_CHUNKS};
 
 /// The former name of [`etag`].
 #[deprecated(note = "use `rhio_blobs::hashing::etag::EtagVerifier`")]
@@ -48,7 +49,7 @@ pub struct Hasher<W> {
     sink: W,
     /// The roots of the finished subtrees, largest first. They are merged only when more content arrives, because the
     /// root of the whole tree is hashed differently.
-    stack: Vec<Cv>,
+    stack: Vec<ChainingValue>,
     /// The last group, possibly partial. It is not hashed until it is known whether it is the root.
     group: Vec<u8>,
     /// The number of groups on the stack.
@@ -120,7 +121,10 @@ impl<W: io::Write> Hasher<W> {
     }
 
     /// Builds the tree above the chaining values of two or more groups.
-    pub(crate) fn from_leaves(sink: W, leaves: impl Iterator<Item = io::Result<Cv>>) -> io::Result<(BlobHash, W)> {
+    pub(crate) fn from_leaves(
+        sink: W,
+        leaves: impl Iterator<Item = io::Result<ChainingValue>>,
+    ) -> io::Result<(BlobHash, W)> {
         let mut hasher = Self::new(sink);
         for leaf in leaves {
             hasher.push(leaf?)?;
@@ -137,7 +141,7 @@ impl<W: io::Write> Hasher<W> {
 
     /// Merges the complete subtrees, and pushes a group. The merges leave one subtree for each set bit of the group
     /// count.
-    fn push(&mut self, cv: Cv) -> io::Result<()> {
+    fn push(&mut self, cv: ChainingValue) -> io::Result<()> {
         while self.stack.len() > self.groups.count_ones() as usize {
             self.merge(false)?;
         }

@@ -1,4 +1,5 @@
-//! The geometry of the BLAKE3 hash tree, and the hash functions of its leaves and parents.
+//! The geometry of BLAKE3's hash tree, and the hash functions of its nodes. BLAKE3 splits content into chunks of 1 KiB.
+//! rhio verifies transfers in groups of 16 chunks, and caches the nodes above the groups in a file, the outboard.
 
 use bao_tree::{BaoTree, BlockSize};
 use blake3::hazmat::{self, HasherExt};
@@ -6,7 +7,7 @@ use blake3::hazmat::{self, HasherExt};
 use super::GROUP;
 
 /// A chaining value; at the root, the hash.
-pub(crate) type Cv = [u8; 32];
+pub(crate) type ChainingValue = [u8; 32];
 
 /// Bytes of one BLAKE3 chunk.
 pub(crate) const CHUNK: usize = blake3::CHUNK_LEN;
@@ -23,7 +24,7 @@ pub(crate) fn tree(size: u64) -> BaoTree {
 }
 
 /// Hashes a subtree that begins at a chunk. Only the root may be empty.
-pub(crate) fn subtree(start_chunk: u64, data: &[u8], is_root: bool) -> Cv {
+pub(crate) fn subtree(start_chunk: u64, data: &[u8], is_root: bool) -> ChainingValue {
     if is_root {
         return *blake3::hash(data).as_bytes();
     }
@@ -34,10 +35,10 @@ pub(crate) fn subtree(start_chunk: u64, data: &[u8], is_root: bool) -> Cv {
 }
 
 /// Hashes whole groups that start at `start_chunk`, on `threads` threads including the caller's.
-pub(crate) fn groups(start_chunk: u64, data: &[u8], threads: usize) -> Vec<Cv> {
-    let mut cvs = vec![Cv::default(); data.len() / GROUP];
+pub(crate) fn groups(start_chunk: u64, data: &[u8], threads: usize) -> Vec<ChainingValue> {
+    let mut cvs = vec![ChainingValue::default(); data.len() / GROUP];
     let share = cvs.len().div_ceil(threads.max(1)).max(1);
-    let hash = |first: usize, data: &[u8], cvs: &mut [Cv]| {
+    let hash = |first: usize, data: &[u8], cvs: &mut [ChainingValue]| {
         for (index, (group, cv)) in data.chunks_exact(GROUP).zip(cvs).enumerate() {
             *cv = subtree(start_chunk + (first + index) as u64 * GROUP_CHUNKS, group, false);
         }
@@ -55,7 +56,7 @@ pub(crate) fn groups(start_chunk: u64, data: &[u8], threads: usize) -> Vec<Cv> {
     cvs
 }
 
-pub(crate) fn parent(left: &Cv, right: &Cv, is_root: bool) -> Cv {
+pub(crate) fn parent(left: &ChainingValue, right: &ChainingValue, is_root: bool) -> ChainingValue {
     if is_root {
         *hazmat::merge_subtrees_root(left, right, hazmat::Mode::Hash).as_bytes()
     } else {

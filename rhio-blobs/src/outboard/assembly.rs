@@ -1,4 +1,6 @@
-//! Builds an outboard from ranges of content that arrive in any order, as the parts of a download do.
+//! Builds an object's outboard from ranges of content that arrive in any order, as the parts of a download do. The
+//! outboard is the cached BLAKE3 hash tree with which this node can later serve verified ranges. Its leaves are the
+//! hashes (chaining values) of 16 KiB groups of content.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -8,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rhio_core::id::BlobHash;
 
 use super::{Outboard, OutboardStore};
-use crate::hashing::tree::{self, Cv, GROUP_CHUNKS};
+use crate::hashing::tree::{self, ChainingValue, GROUP_CHUNKS};
 use crate::hashing::{GROUP, Hasher};
 
 /// The chaining values of a blob's groups, in a temporary file.
@@ -34,8 +36,8 @@ impl Assembly {
     pub fn add(&self, offset: u64, content: &[u8]) {
         let first = offset / GROUP as u64;
         let hash = |(group, data)| tree::subtree(group * GROUP_CHUNKS, data, false);
-        let leaves: Vec<Cv> = (first..).zip(content.chunks(GROUP)).map(hash).collect();
-        if self.leaves.write_all_at(leaves.as_flattened(), first * size_of::<Cv>() as u64).is_ok() {
+        let leaves: Vec<ChainingValue> = (first..).zip(content.chunks(GROUP)).map(hash).collect();
+        if self.leaves.write_all_at(leaves.as_flattened(), first * size_of::<ChainingValue>() as u64).is_ok() {
             self.added.fetch_add(content.len() as u64, Ordering::Relaxed);
         }
     }
@@ -47,7 +49,7 @@ impl Assembly {
         }
         let mut file = BufReader::new(&self.leaves);
         let leaves = (0..self.size.div_ceil(GROUP as u64)).map(|_| {
-            let mut leaf = Cv::default();
+            let mut leaf = ChainingValue::default();
             file.read_exact(&mut leaf).map(|()| leaf)
         });
         match Hasher::from_leaves(self.store.draft(), leaves) {

@@ -1,4 +1,5 @@
-//! Bounds the cache by evicting the least recently used outboards. A file's modification time is its last use.
+//! Bounds the on-disk cache of outboards (objects' BLAKE3 hash trees) by evicting the least recently used files. A
+//! file's modification time is its last use. An evicted outboard is rebuilt from its object when a peer requests that.
 
 use std::fs::{self, DirEntry};
 use std::io;
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rhio_core::id::BlobHash;
 
-use super::{Folder, SUFFIX, remove_file};
+use super::{CacheDir, SUFFIX, remove_file};
 
 /// A file counts as a whole number of blocks of this size.
 const BLOCK: u64 = 4096;
@@ -32,7 +33,7 @@ impl Quota {
     }
 }
 
-impl Folder {
+impl CacheDir {
     /// Counts a new outboard.
     pub(super) fn charge(self: &Arc<Self>, len: u64) {
         self.quota.used.fetch_add(len.next_multiple_of(BLOCK), Ordering::Relaxed);

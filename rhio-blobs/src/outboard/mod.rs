@@ -1,4 +1,6 @@
-//! The on-disk cache of outboards (BLAKE3 hash trees): one file for each blob of more than one group.
+//! The on-disk cache of outboards. An outboard is the BLAKE3 hash tree of a blob (an object's content), which a node
+//! needs to serve verifiable ranges of it. The leaves are 16 KiB groups of content, so only a larger blob has a file. A
+//! draft is an outboard that is still being written.
 //!
 //! A file is `<dir>/<first two hex digits>/<hash>.obao4`. It holds the left and right chaining values, 32 bytes each,
 //! of every parent node above the 16 KiB groups, in post-order. Its length is therefore 64 bytes for each group but the
@@ -19,7 +21,7 @@ use std::time::SystemTime;
 use bao_tree::{BaoTree, TreeNode};
 use rhio_core::id::BlobHash;
 
-use crate::hashing::tree::{self, Cv};
+use crate::hashing::tree::{self, ChainingValue};
 use crate::hashing::{GROUP, MAX_SIZE};
 #[doc(hidden)]
 pub use assembly::Assembly;
@@ -47,10 +49,10 @@ pub struct Usage {
 
 /// A folder of outboards, shared by clones. Its methods do short, blocking file IO on the caller's thread.
 #[derive(Clone, Debug)]
-pub struct OutboardStore(Arc<Folder>);
+pub struct OutboardStore(Arc<CacheDir>);
 
 #[derive(Debug)]
-struct Folder {
+struct CacheDir {
     dir: PathBuf,
     drafts: AtomicU64,
     quota: Quota,
@@ -78,7 +80,7 @@ impl OutboardStore {
                 remove_file(&entry.path())?;
             }
         }
-        Ok(Self(Arc::new(Folder { dir, drafts: AtomicU64::new(0), quota: Quota::new(max_bytes) })))
+        Ok(Self(Arc::new(CacheDir { dir, drafts: AtomicU64::new(0), quota: Quota::new(max_bytes) })))
     }
 
     /// The store's folder. Files in it that are not named like outboards or drafts are left alone.
@@ -150,7 +152,7 @@ impl OutboardStore {
     }
 }
 
-impl Folder {
+impl CacheDir {
     fn create_draft(&self) -> io::Result<(File, PathBuf)> {
         let number = self.drafts.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{DRAFT_PREFIX}{}-{number}", std::process::id()));
@@ -191,7 +193,7 @@ fn remove_file(path: &Path) -> io::Result<()> {
 /// An outboard under construction, as the sink of a [`crate::hashing::Hasher`]. Dropping it removes its file.
 #[derive(Debug)]
 pub struct OutboardDraft {
-    folder: Arc<Folder>,
+    folder: Arc<CacheDir>,
     buffer: Vec<u8>,
     file: Option<(File, PathBuf)>,
     written: u64,
@@ -300,9 +302,9 @@ impl Outboard {
         &self,
         node: TreeNode,
         is_root: bool,
-        expected: Cv,
-        read: &mut ReadPairs,
-    ) -> Result<(Cv, Cv), String> {
+        expected: ChainingValue,
+        read: &mut PairCache,
+    ) -> Result<(ChainingValue, ChainingValue), String> {
         let (left, right) = self.pair(node, read).map_err(|error| error.to_string())?;
         if tree::parent(&left, &right, is_root) != expected {
             return Err(format!("parent node {node} is corrupt"));
@@ -312,7 +314,7 @@ impl Outboard {
 
     /// The unverified left and right chaining values of a parent node. Consecutive calls mostly need adjacent nodes, so
     /// a block of pairs is read and cached in `read`.
-    fn pair(&self, node: TreeNode, read: &mut ReadPairs) -> io::Result<(Cv, Cv)> {
+    fn pair(&self, node: TreeNode, read: &mut PairCache) -> io::Result<(ChainingValue, ChainingValue)> {
         let unknown = || io::Error::new(io::ErrorKind::InvalidInput, "hash tree has no such parent node");
         let (file, offset) = self.file.as_ref().zip(self.tree().post_order_offset(node)).ok_or_else(unknown)?;
         let index = offset.value() % PAIRS_PER_READ;
@@ -330,10 +332,10 @@ impl Outboard {
 
 /// A read buffer for the pairs of one outboard.
 #[derive(Debug, Default)]
-pub(crate) struct ReadPairs {
+pub(crate) struct PairCache {
     /// Their offset in the file.
     start: Option<u64>,
-    pairs: Vec<[Cv; 2]>,
+    pairs: Vec<[ChainingValue; 2]>,
 }
 
 #[cfg(test)]

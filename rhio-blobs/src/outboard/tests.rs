@@ -42,13 +42,13 @@ fn every_parent_is_where_bao_tree_expects_it() {
         let kept = make(&store, data);
         let opened = store.get(kept.hash(), size as u64).unwrap().unwrap();
         let expected = PostOrderMemOutboard::create(data, tree::BLOCK);
-        let mut read = ReadPairs::default();
+        let mut read = PairCache::default();
         for node in opened.tree().pre_order_nodes_iter() {
             // The last leaf has no pair when it is one group only.
             let Some(pair) = expected.load(node).unwrap() else { continue };
             let pair = (*pair.0.as_bytes(), *pair.1.as_bytes());
             assert_eq!(opened.pair(node, &mut read).unwrap(), pair, "{node} of {size} bytes");
-            assert_eq!(kept.pair(node, &mut ReadPairs::default()).unwrap(), pair, "{node} of {size} bytes");
+            assert_eq!(kept.pair(node, &mut PairCache::default()).unwrap(), pair, "{node} of {size} bytes");
         }
     }
 }
@@ -134,7 +134,7 @@ fn retain_and_remove_delete_files_and_usage_counts_the_rest() {
     assert!(store.get(outboards[1].hash(), outboards[1].size()).unwrap().is_none());
     // One that is open stays readable.
     let root = outboards[1].tree().pre_order_nodes_iter().next().unwrap();
-    outboards[1].pair(root, &mut ReadPairs::default()).unwrap();
+    outboards[1].pair(root, &mut PairCache::default()).unwrap();
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Reads a range from a local bucket and verifies it against the blob's hash.
+//! Reads a range of an object from this node's own bucket, and verifies it against the content's BLAKE3 hash. The
+//! outboard, the cached hash tree, supplies the hashes (chaining values) that lead from the root to each 16 KiB leaf.
 
 use std::ops::Range;
 
@@ -9,17 +10,17 @@ use bytes::{Bytes, BytesMut};
 use super::reader::RangeReader;
 use super::{BlobLocation, RequestError, ServeError, WRITE_LEN, content_mismatch};
 use crate::hashing::GROUP;
-use crate::hashing::tree::{self, CHUNK, Cv};
-use crate::outboard::{Outboard, ReadPairs};
+use crate::hashing::tree::{self, CHUNK, ChainingValue};
+use crate::outboard::{Outboard, PairCache};
 
 /// The verified content of one range.
 pub struct LocalRead {
     outboard: Outboard,
-    neighbours: ReadPairs,
+    pair_cache: PairCache,
     reader: RangeReader,
     items: ResponseIter,
     /// A stack of the verified chaining values of the remaining subtrees.
-    expected: Vec<Cv>,
+    expected: Vec<ChainingValue>,
 }
 
 impl LocalRead {
@@ -36,7 +37,7 @@ impl LocalRead {
             _ => return Err(RequestError::Malformed.into()),
         };
         Ok(Self {
-            neighbours: ReadPairs::default(),
+            pair_cache: PairCache::default(),
             reader: RangeReader::new(source, vec![range]),
             items: ResponseIter::new(outboard.tree(), chunks),
             expected: vec![*outboard.hash().as_bytes()],
@@ -53,7 +54,7 @@ impl LocalRead {
             let expected = self.expected.pop().unwrap_or_default();
             match item {
                 BaoChunk::Parent { node, is_root, left, right, .. } => {
-                    let pair = self.outboard.verified_pair(node, is_root, expected, &mut self.neighbours);
+                    let pair = self.outboard.verified_pair(node, is_root, expected, &mut self.pair_cache);
                     let (first, second) = pair.map_err(ServeError::Outboard)?;
                     self.expected.extend(right.then_some(second).into_iter().chain(left.then_some(first)));
                 }

@@ -1,4 +1,5 @@
-//! The provider side of the iroh-blobs protocol: serves ranges of one blob from a bucket and an outboard.
+//! Serves ranges of a blob (an object's content, named by its BLAKE3 hash) to a peer, in the iroh-blobs protocol. The
+//! content comes from a bucket, and the hashes that prove it from the outboard, the blob's cached hash tree.
 //!
 //! A response is the blob's size (8 bytes, little endian), followed in pre-order by the 64 bytes of every parent node
 //! that the ranges touch and the content of every leaf. A leaf is a 16 KiB group. For a partly requested group, its
@@ -27,9 +28,9 @@ use thiserror::Error;
 use crate::bucket::{BodyError, Bucket, BucketError, Etag};
 use crate::chunks::{self, Encoder};
 use crate::hashing::GROUP;
-use crate::hashing::tree::{self, CHUNK, Cv, GROUP_CHUNKS, GROUP_LEVEL};
+use crate::hashing::tree::{self, CHUNK, ChainingValue, GROUP_CHUNKS, GROUP_LEVEL};
 use crate::memory::InMemory;
-use crate::outboard::{Outboard, ReadPairs};
+use crate::outboard::{Outboard, PairCache};
 
 mod local;
 mod reader;
@@ -125,15 +126,15 @@ pub async fn respond<W: SendStream>(
     respond_in_turn(request, source, send, std::future::ready).await
 }
 
-/// Like [`respond`], with pacing. Before each write, `turn` gets the number of ready bytes and returns how many may be
-/// sent.
+/// Like [`respond`], with pacing. Before each write, `pace` is called with the number of ready bytes. It waits for send
+/// capacity, and returns how many may be sent.
 pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
     request: &BlobRequest,
     source: &BlobLocation,
     send: &mut W,
-    turn: impl Fn(usize) -> T + Send + Sync,
+    pace: impl Fn(usize) -> T + Send + Sync,
 ) -> Result<Sent, ServeError> {
-    respond_as(Encoding::Plain, request, source, send, turn).await
+    respond_as(Encoding::Plain, request, source, send, pace).await
 }
 
 /// How a response is sent.
@@ -146,14 +147,14 @@ pub enum Encoding<'a> {
     Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
 }
 
-/// [`respond_in_turn`] in an encoding. Turns and [`Sent::total`] count encoded bytes.
+/// Like [`respond_in_turn`], optionally compressed. `pace` and [`Sent::total`] count encoded bytes.
 #[doc(hidden)]
 pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     encoding: Encoding<'_>,
     request: &BlobRequest,
     source: &BlobLocation,
     send: &mut W,
-    turn: impl Fn(usize) -> T + Send + Sync,
+    pace: impl Fn(usize) -> T + Send + Sync,
 ) -> Result<Sent, ServeError> {
     let outboard = &source.outboard;
     if request.hash != outboard.hash() {
@@ -162,7 +163,7 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     let ranges = truncate_ranges(&request.ranges, outboard.size());
     let mut response = Response {
         outboard,
-        neighbours: ReadPairs::default(),
+        pair_cache: PairCache::default(),
         reader: RangeReader::new(source, groups(ranges, outboard.size())),
         out: BytesMut::new(),
         expected: vec![*outboard.hash().as_bytes()],
@@ -188,21 +189,21 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
             Encoding::Chunks(effort) => encoder.encode(response.out.split(), effort()).await,
         };
         total += out.len() as u64;
-        write(out, send, &turn).await?;
+        write(out, send, &pace).await?;
     }
     send.sync().await.map_err(ServeError::Send)?;
     Ok(Sent { content: response.content, total })
 }
 
-/// Writes all of `out`, in the amounts that `turn` grants.
+/// Writes all of `out`, in the amounts that `pace` grants.
 async fn write<W: SendStream, T: Future<Output = usize> + Send>(
     mut out: Bytes,
     send: &mut W,
-    turn: &(impl Fn(usize) -> T + Send + Sync),
+    pace: &(impl Fn(usize) -> T + Send + Sync),
 ) -> Result<(), ServeError> {
     while !out.is_empty() {
         let writing = async {
-            let len = turn(out.len()).await.clamp(1, out.len());
+            let len = pace(out.len()).await.clamp(1, out.len());
             send.send_bytes(out.split_to(len)).await
         };
         let written = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
@@ -214,12 +215,12 @@ async fn write<W: SendStream, T: Future<Output = usize> + Send>(
 /// A response under construction.
 struct Response<'a> {
     outboard: &'a Outboard,
-    neighbours: ReadPairs,
+    pair_cache: PairCache,
     reader: RangeReader,
     /// The bytes of the next write.
     out: BytesMut,
     /// A stack of the verified chaining values of the remaining subtrees.
-    expected: Vec<Cv>,
+    expected: Vec<ChainingValue>,
     /// The content of the current group, if only a part of it is sent.
     group: BytesMut,
     /// That group's first chunk.
@@ -233,7 +234,7 @@ impl Response<'_> {
         let expected = self.expected.pop().unwrap_or_default();
         match item {
             BaoChunk::Parent { node, is_root, left, right, .. } if node.level() >= GROUP_LEVEL => {
-                let pair = self.outboard.verified_pair(node, is_root, expected, &mut self.neighbours);
+                let pair = self.outboard.verified_pair(node, is_root, expected, &mut self.pair_cache);
                 self.add_parent(&pair.map_err(ServeError::Outboard)?, left, right);
             }
             BaoChunk::Parent { node, is_root, left, right, .. } => {
@@ -266,7 +267,7 @@ impl Response<'_> {
         Ok(())
     }
 
-    fn add_parent(&mut self, pair: &(Cv, Cv), left: bool, right: bool) {
+    fn add_parent(&mut self, pair: &(ChainingValue, ChainingValue), left: bool, right: bool) {
         let (first, second) = pair;
         self.out.extend_from_slice(first);
         self.out.extend_from_slice(second);

@@ -1,4 +1,5 @@
-//! Reads the ranges of a response from the bucket, with bounded read-ahead.
+//! Reads the byte ranges of an object that a peer has requested, from the bucket or from memory, with bounded
+//! read-ahead.
 
 use std::ops::Range;
 use std::vec;

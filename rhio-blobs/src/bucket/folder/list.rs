@@ -1,4 +1,8 @@
-//! Lists a folder bucket page by page. Memory is bounded by one page and the open directories on the current path.
+//! Lists a folder bucket (a directory tree that serves as a bucket) page by page. Memory is bounded by one page and the
+//! open directories on the current path.
+//!
+//! A link, special file or unreadable entry is reported as skipped. Its key is also reported as hidden, which tells the
+//! caller that objects at or below it may exist, and must not count as deleted.
 
 use std::collections::VecDeque;
 use std::ffi::OsStr;
@@ -24,7 +28,7 @@ const MAX_WALKS: usize = 32;
 
 /// Suspended listings, by continuation token.
 #[derive(Debug, Default)]
-pub(super) struct Walks(VecDeque<(String, Walk)>);
+pub(super) struct SuspendedWalks(VecDeque<(String, Walk)>);
 
 /// The state of a directory walk between two pages.
 #[derive(Debug)]
@@ -87,7 +91,8 @@ impl BucketDir {
         for name in &path_of(key) {
             path.push(name);
             // Errors show when the folder is opened.
-            if let Some(what) = fs::symlink_metadata(&path).ok().and_then(|found| special(found.file_type())) {
+            if let Some(what) = fs::symlink_metadata(&path).ok().and_then(|found| special_file_kind(found.file_type()))
+            {
                 return obstructed(&path, Unfit::Kind(what));
             }
         }
@@ -156,7 +161,7 @@ impl BucketDir {
             }
         };
         let path = entry.path();
-        if self.is_state(&path) || self.is_outside(prefix, &entry.file_name()) {
+        if self.is_state_dir(&path) || self.is_outside(prefix, &entry.file_name()) {
             return Ok(true);
         }
         let below_bucket = path.strip_prefix(self.folder()).unwrap_or(&path);
@@ -164,14 +169,14 @@ impl BucketDir {
             Ok(kind) => kind,
             Err(e) if is_absent(&e) => return Ok(true),
             Err(e) => {
-                hide(page, prefix.name(&entry.file_name()));
+                mark_hidden(page, prefix.name(&entry.file_name()));
                 skip(page, below_bucket, unreadable(&e));
                 return Ok(true);
             }
         };
         let name = prefix.name(&entry.file_name());
-        if let Some(what) = special(kind) {
-            hide(page, name);
+        if let Some(what) = special_file_kind(kind) {
+            mark_hidden(page, name);
             skip(page, below_bucket, Unfit::Kind(what));
             return Ok(true);
         }
@@ -180,7 +185,7 @@ impl BucketDir {
                 Ok(folder) => walk.folders.push((folder, below(name, below_bucket))),
                 Err(e) if is_absent(&e) => {}
                 Err(e) => {
-                    hide(page, name);
+                    mark_hidden(page, name);
                     skip(page, below_bucket, unreadable(&e));
                 }
             }
@@ -196,7 +201,7 @@ impl BucketDir {
                 }
                 (_, Err(e)) if is_absent(&e) => {}
                 (_, Err(e)) => {
-                    hide(page, prefix.name(&entry.file_name()));
+                    mark_hidden(page, prefix.name(&entry.file_name()));
                     skip(page, below_bucket, unreadable(&e));
                 }
                 // An escaped name that is not the canonical encoding of its key.
@@ -219,7 +224,7 @@ fn below(name: Option<Name>, path: &Path) -> Prefix {
 }
 
 /// Records that objects may exist at or below a name without being listed.
-fn hide(page: &mut Page, name: Option<Name>) {
+fn mark_hidden(page: &mut Page, name: Option<Name>) {
     if let Some(Name::Complete(key)) = name {
         page.hidden.push(key);
     }
@@ -230,7 +235,7 @@ fn unreadable(error: &io::Error) -> Unfit {
 }
 
 /// Describes a file type other than a regular file or a directory.
-fn special(kind: FileType) -> Option<&'static str> {
+fn special_file_kind(kind: FileType) -> Option<&'static str> {
     let kinds = [
         (kind.is_symlink(), "a symbolic link"),
         (kind.is_fifo(), "a named pipe"),

@@ -9,7 +9,7 @@
 //!
 //! - `tmp/`: files that are being written;
 //! - `uploads/<bucket>/<id>/`: multipart uploads;
-//! - `notes/<bucket>/`: sidecar files with the metadata of each object version;
+//! - `notes/<bucket>/`: sidecar files, which hold each object version's metadata (its [`Labels`]);
 //! - `born/<bucket>`: the creation time of a destination bucket, to detect that it was re-created.
 
 mod list;
@@ -41,7 +41,7 @@ use super::{
     Bucket, BucketError, Changes, Condition, Content, Denied, Etag, Labels, Limits, ListedUpload, Object, Page, Part,
     Upload, Written,
 };
-use list::Walks;
+use list::SuspendedWalks;
 pub use read::mtime;
 #[doc(hidden)]
 pub use volumes::Volumes;
@@ -66,7 +66,7 @@ struct Root {
     path: PathBuf,
     /// Held from checking a write's precondition until its file is in place.
     install_lock: Mutex<()>,
-    walks: Mutex<Walks>,
+    walks: Mutex<SuspendedWalks>,
 }
 
 // The released `FolderRoot` and `FolderBucket` are unwind safe, and the mutexes would take that away.
@@ -135,7 +135,8 @@ impl BucketDir {
         Some(created.duration_since(UNIX_EPOCH).ok()?.as_nanos().to_string())
     }
 
-    /// Each prefix has a record of its own, so that each subscription notices a new bucket.
+    /// The name of the file that records the bucket's creation time. Each prefix has its own, so that each subscription
+    /// notices a new bucket.
     fn generation_file(&self) -> String {
         if self.prefix.is_empty() {
             return self.name.clone();
@@ -274,6 +275,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(|dir| Ok(dir.created_at())).await.ok().flatten()
     }
 
+    // The deprecated name of `is_recreated`.
     async fn is_anew(&self) -> bool {
         self.is_recreated().await
     }
@@ -282,6 +284,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(|dir| Ok(dir.is_recreated())).await.unwrap_or(false)
     }
 
+    // The deprecated name of `record_generation`.
     async fn is_taken(&self) {
         self.record_generation().await;
     }

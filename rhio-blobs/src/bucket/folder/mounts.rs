@@ -1,4 +1,4 @@
-//! Reads the mount table.
+//! Reads the mount table, to find the drives that are mounted below a folder that serves as a bucket.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

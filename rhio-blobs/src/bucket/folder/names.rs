@@ -1,4 +1,4 @@
-//! Maps keys to paths and back.
+//! Maps S3 keys to paths and back, for a directory tree that serves as a bucket.
 //!
 //! A key's segments are folder and file names: `2024/May.csv` is that file. A segment is escaped if it is not a valid
 //! file name (empty, `.`, `..`, containing NUL, longer than 255 bytes) or starts with the escape prefix `.rhio~`. It is

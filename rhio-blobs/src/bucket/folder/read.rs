@@ -1,4 +1,6 @@
-//! Reads a file's metadata and content, and derives its version.
+//! Reads objects from a directory tree that serves as a bucket. A file's size, timestamps and inode take the place of
+//! an ETag. If rhio wrote the file, its user metadata and its origin (content hash and publisher) come from a sidecar
+//! file in rhio's state directory.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _, SeekFrom};

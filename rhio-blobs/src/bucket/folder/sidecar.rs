@@ -1,4 +1,6 @@
-//! Sidecar files, which hold the attributes and origin of each object version.
+//! Sidecar files, which hold what S3 would store as object metadata, for a directory tree that serves as a bucket. That
+//! is an object's [`Labels`]: its replicated attributes, and its origin (content hash and publisher's key). They are
+//! JSON files in rhio's state directory, one for each version of an object that rhio wrote.
 //!
 //! A sidecar is written before its file is renamed into place, and removed only after the next version is. Every
 //! version therefore has its sidecar after a crash.
@@ -39,7 +41,7 @@ pub(super) struct Sidecar {
     /// A negative cache entry: the file matches no other sidecar, so it is an application's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", rename = "is_strange")]
     is_foreign: bool,
-    /// An application wrote the content.
+    /// An application wrote the file, and rhio found it identical to the replicated object.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_adopted: bool,
 }
@@ -112,7 +114,7 @@ impl BucketDir {
         }
         let same = sidecar.hash.as_ref().is_none_or(|hash| self.hash(key, file).as_ref() == Some(hash));
         if same {
-            self.bind_sidecar(key, file);
+            self.record_ctime_in_sidecar(key, file);
         }
         Ok(same.then_some(sidecar))
     }
@@ -176,7 +178,7 @@ impl BucketDir {
     }
 
     /// Records the file's current ctime in its sidecar. If that is lost, a later read hashes the content instead.
-    pub(super) fn bind_sidecar(&self, key: &ObjectKey, file: &Metadata) {
+    pub(super) fn record_ctime_in_sidecar(&self, key: &ObjectKey, file: &Metadata) {
         let path = self.stored_sidecar_dir(key).join(fingerprint(file));
         let bind = || -> io::Result<()> {
             let mut sidecar: Sidecar = serde_json::from_slice(&fs::read(&path)?)?;

@@ -1,4 +1,5 @@
-//! Locates and creates the state directory, which holds a bucket's temporary files, uploads and sidecars.
+//! Locates and creates the state directory of a folder bucket (a directory tree that serves as a bucket). It holds
+//! temporary files, multipart uploads, and the sidecar files with objects' metadata.
 //!
 //! A file is renamed into its bucket, so it must be written on the bucket's mount. That is normally in `<root>/.rhio`.
 //! A bucket on a volume of its own, or below a read-only root, gets `<bucket>/.rhio~state` instead, and keeps using it
@@ -40,7 +41,7 @@ impl BucketDir {
     }
 
     /// Whether this path is the state directory inside the bucket, which holds no objects.
-    pub(super) fn is_state(&self, path: &Path) -> bool {
+    pub(super) fn is_state_dir(&self, path: &Path) -> bool {
         path.ends_with(PRIVATE) && *path == self.private_state()
     }
 

@@ -1,4 +1,6 @@
-//! Multipart uploads to a folder. Parts are written into one data file, and a marker file records each durable part.
+//! Multipart uploads to a directory tree that serves as a bucket. Each upload has a folder in rhio's state directory.
+//! Parts are written into one data file, a marker file records each durable part, and completion renames the data file
+//! into the bucket. The object's metadata ([`Labels`]) is kept in its JSON form, a [`Sidecar`].
 
 use std::fs;
 use std::io::{self, SeekFrom, Write as _};

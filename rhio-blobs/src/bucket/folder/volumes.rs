@@ -1,4 +1,5 @@
-//! Identifies a bucket's folder and the drives that are mounted below it, to distinguish an unmount from a delete.
+//! Identifies the folder that serves as a bucket, and the drives that are mounted below it. The publisher compares
+//! these identities over time, so that the files of an unmounted drive do not count as deleted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -27,9 +28,9 @@ impl BucketDir {
             let Some(prefix) = below.filter(|below| !below.is_empty()).map(|below| format!("{below}/")) else {
                 continue;
             };
-            let is_covered = prefix.starts_with(&self.prefix) || self.prefix.starts_with(&prefix);
+            let is_within_prefix = prefix.starts_with(&self.prefix) || self.prefix.starts_with(&prefix);
             // A single file can be mounted too, and a mount can be hidden by a later one.
-            if is_covered && key.is_none_or(|key| key.starts_with(&prefix)) && may_be_directory(point) {
+            if is_within_prefix && key.is_none_or(|key| key.starts_with(&prefix)) && may_be_directory(point) {
                 volumes.insert(prefix, identity(point, &mounts).unwrap_or_else(|_| UNREADABLE.to_owned()));
             }
         }

@@ -101,7 +101,7 @@ async fn add(dir: BucketDir, fd: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) ->
             }
             for entry in fs::read_dir(&path).into_iter().flatten().flatten() {
                 if entry.file_type().is_ok_and(|kind| kind.is_dir())
-                    && is_covered(&dir, &path, &prefix, &entry.file_name())
+                    && is_within_prefix(&dir, &path, &prefix, &entry.file_name())
                 {
                     rest.extend(below(&prefix, &entry.file_name()).map(|below| (entry.path(), below)));
                 }
@@ -113,10 +113,11 @@ async fn add(dir: BucketDir, fd: Arc<AsyncFd<OwnedFd>>, folders: Vec<Folder>) ->
 }
 
 /// Whether a name in a watched folder is below the bucket's prefix, or leads there.
-fn is_covered(dir: &BucketDir, folder: &Path, keys: &Prefix, name: &OsStr) -> bool {
+fn is_within_prefix(dir: &BucketDir, folder: &Path, keys: &Prefix, name: &OsStr) -> bool {
     let start = below(keys, name).unwrap_or_else(|| keys.clone()).display_path();
-    let is_cut = matches!(keys.name(name), Some(Name::Partial(_)));
-    !dir.is_state(&folder.join(name)) && (is_cut || start.starts_with(&dir.prefix) || dir.prefix.starts_with(&start))
+    let is_split_segment = matches!(keys.name(name), Some(Name::Partial(_)));
+    !dir.is_state_dir(&folder.join(name))
+        && (is_split_segment || start.starts_with(&dir.prefix) || dir.prefix.starts_with(&start))
 }
 
 /// The key prefix of a subfolder.
@@ -232,7 +233,7 @@ impl Watch {
             return true;
         }
         let name = Path::new(OsStr::from_bytes(name));
-        if !name.as_os_str().is_empty() && !is_covered(&self.dir, path, prefix, name.as_os_str()) {
+        if !name.as_os_str().is_empty() && !is_within_prefix(&self.dir, path, prefix, name.as_os_str()) {
             return false;
         }
         let appeared = flags.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO);

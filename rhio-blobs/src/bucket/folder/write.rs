@@ -1,5 +1,6 @@
-//! Writes and deletes files. A file is written to the state directory, synced, and then moved into the bucket
-//! atomically.
+//! Writes and deletes objects in a directory tree that serves as a bucket. A file is written to rhio's state directory,
+//! synced, and then moved into the bucket atomically. Its metadata ([`Labels`]) goes into a sidecar file in the state
+//! directory first.
 
 use std::fs::{self, File, FileTimes, Metadata};
 use std::io;
@@ -161,7 +162,7 @@ impl BucketDir {
             .ok()
             .filter(|existing| fingerprint(existing) == fingerprint(&new))
             .unwrap_or(new);
-        self.bind_sidecar(key, &existing);
+        self.record_ctime_in_sidecar(key, &existing);
         Ok(etag(&existing))
     }
 
@@ -219,6 +220,7 @@ impl BucketDir {
         Ok(())
     }
 
+    /// Removes the sidecars of an object that no longer exists.
     pub(super) fn forget(&self, key: &ObjectKey) -> Result<(), BucketError> {
         let _lock = self.root.install_lock.lock();
         if self.stat(key)?.is_none() {

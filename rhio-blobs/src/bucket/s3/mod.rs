@@ -41,7 +41,7 @@ use super::{
     Upload, Written,
 };
 pub use client::retry::S3Stats;
-use client::{BucketClient, Detected};
+use client::{BucketClient, DetectedBehavior};
 pub use config::{S3Config, S3Credentials, S3Login};
 use list::{ListCaches, Lister};
 pub use options::WriteOptions;
@@ -76,7 +76,7 @@ impl S3Bucket {
     /// Applies these options to every write. Resets the detected server behavior, which depends on them.
     #[must_use]
     pub fn with_options(mut self, options: WriteOptions) -> Self {
-        self.client.detected = Arc::new(Detected::new(options.part_size));
+        self.client.detected = Arc::new(DetectedBehavior::new(options.part_size));
         Self {
             list_caches: self.list_caches,
             write_state: Arc::new(WriteState::new(options)),
@@ -233,6 +233,7 @@ impl Bucket for S3Bucket {
         Ok(lookup::find_entry(&self.client, key).await?.is_some())
     }
 
+    // The deprecated name of `keeps_stale_metadata`.
     async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         self.keeps_stale_metadata(key).await
     }

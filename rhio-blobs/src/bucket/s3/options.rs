@@ -1,4 +1,4 @@
-//! Settings that apply to every object that is written.
+//! The encryption, storage class and part size with which every object is written to an S3 bucket.
 
 pub(super) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// Classes whose objects must be restored before they are read, or are billed for months.
@@ -37,7 +37,7 @@ impl WriteOptions {
         self.storage_class.as_deref().is_some_and(needs_restore)
     }
 
-    /// The headers of a request that creates an object. A probe is never archived.
+    /// The headers of a request that creates an object. A probe, rhio's one-byte test object, is never archived.
     pub(super) fn headers(&self, is_probe: bool) -> impl Iterator<Item = (&str, &str)> {
         let encryption = self.effective_encryption();
         let is_archive = |class: &str| ARCHIVE_CLASSES.iter().any(|archive| archive.eq_ignore_ascii_case(class));

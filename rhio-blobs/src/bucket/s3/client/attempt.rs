@@ -1,5 +1,5 @@
-//! One attempt of a request: waits for the concurrency limit, signs, sends under an idle timeout, and classifies the
-//! response.
+//! One attempt of an S3 request: waits for the concurrency limit, signs, sends under an idle timeout, and classifies
+//! the response. The caller decides whether to retry.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,16 +9,16 @@ use reqwest::header::CONTENT_LENGTH;
 use reqwest::{Body, Method, RequestBuilder, Response};
 use tokio::time::timeout;
 
-use super::body::{Outgoing, UploadProgress};
+use super::body::{UploadBody, UploadProgress};
 use super::error_chain::error_chain;
-use super::response::{Document, MAX_DOCUMENT_LEN, MAX_ERROR_LEN, SendError, buffered, retry_after, sanitize};
-use super::retry::{Cause, Transient};
+use super::response::{MAX_DOCUMENT_LEN, MAX_ERROR_LEN, SendError, XmlBody, buffered, retry_after, sanitize};
+use super::retry::{FailureKind, TransientError};
 use super::{BucketClient, http_client};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::request::{Operation, Request};
 use crate::bucket::{BucketError, Content, Denied};
 
-/// Copies and completions may take this many stall timeouts: the server moves the data, and may send nothing meanwhile.
+/// Copies and completions may take this many idle timeouts: the server moves the data, and may send nothing meanwhile.
 const SLOW_FACTOR: u32 = 15;
 
 /// The content of an attempt.
@@ -30,10 +30,12 @@ pub(super) enum Payload {
 }
 
 /// A response. Its body has been read, unless that is an object's content.
-pub(super) struct Received {
+pub(super) struct ClassifiedResponse {
     pub(super) response: Response,
-    pub(super) refused: Option<ErrorResponse>,
-    pub(super) transient: Option<Transient>,
+    /// The S3 error, if the response is one.
+    pub(super) rejection: Option<ErrorResponse>,
+    /// Present if a retry may succeed.
+    pub(super) transient: Option<TransientError>,
 }
 
 impl BucketClient {
@@ -42,39 +44,40 @@ impl BucketClient {
         &'a self,
         request: &'a Request,
         payload: Payload,
-    ) -> BoxFuture<'a, Result<Received, SendError>> {
+    ) -> BoxFuture<'a, Result<ClassifiedResponse, SendError>> {
         Box::pin(self.exchange(request, payload))
     }
 
-    async fn exchange(&self, request: &Request, payload: Payload) -> Result<Received, SendError> {
+    async fn exchange(&self, request: &Request, payload: Payload) -> Result<ClassifiedResponse, SendError> {
         let operation = request.operation();
-        let stall = self.server.config.stall;
+        let idle_timeout = self.server.config.stall;
         let is_slow = operation.is_slow();
         let is_long = is_slow || matches!(payload, Payload::Streamed(_));
         let content = match payload {
             Payload::None => None,
             Payload::Buffered(content) | Payload::Streamed(content) => {
-                Some(Outgoing::new(content).await.map_err(SendError::Fatal)?)
+                Some(UploadBody::new(content).await.map_err(SendError::Fatal)?)
             }
         };
-        let permit = timeout(stall, self.server.retrier.admit(operation.name)).await.map_err(|_| {
-            let reason = format!("request timeout: queued for {}s behind the concurrency limit", stall.as_secs_f64());
+        let permit = timeout(idle_timeout, self.server.retrier.acquire_slot(operation.name)).await.map_err(|_| {
+            let reason =
+                format!("request timeout: queued for {}s behind the concurrency limit", idle_timeout.as_secs_f64());
             SendError::Fatal(self.unavailable(reason))
         })?;
         // A long request adds little to the request rate, and would block short ones, which its content may depend on.
         let _permit = (!is_long).then_some(permit);
         let sent_at = Instant::now();
-        let limit = if is_slow { stall.saturating_mul(SLOW_FACTOR) } else { stall };
+        let limit = if is_slow { idle_timeout.saturating_mul(SLOW_FACTOR) } else { idle_timeout };
         let exchange = async { self.receive(self.transmit(request, content, limit).await?, operation, limit).await };
         let received = match is_slow {
             // Also bounds a server that sends whitespace forever.
             true => timeout(limit, exchange).await.unwrap_or_else(|_| {
                 let reason = format!("request timeout: {} did not finish in {}s", operation.name, limit.as_secs_f64());
-                Err(SendError::Transient(Transient::new(Cause::Timeout, reason)))
+                Err(SendError::Transient(TransientError::new(FailureKind::Timeout, reason)))
             })?,
             false => exchange.await?,
         };
-        if received.transient.as_ref().is_some_and(|error| error.cause == Cause::Throttled) {
+        if received.transient.as_ref().is_some_and(|error| error.kind == FailureKind::Throttled) {
             self.server.retrier.throttled(sent_at);
         }
         Ok(received)
@@ -84,8 +87,8 @@ impl BucketClient {
     async fn transmit(
         &self,
         request: &Request,
-        content: Option<Outgoing>,
-        stall: Duration,
+        content: Option<UploadBody>,
+        idle_timeout: Duration,
     ) -> Result<Response, SendError> {
         let mut builder = self.signed(request, content.is_some()).await.map_err(SendError::Fatal)?;
         let progress = content.as_ref().map_or_else(UploadProgress::new, |content| Arc::clone(&content.progress));
@@ -102,10 +105,10 @@ impl BucketClient {
         }
         let mut sending = std::pin::pin!(builder.send());
         let error = loop {
-            match timeout(stall.saturating_sub(idle()), &mut sending).await {
+            match timeout(idle_timeout.saturating_sub(idle()), &mut sending).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => break SendError::Transient(self.connection_error(error)),
-                Err(_) if idle() >= stall => break SendError::stalled(stall),
+                Err(_) if idle() >= idle_timeout => break SendError::idle_timeout_expired(idle_timeout),
                 Err(_) => {}
             }
         };
@@ -124,19 +127,19 @@ impl BucketClient {
         Ok(self.server.http.request(request.method.clone(), url).headers(headers))
     }
 
-    fn connection_error(&self, error: reqwest::Error) -> Transient {
-        let cause = match (error.is_timeout(), error.is_connect()) {
-            (true, _) => Cause::Timeout,
-            (false, true) => Cause::Failed,
-            (false, false) => Cause::Closed,
+    fn connection_error(&self, error: reqwest::Error) -> TransientError {
+        let kind = match (error.is_timeout(), error.is_connect()) {
+            (true, _) => FailureKind::Timeout,
+            (false, true) => FailureKind::Failed,
+            (false, false) => FailureKind::Closed,
         };
         let reason = error_chain(&error.without_url());
         match http_client::proxy(&self.server.endpoint, &self.base) {
-            Some(proxy) => Transient::new(
-                cause,
+            Some(proxy) => TransientError::new(
+                kind,
                 format!("request through the proxy {proxy} (HTTP_PROXY, HTTPS_PROXY or ALL_PROXY) failed: {reason}"),
             ),
-            None => Transient::new(cause, reason),
+            None => TransientError::new(kind, reason),
         }
     }
 
@@ -144,31 +147,32 @@ impl BucketClient {
         &self,
         mut response: Response,
         operation: Operation,
-        stall: Duration,
-    ) -> Result<Received, SendError> {
+        idle_timeout: Duration,
+    ) -> Result<ClassifiedResponse, SendError> {
         let status = response.status();
         let mut transient = None;
         let (body, is_error) = if !status.is_success() {
             // If the body is unreadable, report the status and not the read error.
-            (self.read_body(&mut response, MAX_ERROR_LEN, stall).await.unwrap_or_default(), true)
+            (self.read_body(&mut response, MAX_ERROR_LEN, idle_timeout).await.unwrap_or_default(), true)
         } else if operation.returns_document {
-            let body = self.read_body(&mut response, MAX_DOCUMENT_LEN, stall).await?;
-            let document = Document::of(&body);
-            if matches!(document, Document::Missing | Document::Truncated) {
-                transient = Some(Transient::new(Cause::Failed, "the server's response is empty or truncated"));
+            let body = self.read_body(&mut response, MAX_DOCUMENT_LEN, idle_timeout).await?;
+            let document = XmlBody::of(&body);
+            if matches!(document, XmlBody::Missing | XmlBody::Truncated) {
+                transient =
+                    Some(TransientError::new(FailureKind::Failed, "the server's response is empty or truncated"));
             }
-            (body, document == Document::Error)
+            (body, document == XmlBody::Error)
         } else {
-            return Ok(Received { response, refused: None, transient });
+            return Ok(ClassifiedResponse { response, rejection: None, transient });
         };
-        let refused = is_error.then(|| self.parse_error(status, response.headers(), &body));
-        if let Some(refused) = refused.as_ref().filter(|refused| refused.is_transient()) {
-            transient = Some(Transient {
-                cause: if refused.is_throttling() { Cause::Throttled } else { Cause::Failed },
-                reason: refused.reason(),
+        let rejection = is_error.then(|| self.parse_error(status, response.headers(), &body));
+        if let Some(rejection) = rejection.as_ref().filter(|rejection| rejection.is_transient()) {
+            transient = Some(TransientError {
+                kind: if rejection.is_throttling() { FailureKind::Throttled } else { FailureKind::Failed },
+                reason: rejection.reason(),
                 retry_after: retry_after(response.headers(), (self.server.config.clock)()),
             });
         }
-        Ok(Received { response: buffered(response, body), refused, transient })
+        Ok(ClassifiedResponse { response: buffered(response, body), rejection, transient })
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use reqwest::Response;
 
 use super::error_chain::error_chain;
-use super::retry::{Cause, Retries, Transient};
+use super::retry::{FailureKind, Retries, TransientError};
 use crate::bucket::{BodyError, BucketError, CheckedBody, Content};
 
 /// Uploads advance in chunks of at most this many bytes, so that a slow link does not trigger the idle timeout.
@@ -41,7 +41,7 @@ impl UploadProgress {
 ///
 /// A server commits the object once it has the declared length. The last chunk is therefore withheld until the source
 /// has ended without an error, so that a hash mismatch at the end stores nothing.
-pub(super) struct Outgoing {
+pub(super) struct UploadBody {
     /// `None` once the source has ended or failed.
     source: Option<CheckedBody>,
     pub(super) len: u64,
@@ -51,11 +51,11 @@ pub(super) struct Outgoing {
     pub(super) progress: Arc<UploadProgress>,
 }
 
-impl Outgoing {
+impl UploadBody {
     /// Waits for the first chunk, or for the end of empty content. A request must never stop between its headers and
     /// its first byte, because SeaweedFS (4.48 at least) then stores an empty object.
     pub(super) async fn new(content: Content) -> Result<Self, BucketError> {
-        let mut outgoing = Self {
+        let mut upload = Self {
             len: content.len,
             source: Some(CheckedBody::new(content)),
             first: None,
@@ -63,12 +63,12 @@ impl Outgoing {
             ready: Bytes::new(),
             progress: UploadProgress::new(),
         };
-        outgoing.first = outgoing.next().await.transpose().map_err(|e| BucketError::Body(e.0))?;
-        Ok(outgoing)
+        upload.first = upload.next().await.transpose().map_err(|e| BucketError::Body(e.0))?;
+        Ok(upload)
     }
 }
 
-impl Stream for Outgoing {
+impl Stream for UploadBody {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -107,7 +107,7 @@ impl Stream for Outgoing {
 pub(super) struct Interrupted {
     /// The missing bytes, counted from the start of the first response's body.
     pub(super) rest: Range<u64>,
-    pub(super) error: Transient,
+    pub(super) error: TransientError,
     /// When the failed read began.
     pub(super) since: Instant,
     pub(super) retries: Retries,
@@ -115,36 +115,40 @@ pub(super) struct Interrupted {
 
 type Resumed = BoxFuture<'static, Option<(Response, Retries)>>;
 
-/// Requests the rest of an interrupted body, if the retry policy allows it. An extension of responses to GetObject.
+/// A callback that requests the rest of an interrupted body, if the retry policy allows it. It travels in the
+/// `http::Extensions` of a GetObject response.
 #[derive(Clone)]
 pub(super) struct Resume(pub(super) Arc<dyn Fn(Interrupted) -> Resumed + Send + Sync>);
 
-struct Incoming {
+struct DownloadBody {
     response: Response,
     resume: Option<Resume>,
     rest: Range<u64>,
-    stall: Duration,
+    idle_timeout: Duration,
     retries: Retries,
     resumed_at: u64,
 }
 
-impl Incoming {
+impl DownloadBody {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
             let since = Instant::now();
             let missing = self.rest.end - self.rest.start;
-            let (cause, reason) = match tokio::time::timeout(self.stall, self.response.chunk()).await {
+            let (kind, reason) = match tokio::time::timeout(self.idle_timeout, self.response.chunk()).await {
                 Ok(Ok(Some(chunk))) if chunk.len() as u64 <= missing => {
                     self.rest.start += chunk.len() as u64;
                     return Ok(Some(chunk));
                 }
                 Ok(Ok(Some(_))) => return Err(BodyError("the response body is longer than its Content-Length".into())),
                 Ok(Ok(None)) if missing == 0 => return Ok(None),
-                Ok(Ok(None)) => (Cause::Failed, format!("the response body is truncated: {missing} bytes are missing")),
-                Ok(Err(error)) => (Cause::Failed, error_chain(&error.without_url())),
-                Err(_) => {
-                    (Cause::Timeout, format!("read timeout: the server sent nothing for {}s", self.stall.as_secs_f64()))
+                Ok(Ok(None)) => {
+                    (FailureKind::Failed, format!("the response body is truncated: {missing} bytes are missing"))
                 }
+                Ok(Err(error)) => (FailureKind::Failed, error_chain(&error.without_url())),
+                Err(_) => (
+                    FailureKind::Timeout,
+                    format!("read timeout: the server sent nothing for {}s", self.idle_timeout.as_secs_f64()),
+                ),
             };
             let Some(Resume(resume)) = self.resume.as_ref().filter(|_| missing > 0) else {
                 return Err(BodyError(reason));
@@ -152,7 +156,7 @@ impl Incoming {
             let retries = std::mem::take(&mut self.retries);
             let retries =
                 if self.rest.start - self.resumed_at >= RETRY_RESET_BYTES { Retries::default() } else { retries };
-            let error = Transient::new(cause, &reason);
+            let error = TransientError::new(kind, &reason);
             let resumed = resume(Interrupted { rest: self.rest.clone(), error, since, retries }).await;
             (self.response, self.retries) = resumed.ok_or(BodyError(reason))?;
             self.resumed_at = self.rest.start;
@@ -161,11 +165,12 @@ impl Incoming {
 }
 
 /// Streams a response's body. It fails if it is too long, or if it ends early or stalls and cannot be resumed.
-pub(super) fn incoming(mut response: Response, len: u64, stall: Duration) -> Content {
+pub(super) fn download(mut response: Response, len: u64, idle_timeout: Duration) -> Content {
     let resume = response.extensions_mut().remove();
-    let incoming = Incoming { response, resume, rest: 0..len, stall, retries: Retries::default(), resumed_at: 0 };
-    let body = futures_util::stream::try_unfold(incoming, |mut incoming| async move {
-        Ok(incoming.next().await?.map(|chunk| (chunk, incoming)))
+    let download =
+        DownloadBody { response, resume, rest: 0..len, idle_timeout, retries: Retries::default(), resumed_at: 0 };
+    let body = futures_util::stream::try_unfold(download, |mut download| async move {
+        Ok(download.next().await?.map(|chunk| (chunk, download)))
     });
     Content { len, body: Box::pin(body) }
 }
@@ -178,12 +183,12 @@ mod tests {
         let chunks: Vec<_> =
             chunks.into_iter().map(|c| c.map(Bytes::from).map_err(|e| BodyError(e.to_owned()))).collect();
         let content = Content { len, body: Box::pin(futures_util::stream::iter(chunks)) };
-        let mut outgoing = match Outgoing::new(content).await {
-            Ok(outgoing) => outgoing,
+        let mut upload = match UploadBody::new(content).await {
+            Ok(upload) => upload,
             Err(error) => return (Vec::new(), Some(error.to_string())),
         };
         let mut bytes = Vec::new();
-        while let Some(step) = outgoing.next().await {
+        while let Some(step) = upload.next().await {
             match step {
                 Ok(step) => bytes.extend_from_slice(&step),
                 Err(error) => return (bytes, Some(error.0)),

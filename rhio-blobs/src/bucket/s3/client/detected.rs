@@ -1,4 +1,5 @@
-//! Records how a bucket's server deviates from S3, and which deviations have been logged.
+//! Records how a bucket's server deviates from S3, as requests reveal it, so that later requests avoid what it rejects.
+//! Also records which deviations have been logged, so that each causes only one warning.
 
 use std::collections::HashSet;
 
@@ -7,12 +8,12 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::bucket::ServerBehavior;
 
 #[derive(Debug, Default)]
-pub(crate) struct Detected {
+pub(crate) struct DetectedBehavior {
     behavior: Mutex<ServerBehavior>,
     warned_topics: Mutex<HashSet<&'static str>>,
 }
 
-impl Detected {
+impl DetectedBehavior {
     /// `part_size` is the configured one, which [`ServerBehavior`] reports.
     pub(crate) fn new(part_size: Option<u64>) -> Self {
         Self { behavior: Mutex::new(ServerBehavior { part_size, ..ServerBehavior::default() }), ..Self::default() }

@@ -21,11 +21,11 @@ use super::protocol::error::ErrorResponse;
 use super::protocol::request::{Operation, Request};
 use super::protocol::{headers, xml};
 use crate::bucket::{BucketError, Condition, Content};
-use attempt::{Payload, Received};
+use attempt::{ClassifiedResponse, Payload};
 use body::{Interrupted, Resume};
-pub(crate) use detected::Detected;
+pub(crate) use detected::DetectedBehavior;
 use response::{MAX_DOCUMENT_LEN, SendError};
-use retry::{Retries, Transient};
+use retry::{Retries, TransientError};
 pub(crate) use server_state::ServerState;
 
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub(crate) struct BucketClient {
     base: Url,
     /// Listings, checks and probes are restricted to this key prefix.
     pub(crate) prefix: String,
-    pub(crate) detected: Arc<Detected>,
+    pub(crate) detected: Arc<DetectedBehavior>,
 }
 
 impl BucketClient {
@@ -125,11 +125,11 @@ impl BucketClient {
         loop {
             let started = Instant::now();
             let (error, response) = match self.attempt(request, payload()).await {
-                Ok(Received { response, transient: Some(error), .. }) => (error, Some(response)),
-                Ok(Received { response, refused, transient: None }) => {
-                    if let (Some(earlier), Some(refused)) = (retries.last.as_ref(), refused)
+                Ok(ClassifiedResponse { response, transient: Some(error), .. }) => (error, Some(response)),
+                Ok(ClassifiedResponse { response, rejection, transient: None }) => {
+                    if let (Some(earlier), Some(rejection)) = (retries.last.as_ref(), rejection)
                         && operation.creates_object
-                        && refused.may_follow_own_write()
+                        && rejection.may_follow_own_write()
                     {
                         return Err(self.outcome_unknown(operation, earlier));
                     }
@@ -154,7 +154,7 @@ impl BucketClient {
     async fn precondition_has_changed(&self, request: &Request) -> bool {
         let Some((key, condition)) = request.precondition() else { return false };
         let head = Request::new(Method::HEAD).key(key);
-        let Ok(Received { response, .. }) = self.attempt(&head, Payload::None).await else { return false };
+        let Ok(ClassifiedResponse { response, .. }) = self.attempt(&head, Payload::None).await else { return false };
         match (condition, response.status()) {
             (Condition::Absent, StatusCode::OK) | (Condition::Is(_), StatusCode::NOT_FOUND) => true,
             (Condition::Is(etag), StatusCode::OK) => headers::etag(response.headers()).is_some_and(|now| now != *etag),
@@ -164,7 +164,7 @@ impl BucketClient {
 
     /// A failed attempt may have been applied. Only the object's metadata distinguishes that from another writer's
     /// change, so the caller has to inspect the key, as after any lost response.
-    fn outcome_unknown(&self, operation: Operation, error: &Transient) -> BucketError {
+    fn outcome_unknown(&self, operation: Operation, error: &TransientError) -> BucketError {
         self.unavailable(format!("{} failed, but may have been applied: {}", operation.name, error.reason))
     }
 

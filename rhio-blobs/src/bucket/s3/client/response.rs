@@ -12,7 +12,7 @@ use time::format_description::well_known::Rfc2822;
 use tokio::time::timeout;
 
 use super::error_chain::error_chain;
-use super::retry::{Cause, Transient};
+use super::retry::{FailureKind, TransientError};
 use super::{BucketClient, body};
 use crate::bucket::s3::protocol::error::{ErrorResponse, denial_reason};
 use crate::bucket::s3::protocol::{headers, xml};
@@ -28,21 +28,21 @@ const MAX_MESSAGE_CHARS: usize = 300;
 /// Why a request has no response to return.
 #[derive(Debug)]
 pub(super) enum SendError {
-    Transient(Transient),
+    Transient(TransientError),
     Fatal(BucketError),
 }
 
 impl SendError {
-    pub(super) fn stalled(time: Duration) -> Self {
+    pub(super) fn idle_timeout_expired(time: Duration) -> Self {
         let reason = format!("request timeout: no bytes transferred for {}s", time.as_secs_f64());
-        Self::Transient(Transient::new(Cause::Timeout, reason))
+        Self::Transient(TransientError::new(FailureKind::Timeout, reason))
     }
 }
 
 impl BucketClient {
     /// Streams the `len` bytes of object content in a response.
     pub(crate) fn content(&self, response: Response, len: u64) -> Content {
-        body::incoming(response, len, self.server.config.stall)
+        body::download(response, len, self.server.config.stall)
     }
 
     /// The ETag in the response to a write.
@@ -86,13 +86,18 @@ impl BucketClient {
         &self,
         response: &mut Response,
         max: usize,
-        stall: Duration,
+        idle_timeout: Duration,
     ) -> Result<Vec<u8>, SendError> {
-        let broken =
-            |e: reqwest::Error| SendError::Transient(Transient::new(Cause::Failed, error_chain(&e.without_url())));
+        let broken = |e: reqwest::Error| {
+            SendError::Transient(TransientError::new(FailureKind::Failed, error_chain(&e.without_url())))
+        };
         let mut bytes = Vec::new();
         loop {
-            match timeout(stall, response.chunk()).await.map_err(|_| SendError::stalled(stall))?.map_err(broken)? {
+            match timeout(idle_timeout, response.chunk())
+                .await
+                .map_err(|_| SendError::idle_timeout_expired(idle_timeout))?
+                .map_err(broken)?
+            {
                 Some(chunk) if bytes.len() + chunk.len() > max => {
                     return Err(SendError::Fatal(
                         self.unavailable(format!("the server's response exceeds {max} bytes")),
@@ -128,7 +133,7 @@ pub(super) fn buffered(mut response: Response, body: Vec<u8>) -> Response {
 
 /// A quick classification of an XML body, to decide whether to retry.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Document {
+pub(super) enum XmlBody {
     /// It has no root element.
     Missing,
     /// Its root element does not end.
@@ -137,7 +142,7 @@ pub(super) enum Document {
     Complete,
 }
 
-impl Document {
+impl XmlBody {
     pub(super) fn of(body: &[u8]) -> Self {
         let text = String::from_utf8_lossy(body);
         let mut reader = Reader::from_str(text.trim_start());

@@ -1,4 +1,5 @@
-//! Verifies Signature Version 4, in the `Authorization` header or in a presigned URL.
+//! Authenticates requests to rhio's read-only S3 gateway. Verifies Signature Version 4, in the `Authorization` header
+//! or in a presigned URL.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,11 +1,12 @@
-//! The date formats of headers, listings and signatures. Times are in milliseconds since the Unix epoch.
+//! The date formats of the S3 gateway's headers, listings and signatures. Times are in milliseconds since the Unix
+//! epoch.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 
 use crate::bucket::s3::protocol::headers::timestamp;
 
-/// The end of the year 9999. A peer's catalog may have any time.
+/// The end of the year 9999. A peer may report any time for an object.
 const MAX_SECONDS: u64 = 253_402_300_799;
 
 pub(super) fn utc(millis: u64) -> OffsetDateTime {

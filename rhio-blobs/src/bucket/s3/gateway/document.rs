@@ -1,4 +1,4 @@
-//! Writes XML documents.
+//! Writes the XML responses of rhio's read-only S3 gateway.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! S3's error codes and error document.
+//! The S3 error codes and the XML error document with which rhio's read-only S3 gateway responds.
 
 use reqwest::StatusCode;
 use thiserror::Error;

@@ -1,4 +1,5 @@
-//! Decodes a request's path and query. Authentication and parsing share this, so a signature covers what is executed.
+//! Decodes the path and query of a request to rhio's S3 gateway. Authentication and parsing share this, so a signature
+//! covers what is executed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Maps a path-style request to an S3 operation.
+//! Maps a path-style request to rhio's read-only S3 gateway to an S3 operation.
 
 use data_encoding::BASE64URL_NOPAD;
 use reqwest::Method;

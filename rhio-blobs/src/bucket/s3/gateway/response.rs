@@ -1,4 +1,4 @@
-//! The bodies and headers of successful responses.
+//! The bodies and headers of the S3 gateway's successful responses. An ETag is made from the content's BLAKE3 hash.
 
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ pub struct ListedObject {
     pub size: u64,
     /// In milliseconds since the Unix epoch.
     pub modified: u64,
-    /// `None` while the author cannot read the object.
+    /// `None` while the publishing node cannot read the object.
     pub hash: Option<BlobHash>,
 }
 

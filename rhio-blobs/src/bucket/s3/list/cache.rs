@@ -1,4 +1,5 @@
-//! Caches a value for each listing entry, and evicts it once a complete listing no longer has that entry.
+//! Caches what an extra request has found out about an entry of an S3 listing, such as a missing ETag, so that later
+//! listings need not repeat it. A value is evicted once a complete listing no longer has its entry.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, Hash, RandomState};

@@ -17,7 +17,7 @@ pub(super) struct Cursor {
     pages: u64,
     /// Consecutive pages without an entry.
     empty: u32,
-    /// The fingerprint of the page that later ones are compared with.
+    /// The fingerprint of the page that later ones are compared with, to detect a cycle.
     mark: String,
     last_key: Option<String>,
     token: Option<String>,
@@ -88,7 +88,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::bucket::s3::protocol::xml::Entry;
+    use crate::bucket::s3::protocol::xml::ListEntry;
 
     /// Lists to the end. `server` gets the request's number and parameter, and returns a key, if any, and a token. The key `end`
     /// ends the listing.
@@ -101,7 +101,8 @@ mod tests {
         for number in 1..=max_pages {
             let (key, token) = server(number, cursor.query());
             keys.extend(key);
-            let entries = key.map(|key| Entry { name: key.to_string(), ..Entry::default() }).into_iter().collect();
+            let entries =
+                key.map(|key| ListEntry { name: key.to_string(), ..ListEntry::default() }).into_iter().collect();
             match cursor.advance(&ListPage { entries, is_truncated: key != Some(end), token })? {
                 Some(next) => cursor = Cursor::decode(&next.encode()).unwrap(),
                 None => return Ok(keys),

@@ -1,4 +1,7 @@
-//! Lists a bucket page by page, and sends further requests for what a server's listing lacks or garbles.
+//! Lists an S3 bucket page by page, and sends further requests for what a server's listing lacks or garbles.
+//!
+//! An entry without a size, ETag or time gets a HEAD. A key is masked if the server lists U+FFFD ([`MASK`]) in place of
+//! a character that XML forbids; the real key is then found with prefix queries.
 
 mod cache;
 mod cursor;
@@ -10,7 +13,7 @@ use rhio_core::object::ObjectKey;
 
 use super::client::BucketClient;
 use super::protocol::request::is_addressable;
-use super::protocol::xml::{self, Entry, MASK, NameFidelity};
+use super::protocol::xml::{self, ListEntry, MASK, NameFidelity};
 use super::protocol::{headers, is_probe_key};
 use super::read::{Reader, lookup};
 use crate::bucket::{BucketError, Etag, Listed, Page, Skipped, Unfit};
@@ -69,8 +72,9 @@ impl Lister<'_> {
         Ok(page)
     }
 
-    /// Converts an entry, with a HEAD for missing fields. `None` for a probe object, or if it was deleted meanwhile.
-    async fn resolve(&self, entry: Entry) -> Result<Option<Result<Listed, Skipped>>, BucketError> {
+    /// Converts an entry, with a HEAD for missing fields. `None` for one of rhio's test objects, or if it was deleted
+    /// meanwhile.
+    async fn resolve(&self, entry: ListEntry) -> Result<Option<Result<Listed, Skipped>>, BucketError> {
         let skipped = |why| Ok(Some(Err(Skipped::new(&entry.name, why))));
         let is_usable = entry.fidelity == NameFidelity::Exact && is_addressable(&entry.name);
         let Some(key) = ObjectKey::new(&*entry.name).ok().filter(|_| is_usable) else { return skipped(Unfit::Name) };
@@ -91,7 +95,7 @@ impl Lister<'_> {
         Ok(version.map(|(size, etag, modified)| Ok(Listed { key, size, etag, modified })))
     }
 
-    async fn head_version(&self, key: &ObjectKey, entry: &Entry) -> Result<Option<(u64, Etag, u64)>, BucketError> {
+    async fn head_version(&self, key: &ObjectKey, entry: &ListEntry) -> Result<Option<(u64, Etag, u64)>, BucketError> {
         if entry.etag.is_none() {
             self.client.detected.behavior().lists_without_etags = true;
         }
@@ -114,9 +118,9 @@ impl Lister<'_> {
         Ok(Some(version))
     }
 
-    async fn unmask_keys(&self, entries: &mut [Entry]) -> Result<(), BucketError> {
+    async fn unmask_keys(&self, entries: &mut [ListEntry]) -> Result<(), BucketError> {
         // Different keys can have equal entries.
-        let mut seen: HashMap<Entry, usize> = HashMap::new();
+        let mut seen: HashMap<ListEntry, usize> = HashMap::new();
         for entry in entries.iter_mut().filter(|entry| entry.fidelity == NameFidelity::Masked) {
             let index = *seen.entry(entry.clone()).and_modify(|index| *index += 1).or_default();
             let name = match self.caches.keys.get(&(&*entry, index)) {
@@ -136,7 +140,7 @@ impl Lister<'_> {
 
     /// Finds the key behind a masked entry, after `skip` others with an equal entry. The server still matches `prefix` against
     /// real keys, so this tries each character in place of each mask, depth first.
-    async fn unmask(&self, entry: &Entry, mut skip: usize) -> Result<Option<String>, BucketError> {
+    async fn unmask(&self, entry: &ListEntry, mut skip: usize) -> Result<Option<String>, BucketError> {
         let pieces: Vec<&str> = entry.name.split(MASK).collect();
         let extended = |start: &str, depth: usize| -> Vec<(String, usize)> {
             let Some(piece) = pieces.get(depth) else { return Vec::new() };

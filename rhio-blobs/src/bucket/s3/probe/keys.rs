@@ -1,7 +1,8 @@
 //! Detects whether a server normalizes keys.
 //!
 //! Servers that are backed by a file system store `a//b`, `/a` or `a\\b` as `a/b` or `a`, so one object would replace another.
-//! Before the first key of such a shape is written, a probe of the same shape is written and requested under its normalized key.
+//! Before the first key of such a shape is written, a one-byte test object (a probe) of the same shape is written,
+//! and requested under its normalized key.
 
 use std::collections::hash_map::Entry;
 use std::time::SystemTime;
@@ -78,7 +79,8 @@ impl Prober<'_> {
 async fn is_preserved(prober: &Prober<'_>, shape: KeyShape, folder: String) -> Result<bool, BucketError> {
     let probe = key_of(shape.probe(&folder))?;
     let normalized = key_of(normalized(probe.as_str()))?;
-    // An origin prevents its publication, and a unique hash distinguishes it from another node's probe.
+    // rhio's origin metadata keeps the probe from being replicated, and a unique hash distinguishes it from another
+    // node's probe.
     let seed = format!("{:?}", (std::process::id(), SystemTime::now()));
     let hash = blake3::hash(seed.as_bytes()).to_hex().to_string();
     let labels = Labels::of_author(Attributes::default(), hash, "0".repeat(64));

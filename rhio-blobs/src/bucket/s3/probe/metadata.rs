@@ -1,5 +1,6 @@
-//! Detects whether an object's metadata survives an overwrite without metadata. On such a server, an application's object may
-//! carry the origin of the replica that it replaced.
+//! Detects whether an object's metadata survives an overwrite without metadata, by writing a one-byte test object (a
+//! probe) twice. rhio recognizes the objects that it has written by their metadata, so on such a server it could
+//! mistake an application's overwrite for its own copy.
 
 use rhio_core::object::{Attributes, ObjectKey};
 
@@ -8,7 +9,7 @@ use crate::bucket::s3::protocol::PROBE_PREFIX;
 use crate::bucket::{BucketError, Condition, Labels};
 
 /// The metadata that only the first of two writes has.
-const MARK: &str = "x-amz-meta-probe";
+const TEST_ATTRIBUTE: &str = "x-amz-meta-probe";
 
 impl Prober<'_> {
     /// Returns `true` while the probe fails, as in a full bucket. The caller then verifies the content, so deletes
@@ -25,9 +26,10 @@ impl Prober<'_> {
 
 async fn probe(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError> {
     let probe = key_of(format!("{folder}{PROBE_PREFIX}"))?;
-    let marked = Labels { attributes: Attributes::keep([(MARK.to_owned(), "1".to_owned())]), ..Labels::default() };
+    let with_attribute =
+        Labels { attributes: Attributes::keep([(TEST_ATTRIBUTE.to_owned(), "1".to_owned())]), ..Labels::default() };
     for _ in 0..MAX_ATTEMPTS {
-        let first = match prober.write(&probe, &marked, &Condition::None).await {
+        let first = match prober.write(&probe, &with_attribute, &Condition::None).await {
             // Nothing can be overwritten in this bucket.
             Err(BucketError::Retained(_)) => return Ok(false),
             written => written?,
@@ -42,7 +44,7 @@ async fn probe(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError>
         let stored = prober.reader().head_boxed(&probe).await?;
         prober.remove(&probe).await;
         if let Some(object) = stored {
-            return Ok(object.attributes.get(MARK).is_some());
+            return Ok(object.attributes.get(TEST_ATTRIBUTE).is_some());
         }
     }
     Err(prober.client().unavailable(format!("probe object '{probe}' was not stored as written")))

@@ -1,4 +1,5 @@
-//! Detects how a server deviates from S3, by writing one-byte objects. Each probe runs once, when a write first depends on it.
+//! Detects how an S3 server deviates from S3, with probes: test writes of one-byte objects. Each probe runs once, when
+//! a write first depends on its result.
 //!
 //! Where deletes are denied a probe object stays, so each probe has one fixed key that the next run overwrites.
 

@@ -1,4 +1,4 @@
-//! Detects whether an object hides those below its key.
+//! Detects whether an object hides those below its key, by writing two one-byte test objects (a probe).
 //!
 //! Of `d` and `d/e`, some servers keep both and some reject the second. MinIO accepts both, but omits `d/e` from listings while
 //! `d` exists. On such a server the client rejects the second.

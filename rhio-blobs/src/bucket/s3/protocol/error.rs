@@ -1,4 +1,6 @@
-//! Classifies S3 error responses.
+//! Classifies S3 error responses: whether to retry, and which [`BucketError`] to report. `NotAtOnce` means that the
+//! object needs a multipart upload, `NotKept` that the server lost data that it had acknowledged, and `Unsuitable` that
+//! it can never store the object.
 
 use reqwest::StatusCode;
 

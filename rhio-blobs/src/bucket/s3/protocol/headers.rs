@@ -1,4 +1,8 @@
-//! Parses an object's response headers, and builds the metadata with which rhio marks the objects that it writes.
+//! Parses an S3 object's response headers, and builds the user metadata that rhio adds to each object that it writes.
+//!
+//! That metadata is the [`Origin`] (content hash and publisher's key) and the write record (the key, attributes and
+//! checksum of that write). They show later whether an application has copied or overwritten the object. If a server
+//! sends no ETag, a version is derived from the object's size and time.
 
 use std::ops::Range;
 
@@ -14,8 +18,8 @@ use crate::bucket::{Etag, Labels, Object, Origin};
 
 /// The write record, `KEY-ATTRIBUTES[-ETAG[-CRC]]`: half of the key's hash, the digest of the attributes, the expected
 /// ETag (the content's MD5, or [`MULTIPART`]), and the CRC.
-const FOR_ATTRIBUTE: &str = "x-amz-meta-rhio-for";
-/// Marks an object whose content an application wrote.
+const WRITE_RECORD_ATTRIBUTE: &str = "x-amz-meta-rhio-for";
+/// Flags an object that an application wrote, and that rhio found identical to the replicated one.
 pub(crate) const ADOPTED_ATTRIBUTE: &str = "x-amz-meta-rhio-adopted";
 /// The expected ETag of a multipart object, whose real ETag is unknown when its upload is created.
 pub(crate) const MULTIPART: &str = "p";
@@ -26,8 +30,8 @@ pub(crate) const CRC: &str = "x-amz-checksum-crc64nvme";
 const TAG_COUNT: &str = "x-amz-tagging-count";
 /// The prefix of a synthetic version, derived from size and time, for an object without an ETag.
 const DERIVED: &str = "rhio:";
-/// The suffix of a derived version while another write could get the same timestamp. The version changes afterwards, so
-/// the object is read again.
+/// The suffix of a derived version while another write could still get the same timestamp. The version changes once
+/// that is impossible (it has settled), so the object is read again.
 const UNSETTLED: &str = ":new";
 /// How long a version stays unsettled. Timestamps have a resolution of one second.
 const SETTLE_MS: u64 = 2000;
@@ -57,7 +61,10 @@ pub(crate) fn object_with(
     Ok(Object {
         size,
         is_encrypted: is_encrypted(headers),
-        is_as_written: record.as_ref().filter(|_| !is_derived(&etag)).and_then(|record| record.matches_etag(&etag)),
+        is_as_written: record
+            .as_ref()
+            .filter(|_| !is_derived_version(&etag))
+            .and_then(|record| record.matches_etag(&etag)),
         etag,
         modified,
         origin: origin(headers, intended_attributes.unwrap_or_else(|| attributes.digest())),
@@ -94,7 +101,7 @@ fn key_hash(key: &ObjectKey) -> [u8; 16] {
     hash
 }
 
-/// The parsed value of [`FOR_ATTRIBUTE`].
+/// The parsed value of [`WRITE_RECORD_ATTRIBUTE`].
 struct WriteRecord {
     key: [u8; 16],
     attributes: [u8; 8],
@@ -115,7 +122,7 @@ impl WriteRecord {
 }
 
 fn write_record(headers: &HeaderMap) -> Option<WriteRecord> {
-    let mut parts = headers.get(FOR_ATTRIBUTE)?.to_str().ok()?.split('-');
+    let mut parts = headers.get(WRITE_RECORD_ATTRIBUTE)?.to_str().ok()?.split('-');
     let bytes = |hex: &str| HEXLOWER.decode(hex.as_bytes()).ok();
     let key = bytes(parts.next()?)?;
     let attributes = bytes(parts.next()?)?;
@@ -139,7 +146,7 @@ pub(crate) fn checksums(md5: &str, crc: Option<&str>) -> String {
 
 /// Appends the expected ETag to the write record, if the metadata has one.
 pub(crate) fn append_expected_etag(metadata: &mut [(&'static str, String)], etag: &str) {
-    if let Some((_, record)) = metadata.iter_mut().find(|(attribute, _)| *attribute == FOR_ATTRIBUTE) {
+    if let Some((_, record)) = metadata.iter_mut().find(|(attribute, _)| *attribute == WRITE_RECORD_ATTRIBUTE) {
         record.push('-');
         record.push_str(etag);
     }
@@ -171,7 +178,7 @@ fn derived(headers: &HeaderMap, size: u64, modified: u64) -> Etag {
 }
 
 /// Whether a version is unknown to the server, which sent no ETag.
-pub(crate) fn is_derived(version: &Etag) -> bool {
+pub(crate) fn is_derived_version(version: &Etag) -> bool {
     version.0.starts_with(DERIVED)
 }
 
@@ -181,12 +188,12 @@ pub(crate) fn is_settled(headers: &HeaderMap, modified: u64) -> bool {
 }
 
 pub(crate) fn is_same_version(a: &Etag, b: &Etag) -> bool {
-    a == b || is_derived(a) && a.0.trim_end_matches(UNSETTLED) == b.0.trim_end_matches(UNSETTLED)
+    a == b || is_derived_version(a) && a.0.trim_end_matches(UNSETTLED) == b.0.trim_end_matches(UNSETTLED)
 }
 
 /// Whether a response describes this version.
 pub(crate) fn has_version(headers: &HeaderMap, version: &Etag) -> bool {
-    let found = match is_derived(version) {
+    let found = match is_derived_version(version) {
         true => size(headers).zip(time(headers, LAST_MODIFIED)).map(|(size, time)| derived(headers, size, time)),
         false => etag(headers),
     };
@@ -247,7 +254,11 @@ pub(crate) fn rhio_metadata(key: &ObjectKey, labels: &Labels) -> Vec<(&'static s
     let mut pairs = Vec::new();
     if let Some(Origin { hash, author, attributes }) = &labels.origin {
         let record = format!("{}-{}", HEXLOWER.encode(&key_hash(key)), HEXLOWER.encode(attributes));
-        pairs.extend([(HASH_ATTRIBUTE, hash.clone()), (AUTHOR_ATTRIBUTE, author.clone()), (FOR_ATTRIBUTE, record)]);
+        pairs.extend([
+            (HASH_ATTRIBUTE, hash.clone()),
+            (AUTHOR_ATTRIBUTE, author.clone()),
+            (WRITE_RECORD_ATTRIBUTE, record),
+        ]);
     }
     if labels.attributes.get(MTIME_ATTRIBUTE).is_none()
         && let Some(modified) = labels.modified

@@ -104,7 +104,7 @@ impl Request {
     }
 
     /// Checks the condition with a HEAD before every retry. Adds no header.
-    pub(crate) fn recheck(self, condition: &Condition) -> Self {
+    pub(crate) fn recheck_before_retry(self, condition: &Condition) -> Self {
         Self { precondition: condition.clone(), ..self }
     }
 

@@ -33,7 +33,7 @@ pub(crate) enum NameFidelity {
 
 /// An object as the server lists it. Servers omit or garble any of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Entry {
+pub(crate) struct ListEntry {
     pub(crate) name: String,
     pub(crate) fidelity: NameFidelity,
     pub(crate) size: Option<u64>,
@@ -41,7 +41,7 @@ pub(crate) struct Entry {
     pub(crate) modified: Option<u64>,
 }
 
-impl Entry {
+impl ListEntry {
     /// Whether the server would list this key under the entry's name.
     pub(crate) fn is_key(&self, key: &str) -> bool {
         match self.fidelity {
@@ -57,7 +57,7 @@ impl Entry {
 /// One response to ListObjectsV2.
 #[derive(Debug)]
 pub(crate) struct ListPage {
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<ListEntry>,
     pub(crate) is_truncated: bool,
     /// `None` if it is missing or masked.
     pub(crate) token: Option<String>,
@@ -102,7 +102,7 @@ pub(crate) fn list_page(body: &[u8]) -> Result<ListPage, String> {
         };
         let size = object.size.trim().parse().ok();
         let modified = timestamp(&object.last_modified).map(whole_seconds);
-        Entry { name, fidelity, size, etag: unquoted(&object.e_tag), modified }
+        ListEntry { name, fidelity, size, etag: unquoted(&object.e_tag), modified }
     };
     let entries = result.contents.into_iter().map(entry).collect();
     let token = Some(token).filter(|token| !token.is_empty() && !token.contains(MASK));
@@ -187,14 +187,14 @@ struct UploadEntry {
 
 /// One page of ListMultipartUploads.
 #[derive(Debug)]
-pub(crate) struct Uploads {
+pub(crate) struct UploadsPage {
     /// Key, upload ID and initiation time, which is 0 if the server omits it.
     pub(crate) uploads: Vec<(String, String, u64)>,
     /// The key marker and upload ID marker of the next page. Some servers return only one of them.
     pub(crate) next: Option<(Option<String>, Option<String>)>,
 }
 
-pub(crate) fn uploads(text: &str) -> Result<Uploads, String> {
+pub(crate) fn uploads(text: &str) -> Result<UploadsPage, String> {
     let result: ListMultipartUploadsResult = parse(text, "ListMultipartUploadsResult")?;
     let uploads = result.uploads.into_iter().map(|upload| {
         let initiated = upload.initiated.as_deref().and_then(timestamp).unwrap_or(0);
@@ -203,7 +203,7 @@ pub(crate) fn uploads(text: &str) -> Result<Uploads, String> {
     let next = boolean(&result.is_truncated)
         .unwrap_or(false)
         .then_some((result.next_key_marker, result.next_upload_id_marker));
-    Ok(Uploads { uploads: uploads.collect(), next })
+    Ok(UploadsPage { uploads: uploads.collect(), next })
 }
 
 #[derive(Deserialize)]
@@ -430,13 +430,13 @@ mod tests {
             (Some(4), &Some(Etag("e".into())), Some(1_606_855_391_000))
         );
         for (part, other, expected) in [
-            (etag, "", Entry { etag: None, ..whole.clone() }),
-            (etag, "<ETag>&quot;&quot;</ETag>", Entry { etag: None, ..whole.clone() }),
-            (time, "", Entry { modified: None, ..whole.clone() }),
-            (time, "<LastModified>yesterday</LastModified>", Entry { modified: None, ..whole.clone() }),
-            ("<Size>4</Size>", "<Size>-1</Size>", Entry { size: None, ..whole.clone() }),
-            ("<Size>4</Size>", "<Size/>", Entry { size: None, ..whole.clone() }),
-            ("<Key>k</Key>", "", Entry { name: String::new(), ..whole.clone() }),
+            (etag, "", ListEntry { etag: None, ..whole.clone() }),
+            (etag, "<ETag>&quot;&quot;</ETag>", ListEntry { etag: None, ..whole.clone() }),
+            (time, "", ListEntry { modified: None, ..whole.clone() }),
+            (time, "<LastModified>yesterday</LastModified>", ListEntry { modified: None, ..whole.clone() }),
+            ("<Size>4</Size>", "<Size>-1</Size>", ListEntry { size: None, ..whole.clone() }),
+            ("<Size>4</Size>", "<Size/>", ListEntry { size: None, ..whole.clone() }),
+            ("<Key>k</Key>", "", ListEntry { name: String::new(), ..whole.clone() }),
         ] {
             let text = listing(&(object("k").replace(part, other) + &object("k")));
             assert_eq!(page(&text).unwrap().entries, [expected, whole.clone()], "{other}");

@@ -1,7 +1,8 @@
-//! Verifies single-PUT objects by CRC-64/NVME where ETags are not MD5s, as under SSE-KMS.
+//! Checks whether an object is still the one that rhio wrote with a single PUT, where ETags are not MD5s, as under
+//! SSE-KMS.
 //!
-//! rhio stores the CRC in the object's metadata. A HEAD can then verify the object after a restart, even if it is
-//! archived.
+//! rhio records the content's CRC-64/NVME in the object's metadata, and compares that with the CRC that the server
+//! reports. This takes only a HEAD, so it works after a restart, and even if the object is archived.
 
 use reqwest::Method;
 use reqwest::header::HeaderMap;
@@ -12,7 +13,8 @@ use crate::bucket::s3::protocol::request::Request;
 use crate::bucket::s3::protocol::{checksum, headers};
 use crate::bucket::{BucketError, Etag, Object};
 
-/// Corrects [`Object::is_as_written`] where the ETag does not decide it.
+/// Corrects [`Object::is_as_written`] after an ETag mismatch. An object whose metadata was recorded for another key
+/// (`is_elsewhere`) is an application's copy in any case.
 pub(super) async fn verify(
     client: &BucketClient,
     key: &ObjectKey,
@@ -41,8 +43,8 @@ pub(super) async fn verify(
 async fn stored_crc(client: &BucketClient, key: &ObjectKey, version: &Etag) -> Result<Option<String>, BucketError> {
     let response = client.send(Request::new(Method::HEAD).key(key).header("x-amz-checksum-mode", "ENABLED")).await?;
     if !response.status().is_success() {
-        let refused = client.read_error(response).await;
-        return if refused.is_transient() { Err(refused.into_error()) } else { Ok(None) };
+        let rejection = client.read_error(response).await;
+        return if rejection.is_transient() { Err(rejection.into_error()) } else { Ok(None) };
     }
     let headers = response.headers();
     Ok(headers::reported_crc(headers).filter(|_| headers::has_version(headers, version)).map(str::to_owned))

@@ -6,7 +6,7 @@ use rhio_core::object::ObjectKey;
 use crate::bucket::BucketError;
 use crate::bucket::s3::client::BucketClient;
 use crate::bucket::s3::protocol::request::Request;
-use crate::bucket::s3::protocol::xml::{self, Entry, ListPage};
+use crate::bucket::s3::protocol::xml::{self, ListEntry, ListPage};
 
 pub(crate) fn list_request(prefix: &str, max_keys: u32) -> Request {
     let request = Request::new(Method::GET).query("list-type", "2").query("encoding-type", "url");
@@ -24,7 +24,7 @@ pub(crate) async fn first_entries(client: &BucketClient, prefix: &str, max_keys:
 }
 
 /// The listing's entry for exactly this key.
-pub(crate) async fn find_entry(client: &BucketClient, key: &ObjectKey) -> Result<Option<Entry>, BucketError> {
+pub(crate) async fn find_entry(client: &BucketClient, key: &ObjectKey) -> Result<Option<ListEntry>, BucketError> {
     let page = first_entries(client, key.as_str(), 1).await?;
     Ok(page.entries.into_iter().find(|entry| entry.is_key(key.as_str())))
 }

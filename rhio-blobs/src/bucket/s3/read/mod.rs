@@ -43,22 +43,22 @@ impl<'a> Reader<'a> {
         drop(response);
         let mut object = self.parse_object(key, &headers).await?;
         crc::verify(self.client, key, &headers, &mut object).await?;
-        Ok(self.is_real(key, &object).await?.then_some(object))
+        Ok(self.is_stored_object(key, &object).await?.then_some(object))
     }
 
     pub(crate) async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         let Some(response) = self.head_response(key).await? else { return Ok(None) };
-        let tags = match self.announced_tags(key, response.headers()).await {
+        let tags = match self.tags_if_any(key, response.headers()).await {
             Err(BucketError::Changed) => return Ok(None),
             tags => tags?,
         };
         let object = self.with_tags(key, response.headers(), tags).await?;
-        Ok(self.is_real(key, &object).await?.then_some(object))
+        Ok(self.is_stored_object(key, &object).await?.then_some(object))
     }
 
     pub(crate) async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
         let Some(response) = self.get(key).await? else { return Ok(None) };
-        let tags = match self.announced_tags(key, response.headers()).await {
+        let tags = match self.tags_if_any(key, response.headers()).await {
             Err(error) if is_permission_denied(&error) => Vec::new(),
             tags => tags?,
         };
@@ -98,16 +98,16 @@ impl<'a> Reader<'a> {
                 .map(Some)
                 .map_err(|reason| self.client.unavailable(reason));
         }
-        let refused = self.client.read_error(response).await;
-        if matches!(refused.status, StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED)
-            || refused.is_code("NotImplemented")
+        let rejection = self.client.read_error(response).await;
+        if matches!(rejection.status, StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED)
+            || rejection.is_code("NotImplemented")
         {
             return Ok(None);
         }
-        if refused.is_code("NoSuchTagSet") {
+        if rejection.is_code("NoSuchTagSet") {
             return Ok(Some(Vec::new()));
         }
-        Err(if refused.is_code("NoSuchKey") { BucketError::Changed } else { refused.into_error() })
+        Err(if rejection.is_code("NoSuchKey") { BucketError::Changed } else { rejection.into_error() })
     }
 
     /// A response with an object's headers, from a HEAD or a fallback GET. `None` if the object does not exist.
@@ -141,12 +141,12 @@ impl<'a> Reader<'a> {
 
     /// SeaweedFS reports a marker object for every non-empty folder, even if none was written. Listings have only real
     /// ones.
-    async fn is_real(&self, key: &ObjectKey, object: &Object) -> Result<bool, BucketError> {
+    async fn is_stored_object(&self, key: &ObjectKey, object: &Object) -> Result<bool, BucketError> {
         Ok(object.size > 0 || !key.as_str().ends_with('/') || lookup::find_entry(self.client, key).await?.is_some())
     }
 
-    /// Fetches the tags if the headers announce any. Logs if they are denied or unsupported.
-    async fn announced_tags(&self, key: &ObjectKey, headers: &HeaderMap) -> Result<Tags, BucketError> {
+    /// Fetches the tags if `x-amz-tagging-count` shows any. Logs if they are denied or unsupported.
+    async fn tags_if_any(&self, key: &ObjectKey, headers: &HeaderMap) -> Result<Tags, BucketError> {
         if !headers::has_tags(headers) {
             return Ok(Vec::new());
         }
@@ -184,7 +184,8 @@ impl<'a> Reader<'a> {
     async fn get_range(&self, key: &ObjectKey, version: &Etag, range: &Range<u64>) -> Result<Response, BucketError> {
         let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
         let request = Request::new(Method::GET).key(key).header(RANGE.as_str(), bytes);
-        let is_conditional = !headers::is_derived(version) && !self.client.detected.behavior().rejects_conditional_get;
+        let is_conditional =
+            !headers::is_derived_version(version) && !self.client.detected.behavior().rejects_conditional_get;
         let first = match is_conditional {
             true => request.clone().header(IF_MATCH.as_str(), quoted(version)),
             false => request.clone(),
@@ -210,17 +211,19 @@ impl<'a> Reader<'a> {
         if response.status().is_success() {
             return Ok(Some(response));
         }
-        let refused = self.client.read_error(response).await;
-        let is_gone = refused.is_precondition_failed()
-            || refused.is_code("NoSuchKey")
-            || refused.is_code("InvalidRange")
-            || match refused.status {
+        let rejection = self.client.read_error(response).await;
+        let is_gone = rejection.is_precondition_failed()
+            || rejection.is_code("NoSuchKey")
+            || rejection.is_code("InvalidRange")
+            || match rejection.status {
                 StatusCode::FORBIDDEN => self.is_absent_below_prefix(key).await,
                 // It may be a proxy's 404.
-                StatusCode::NOT_FOUND if !refused.is_code("NoSuchBucket") => lookup::is_absent(self.client, key).await,
+                StatusCode::NOT_FOUND if !rejection.is_code("NoSuchBucket") => {
+                    lookup::is_absent(self.client, key).await
+                }
                 _ => false,
             };
-        if is_gone { Ok(None) } else { Err(refused.into_error()) }
+        if is_gone { Ok(None) } else { Err(rejection.into_error()) }
     }
 
     /// S3 responds to a missing key with 403 unless `s3:ListBucket` applies, which a condition on `s3:prefix` prevents.

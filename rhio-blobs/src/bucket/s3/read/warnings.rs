@@ -1,4 +1,5 @@
-//! Logs the attributes that are missing from a published object: as a warning the first time, then at debug level.
+//! Logs the tags and metadata of a source object that cannot be replicated with it: as a warning the first time, then
+//! at debug level.
 
 use rhio_core::object::ObjectKey;
 use tracing::{debug, warn};

@@ -1,4 +1,7 @@
 //! CopyObject, which also replaces an object's metadata by copying it onto itself.
+//!
+//! A [`Negotiation`] repeats a rejected request without the optional headers or metadata that the server may not
+//! support. [`Labels`] are the metadata and tags to store.
 
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
@@ -39,7 +42,7 @@ impl Writer<'_> {
             .header("x-amz-copy-source", format!("/{}/{}", self.client.name, encoded(source_key.as_str())))
             .header("x-amz-metadata-directive", "REPLACE");
         let mut optional = vec![Header::TaggingDirective];
-        optional.extend((!headers::is_derived(source_etag)).then_some(Header::SourceIfMatch));
+        optional.extend((!headers::is_derived_version(source_etag)).then_some(Header::SourceIfMatch));
         let mut negotiation = Negotiation::new(*self, Operation::Copy, key, condition, &optional)
             .with_labels(labels, checksum::is_md5(source_etag).then_some(&*source_etag.0))
             .with_flag(flag)
@@ -60,8 +63,8 @@ impl Writer<'_> {
                     };
                     return Ok(Written { checked: what == *source_etag, what });
                 }
-                Err(refused) if negotiation.fall_back(&refused).await? => {}
-                Err(refused) => break refused,
+                Err(rejection) if negotiation.fall_back(&rejection).await? => {}
+                Err(rejection) => break rejection,
             }
         };
         if failure.is_code("NoSuchKey") {
@@ -92,8 +95,8 @@ impl Writer<'_> {
         let had_versioning = version == Some("null");
         let response = self.client.send(Request::new(Method::GET).query("versioning", "")).await?;
         if !response.status().is_success() {
-            let refused = self.client.read_error(response).await;
-            return if refused.is_transient() { Err(refused.into_error()) } else { Ok(!had_versioning) };
+            let rejection = self.client.read_error(response).await;
+            return if rejection.is_transient() { Err(rejection.into_error()) } else { Ok(!had_versioning) };
         }
         Ok(!xml::is_versioned(&self.client.read_text(response).await?).unwrap_or(had_versioning))
     }

@@ -1,4 +1,4 @@
-//! DeleteObject, unconditional or for one version only. Deleting a missing object succeeds.
+//! DeleteObject, unconditional or only if the object still has a given ETag. Deleting a missing object succeeds.
 
 use reqwest::header::IF_MATCH;
 use reqwest::{Method, StatusCode};
@@ -6,7 +6,7 @@ use rhio_core::object::ObjectKey;
 
 use super::object_lock::explain_denial;
 use crate::bucket::s3::client::BucketClient;
-use crate::bucket::s3::protocol::headers::is_derived;
+use crate::bucket::s3::protocol::headers::is_derived_version;
 use crate::bucket::s3::protocol::request::{Request, quoted};
 use crate::bucket::s3::read::Reader;
 use crate::bucket::{BucketError, Condition, Etag};
@@ -17,7 +17,7 @@ pub(crate) async fn delete(client: &BucketClient, key: &ObjectKey) -> Result<(),
 
 /// Sends a DELETE without a conditional header. `condition` only guards its retries.
 async fn send_delete(client: &BucketClient, key: &ObjectKey, condition: &Condition) -> Result<(), BucketError> {
-    let response = client.send(Request::new(Method::DELETE).key(key).recheck(condition)).await?;
+    let response = client.send(Request::new(Method::DELETE).key(key).recheck_before_retry(condition)).await?;
     if response.status().is_success() {
         return Ok(());
     }
@@ -30,9 +30,11 @@ async fn send_delete(client: &BucketClient, key: &ObjectKey, condition: &Conditi
 
 pub(crate) async fn delete_if_match(client: &BucketClient, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
     let condition = Condition::Is(version.clone());
-    if !is_derived(version) {
+    // If the server sends no ETags, the version is derived from size and time, and cannot be used in `If-Match`.
+    if !is_derived_version(version) {
         let etag = if client.detected.behavior().requires_unquoted_etags { version.0.clone() } else { quoted(version) };
-        let request = Request::new(Method::DELETE).key(key).recheck(&condition).header(IF_MATCH.as_str(), etag);
+        let request =
+            Request::new(Method::DELETE).key(key).recheck_before_retry(&condition).header(IF_MATCH.as_str(), etag);
         let response = client.send(request).await?;
         if response.status().is_success() {
             return Ok(());

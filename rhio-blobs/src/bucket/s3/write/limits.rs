@@ -1,6 +1,7 @@
-//! The size limits of writes. They are lowered when the server rejects a request as too large.
+//! The size limits of S3 writes. They are lowered when the server rejects a request as too large.
+//! [`BucketError::NotAtOnce`] then tells the caller to retry with a multipart upload, or with smaller parts.
 
-use crate::bucket::s3::client::Detected;
+use crate::bucket::s3::client::DetectedBehavior;
 use crate::bucket::s3::options::WriteOptions;
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::{BucketError, Limits, ServerBehavior};
@@ -37,8 +38,8 @@ pub(crate) fn check_size(len: u64, operation: &str) -> Result<(), BucketError> {
 
 /// Handles a 413 for a body of `len` bytes. The limit never falls below the smallest part, so that requests are still
 /// sent, and succeed once the server's limit is raised.
-pub(super) fn body_too_large(detected: &Detected, len: u64, refused: &ErrorResponse) -> BucketError {
-    let reason = format!("the server rejected a request body of {len} bytes: {}", refused.reason());
+pub(super) fn body_too_large(detected: &DetectedBehavior, len: u64, rejection: &ErrorResponse) -> BucketError {
+    let reason = format!("the server rejected a request body of {len} bytes: {}", rejection.reason());
     let limit = (len.next_power_of_two() / 2).max(MIN_PART);
     let mut behavior = detected.behavior();
     behavior.max_body = Some(behavior.max_body.map_or(limit, |known| known.min(limit)));

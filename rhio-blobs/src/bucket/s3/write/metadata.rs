@@ -1,8 +1,9 @@
-//! The metadata and tags of a write. All are sent first, and groups of them are omitted if the server rejects the
-//! request.
+//! The user metadata, content headers and tags (the attributes) of one S3 write. All are sent first. If the server
+//! rejects the request, they are left out group by group, so that the content is still replicated. The metadata that
+//! identifies rhio's own objects is always sent.
 //!
-//! An omitted attribute is lost for good, so an ambiguous rejection must occur twice. Omissions are logged once for
-//! each group.
+//! An omitted attribute is lost for good, so an ambiguous rejection must occur twice. Each omitted group is logged
+//! once.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE, USER_PREFIX}
 use tracing::{debug, warn};
 
 use crate::bucket::Labels;
-use crate::bucket::s3::client::Detected;
+use crate::bucket::s3::client::DetectedBehavior;
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers;
 
@@ -20,7 +21,7 @@ const MAX_METADATA_LEN: usize = 2048;
 
 /// The attributes that can be omitted together, in the order in which that is tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Group {
+enum AttributeGroup {
     Tags,
     LongMetadata,
     UserMetadata,
@@ -29,7 +30,7 @@ enum Group {
     Spaces,
 }
 
-impl Group {
+impl AttributeGroup {
     fn description(self) -> &'static str {
         match self {
             Self::Tags => "tags",
@@ -58,7 +59,7 @@ pub(super) struct Metadata<'a> {
     key: &'a ObjectKey,
     rhio_metadata: Vec<(&'static str, String)>,
     attributes: BTreeMap<&'a str, &'a str>,
-    omitted: Vec<(Group, String)>,
+    omitted: Vec<(AttributeGroup, String)>,
 }
 
 impl<'a> Metadata<'a> {
@@ -91,41 +92,47 @@ impl<'a> Metadata<'a> {
     }
 
     /// Whether the rejection may be transient, so that the request should be repeated before anything is omitted.
-    pub(super) fn should_repeat(&self, refused: &ErrorResponse, detected: &Detected) -> bool {
+    pub(super) fn should_repeat(&self, rejection: &ErrorResponse, detected: &DetectedBehavior) -> bool {
         let has_tags = self.attributes.contains_key(TAGS_ATTRIBUTE);
-        let is_expected = has_tags && detected.has_warned(Group::Tags.description()) && !refused.is_bare_400();
-        let is_generic = refused.status == StatusCode::BAD_REQUEST && refused.is_generic();
-        !is_expected && (is_generic || has_tags && refused.is_code("AccessDenied"))
+        let is_expected =
+            has_tags && detected.has_warned(AttributeGroup::Tags.description()) && !rejection.is_bare_400();
+        let is_generic = rejection.status == StatusCode::BAD_REQUEST && rejection.is_generic();
+        !is_expected && (is_generic || has_tags && rejection.is_code("AccessDenied"))
     }
 
     /// Omits the next group that may have caused the rejection. Returns whether there was one.
-    pub(super) fn reduce(&mut self, refused: &ErrorResponse) -> bool {
+    pub(super) fn reduce(&mut self, rejection: &ErrorResponse) -> bool {
         let is_too_large =
-            refused.is_code("MetadataTooLarge") || refused.status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+            rejection.is_code("MetadataTooLarge") || rejection.status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         // Drop the time that rhio adds before any of the author's attributes.
         if is_too_large && let Some(at) = self.rhio_metadata.iter().position(|(name, _)| *name == MTIME_ATTRIBUTE) {
             self.rhio_metadata.remove(at);
             return true;
         }
-        let groups: &[Group] = match &*refused.code {
-            _ if is_too_large => &[Group::LongMetadata, Group::UserMetadata, Group::Tags, Group::Others],
+        let groups: &[AttributeGroup] = match &*rejection.code {
+            _ if is_too_large => &[
+                AttributeGroup::LongMetadata,
+                AttributeGroup::UserMetadata,
+                AttributeGroup::Tags,
+                AttributeGroup::Others,
+            ],
             // A proxy does not interpret attributes, but may limit the size of headers.
-            _ if refused.is_bare_400() => &[Group::LongMetadata],
+            _ if rejection.is_bare_400() => &[AttributeGroup::LongMetadata],
             // Tags need a separate permission.
-            "InvalidTag" | "AccessDenied" => &[Group::Tags],
-            "MalformedDate" => &[Group::Expiry],
+            "InvalidTag" | "AccessDenied" => &[AttributeGroup::Tags],
+            "MalformedDate" => &[AttributeGroup::Expiry],
             // MinIO collapses all whitespace when it verifies a signature, and other servers only spaces.
-            "SignatureDoesNotMatch" => &[Group::Spaces],
-            code if (refused.is_generic() || code == "NotImplemented")
-                && matches!(refused.status, StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED) =>
+            "SignatureDoesNotMatch" => &[AttributeGroup::Spaces],
+            code if (rejection.is_generic() || code == "NotImplemented")
+                && matches!(rejection.status, StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED) =>
             {
-                &[Group::Tags, Group::UserMetadata, Group::Others]
+                &[AttributeGroup::Tags, AttributeGroup::UserMetadata, AttributeGroup::Others]
             }
             _ => &[],
         };
         for group in groups {
             if self.omit(*group) {
-                self.omitted.push((*group, refused.reason()));
+                self.omitted.push((*group, rejection.reason()));
                 return true;
             }
         }
@@ -134,15 +141,15 @@ impl<'a> Metadata<'a> {
 
     /// Records that the server does not apply the tags.
     pub(super) fn omit_tags(&mut self, reason: &str) {
-        if self.omit(Group::Tags) {
-            self.omitted.push((Group::Tags, reason.to_owned()));
+        if self.omit(AttributeGroup::Tags) {
+            self.omitted.push((AttributeGroup::Tags, reason.to_owned()));
         }
     }
 
     /// Returns whether anything was removed.
-    fn omit(&mut self, group: Group) -> bool {
+    fn omit(&mut self, group: AttributeGroup) -> bool {
         let before = self.attributes.len();
-        if group == Group::LongMetadata {
+        if group == AttributeGroup::LongMetadata {
             let size = |name: &str, value: &str| name.len() - USER_PREFIX.len() + value.len();
             let mut remaining =
                 MAX_METADATA_LEN.saturating_sub(self.rhio_metadata.iter().map(|(name, value)| size(name, value)).sum());
@@ -159,7 +166,7 @@ impl<'a> Metadata<'a> {
     }
 
     /// Records and logs the omissions, once the server has accepted the object.
-    pub(super) fn accepted(&self, detected: &Detected) {
+    pub(super) fn accepted(&self, detected: &DetectedBehavior) {
         for (group, reason) in &self.omitted {
             let bucket = self.bucket;
             let key = self.key;
@@ -187,7 +194,7 @@ mod tests {
 
     use super::*;
 
-    fn refused(status: u16, code: &str) -> ErrorResponse {
+    fn rejection(status: u16, code: &str) -> ErrorResponse {
         let status = StatusCode::from_u16(status).unwrap();
         ErrorResponse { bucket: "b".into(), status, code: code.into(), message: String::new() }
     }
@@ -211,23 +218,23 @@ mod tests {
         let metadata = || Metadata::new("b", &key, &labels);
 
         let mut tags = metadata();
-        assert!(tags.reduce(&refused(400, "InvalidTag")));
+        assert!(tags.reduce(&rejection(400, "InvalidTag")));
         assert_eq!(names(&tags), ["content-type", "a", "b", "c"]);
-        assert!(!tags.reduce(&refused(403, "AccessDenied")), "no tags are left to omit");
+        assert!(!tags.reduce(&rejection(403, "AccessDenied")), "no tags are left to omit");
 
         let mut long = metadata();
-        assert!(long.reduce(&refused(400, "MetadataTooLarge")));
+        assert!(long.reduce(&rejection(400, "MetadataTooLarge")));
         assert_eq!(names(&long), ["content-type", "a", "c", TAGS_ATTRIBUTE]);
-        assert!(long.reduce(&refused(400, "MetadataTooLarge")));
+        assert!(long.reduce(&rejection(400, "MetadataTooLarge")));
         assert_eq!(names(&long), ["content-type", TAGS_ATTRIBUTE]);
 
         let mut unsupported = metadata();
-        assert!((0..3).all(|_| unsupported.reduce(&refused(501, "NotImplemented"))));
+        assert!((0..3).all(|_| unsupported.reduce(&rejection(501, "NotImplemented"))));
         assert_eq!(names(&unsupported), Vec::<String>::new());
-        assert!(!unsupported.reduce(&refused(501, "NotImplemented")));
-        assert!(!metadata().reduce(&refused(400, "MalformedDate")), "it has no date");
-        assert!(!metadata().reduce(&refused(403, "SignatureDoesNotMatch")), "the credentials are wrong");
-        assert!(!metadata().reduce(&refused(400, "BadDigest")) && !metadata().reduce(&refused(503, "SlowDown")));
+        assert!(!unsupported.reduce(&rejection(501, "NotImplemented")));
+        assert!(!metadata().reduce(&rejection(400, "MalformedDate")), "it has no date");
+        assert!(!metadata().reduce(&rejection(403, "SignatureDoesNotMatch")), "the credentials are wrong");
+        assert!(!metadata().reduce(&rejection(400, "BadDigest")) && !metadata().reduce(&rejection(503, "SlowDown")));
     }
 
     #[test]
@@ -237,7 +244,7 @@ mod tests {
         let key = ObjectKey::new("k").unwrap();
         let mut metadata = Metadata::new("b", &key, &labels);
         assert_eq!(names(&metadata), ["a", "mtime"]);
-        assert!(metadata.reduce(&refused(400, "MetadataTooLarge")));
+        assert!(metadata.reduce(&rejection(400, "MetadataTooLarge")));
         assert_eq!(names(&metadata), ["a"]);
     }
 
@@ -248,8 +255,8 @@ mod tests {
         let labels = Labels { attributes: Attributes::keep(attributes), ..Labels::default() };
         let key = ObjectKey::new("k").unwrap();
         let mut metadata = Metadata::new("b", &key, &labels);
-        assert!(metadata.reduce(&refused(403, "SignatureDoesNotMatch")));
+        assert!(metadata.reduce(&rejection(403, "SignatureDoesNotMatch")));
         assert_eq!(names(&metadata), ["a"]);
-        assert!(!metadata.reduce(&refused(403, "SignatureDoesNotMatch")));
+        assert!(!metadata.reduce(&rejection(403, "SignatureDoesNotMatch")));
     }
 }

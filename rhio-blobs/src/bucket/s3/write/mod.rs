@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::client::BucketClient;
 use super::options::WriteOptions;
 pub(super) use multipart::Uploader;
-use optional_headers::Support;
+use optional_headers::HeaderSupport;
 pub(super) use part_crc::PartCrcs;
 
 /// A bucket's write options, and what earlier writes with them have shown.
@@ -29,7 +29,7 @@ pub(super) struct WriteState {
     pub(super) options: WriteOptions,
     /// The server has encrypted a PUT in such a way that the ETag is not an MD5.
     encrypts: AtomicBool,
-    support: Mutex<Support>,
+    support: Mutex<HeaderSupport>,
 }
 
 impl WriteState {

@@ -1,4 +1,8 @@
-//! Multipart uploads: creates, lists, completes and aborts them, and verifies each part by CRC or MD5.
+//! S3 multipart uploads: creates, lists, completes and aborts them, and verifies each part by CRC or MD5.
+//!
+//! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support. The
+//! caller restarts the upload after [`BucketError::NotKept`] (the server lost or rejects the stored parts), and with
+//! another part size after [`BucketError::NotAtOnce`].
 
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
@@ -44,8 +48,8 @@ impl Uploader<'_> {
             }
             match self.client.send_for_result(request).await? {
                 Ok(text) => break text,
-                Err(refused) if negotiation.fall_back(&refused).await? => {}
-                Err(refused) => return Err(refused.into_error()),
+                Err(rejection) if negotiation.fall_back(&rejection).await? => {}
+                Err(rejection) => return Err(rejection.into_error()),
             }
         };
         negotiation.accepted();
@@ -78,7 +82,7 @@ impl Uploader<'_> {
             true => self.send_buffered_part(upload, number, request, BufferedContent::read(content).await?).await?,
             false => self.send_streamed_part(request, content).await?,
         };
-        let sent = sent.map_err(|refused| self.part_error(number, size, refused));
+        let sent = sent.map_err(|rejection| self.part_error(number, size, rejection));
         let Written { what: etag, checked } = sent.inspect_err(|error| self.forget_if_gone(upload, error))?;
         Ok(Written { checked, what: Part { number, size, etag } })
     }
@@ -120,7 +124,7 @@ impl Uploader<'_> {
             .header("content-type", "application/xml")
             .body(self.crcs.completion(upload, &parts));
         let mut negotiation = Negotiation::new(self.writer, Operation::CompleteUpload, &upload.key, condition, &[]);
-        let refused = loop {
+        let rejection = loop {
             match self.client.send_for_result(negotiation.prepare(request.clone()).await?).await? {
                 Ok(text) => {
                     negotiation.accepted();
@@ -128,14 +132,14 @@ impl Uploader<'_> {
                     self.crcs.forget(upload);
                     return written;
                 }
-                Err(refused) if negotiation.fall_back(&refused).await? => {}
-                Err(refused) => break refused,
+                Err(rejection) if negotiation.fall_back(&rejection).await? => {}
+                Err(rejection) => break rejection,
             }
         };
-        if is_checksum_mismatch(&refused) {
-            return Err(BucketError::NotKept(refused.reason()));
+        if is_checksum_mismatch(&rejection) {
+            return Err(BucketError::NotKept(rejection.reason()));
         }
-        let error = explain_denial(self.client, &upload.key, refused.into_completion_error(condition)).await;
+        let error = explain_denial(self.client, &upload.key, rejection.into_completion_error(condition)).await;
         self.forget_if_gone(upload, &error);
         Err(error)
     }
@@ -210,11 +214,11 @@ impl Uploader<'_> {
             }
             let response = self.client.send_replayable(request, || buffered.content()).await?;
             if !response.status().is_success() {
-                let refused = self.client.read_error(response).await;
-                if negotiation.fall_back(&refused).await? {
+                let rejection = self.client.read_error(response).await;
+                if negotiation.fall_back(&rejection).await? {
                     continue;
                 }
-                return Ok(Err(refused));
+                return Ok(Err(rejection));
             }
             negotiation.accepted();
             let etag = self.client.written_etag(&response)?;
@@ -245,20 +249,20 @@ impl Uploader<'_> {
         })
     }
 
-    fn part_error(&self, number: u32, size: u64, refused: ErrorResponse) -> BucketError {
-        if refused.status == StatusCode::PAYLOAD_TOO_LARGE {
-            return body_too_large(&self.client.detected, size, &refused);
+    fn part_error(&self, number: u32, size: u64, rejection: ErrorResponse) -> BucketError {
+        if rejection.status == StatusCode::PAYLOAD_TOO_LARGE {
+            return body_too_large(&self.client.detected, size, &rejection);
         }
-        if is_checksum_mismatch(&refused) {
-            return BucketError::NotKept(refused.reason());
+        if is_checksum_mismatch(&rejection) {
+            return BucketError::NotKept(rejection.reason());
         }
         if number > REDUCED_MAX_PARTS
-            && matches!(&*refused.code, "InvalidArgument" | "InvalidPart" | "InvalidPartNumber")
+            && matches!(&*rejection.code, "InvalidArgument" | "InvalidPart" | "InvalidPartNumber")
         {
             self.client.detected.behavior().limits_part_count = true;
-            return BucketError::NotAtOnce(format!("the server rejected part number {number}: {}", refused.reason()));
+            return BucketError::NotAtOnce(format!("the server rejected part number {number}: {}", rejection.reason()));
         }
-        refused.into_error()
+        rejection.into_error()
     }
 
     fn forget_if_gone(&self, upload: &Upload, error: &BucketError) {
@@ -269,7 +273,7 @@ impl Uploader<'_> {
 }
 
 /// Whether the server expects other checksums for this upload, which then has to start again.
-fn is_checksum_mismatch(refused: &ErrorResponse) -> bool {
-    let message = refused.message.to_ascii_lowercase();
-    refused.status == StatusCode::BAD_REQUEST && message.contains("checksum") && !message.contains("object lock")
+fn is_checksum_mismatch(rejection: &ErrorResponse) -> bool {
+    let message = rejection.message.to_ascii_lowercase();
+    rejection.status == StatusCode::BAD_REQUEST && message.contains("checksum") && !message.contains("object lock")
 }

@@ -1,7 +1,9 @@
-//! Finds the headers with which a server accepts a write.
+//! Finds the headers with which an S3 server accepts a write, across the attempts of that write.
 //!
-//! After a rejection, optional headers are dropped first, and then attributes. The encryption and storage class headers
-//! are never dropped. A HEAD right before the request replaces a dropped condition.
+//! After a rejection, optional headers (checksums and conditions) are dropped first, and then the object's user
+//! metadata and tags ([`Labels`]). The encryption and storage class headers are never dropped. A HEAD right before the
+//! request replaces a dropped condition. So it does for a derived version, which stands in for an ETag that the server
+//! does not send.
 
 use rhio_core::object::ObjectKey;
 use tracing::debug;
@@ -10,7 +12,7 @@ use super::Writer;
 use super::metadata::Metadata;
 use super::optional_headers::{Header, Operation, OptionalHeaders};
 use crate::bucket::s3::protocol::error::ErrorResponse;
-use crate::bucket::s3::protocol::headers::is_derived;
+use crate::bucket::s3::protocol::headers::is_derived_version;
 use crate::bucket::s3::protocol::is_probe_key;
 use crate::bucket::s3::protocol::request::{Request, quoted};
 use crate::bucket::s3::read::Reader;
@@ -27,6 +29,7 @@ pub(super) struct Negotiation<'a> {
     optional: OptionalHeaders,
     /// `None` for the requests that continue a multipart upload.
     metadata: Option<Metadata<'a>>,
+    /// ETags in conditions are sent without quotes.
     unquoted: bool,
     /// Both forms of the ETag have been tried.
     requoted: bool,
@@ -43,8 +46,8 @@ impl<'a> Negotiation<'a> {
         condition: &'a Condition,
         headers: &[Header],
     ) -> Self {
-        let is_derived = matches!(condition, Condition::Is(etag) if is_derived(etag));
-        let wanted = headers.iter().copied().chain(header_of(condition).filter(|_| !is_derived));
+        let is_derived_version = matches!(condition, Condition::Is(etag) if is_derived_version(etag));
+        let wanted = headers.iter().copied().chain(header_of(condition).filter(|_| !is_derived_version));
         let optional = OptionalHeaders::new(operation, wanted, &writer.state.support.lock());
         let unquoted = writer.client.detected.behavior().requires_unquoted_etags;
         Self {
@@ -109,32 +112,36 @@ impl<'a> Negotiation<'a> {
         }
         Ok(match self.condition {
             Condition::None => request,
-            Condition::Absent => self.add(request.recheck(self.condition), Header::IfNoneMatch, || "*".to_owned()),
-            Condition::Is(etag) => self.add(request.recheck(self.condition), Header::IfMatch, || self.format(etag)),
+            Condition::Absent => {
+                self.add(request.recheck_before_retry(self.condition), Header::IfNoneMatch, || "*".to_owned())
+            }
+            Condition::Is(etag) => {
+                self.add(request.recheck_before_retry(self.condition), Header::IfMatch, || self.format(etag))
+            }
         })
     }
 
     /// Adjusts the next attempt after a rejection. Returns whether there is anything left to try.
-    pub(super) async fn fall_back(&mut self, refused: &ErrorResponse) -> Result<bool, BucketError> {
-        if refused.is_quota() || refused.is_transient() {
+    pub(super) async fn fall_back(&mut self, rejection: &ErrorResponse) -> Result<bool, BucketError> {
+        if rejection.is_quota() || rejection.is_transient() {
             return Ok(false);
         }
-        if refused.is_precondition_failed() {
-            return self.requote(refused).await;
+        if rejection.is_precondition_failed() {
+            return self.retry_with_other_quoting(rejection).await;
         }
         let should_repeat = self
             .metadata
             .as_ref()
-            .is_some_and(|metadata| metadata.should_repeat(refused, &self.writer.client.detected));
+            .is_some_and(|metadata| metadata.should_repeat(rejection, &self.writer.client.detected));
         self.is_repeat = should_repeat && !self.is_repeat;
-        if self.is_repeat || self.optional.omit_next(refused, &self.writer.state.support.lock()) {
+        if self.is_repeat || self.optional.omit_next(rejection, &self.writer.state.support.lock()) {
             return Ok(true);
         }
         self.optional.restore();
-        if self.metadata.as_mut().is_some_and(|metadata| metadata.reduce(refused)) {
+        if self.metadata.as_mut().is_some_and(|metadata| metadata.reduce(rejection)) {
             return Ok(true);
         }
-        self.optional.failed(refused, &mut self.writer.state.support.lock());
+        self.optional.failed(rejection, &mut self.writer.state.support.lock());
         Ok(false)
     }
 
@@ -169,7 +176,7 @@ impl<'a> Negotiation<'a> {
     }
 
     /// Handles a 412. Ceph RGW returns one for a matching ETag that is quoted.
-    async fn requote(&mut self, refused: &ErrorResponse) -> Result<bool, BucketError> {
+    async fn retry_with_other_quoting(&mut self, rejection: &ErrorResponse) -> Result<bool, BucketError> {
         if !self.sends(Header::IfMatch) && !self.sends(Header::SourceIfMatch) {
             return Ok(false);
         }
@@ -183,7 +190,7 @@ impl<'a> Negotiation<'a> {
         if *self.condition == Condition::Absent {
             return Ok(false);
         }
-        let reason = format!("the server rejects If-Match although the object's ETag matches: {}", refused.reason());
+        let reason = format!("the server rejects If-Match although the object's ETag matches: {}", rejection.reason());
         Err(self.writer.client.unavailable(reason))
     }
 

@@ -1,4 +1,6 @@
-//! Decides which optional headers a write carries. Support differs by server and by operation.
+//! Decides which optional headers (checksums and conditions) an S3 write carries. Support differs by server and by
+//! operation. After a rejection, ever larger sets of the suspected headers are left out, and what worked is remembered
+//! for later writes.
 
 use std::collections::HashMap;
 
@@ -44,25 +46,25 @@ impl Header {
 
     /// Whether this header may have caused the rejection. Conditions and `Content-MD5` protect data, so a generic 400
     /// is not enough to drop them.
-    fn may_cause(self, refused: &ErrorResponse) -> bool {
-        let is_generic = refused.is_generic();
-        let message = refused.message.to_ascii_lowercase();
+    fn may_cause(self, rejection: &ErrorResponse) -> bool {
+        let is_generic = rejection.is_generic();
+        let message = rejection.message.to_ascii_lowercase();
         let is_unsupported = message.contains(self.name()) && message.contains("support");
-        refused.status == StatusCode::NOT_IMPLEMENTED
-            || refused.is_code("NotImplemented")
-            || refused.status == StatusCode::BAD_REQUEST
+        rejection.status == StatusCode::NOT_IMPLEMENTED
+            || rejection.is_code("NotImplemented")
+            || rejection.status == StatusCode::BAD_REQUEST
                 && match self {
                     // Without it, a copy loses its tags.
-                    Self::TaggingDirective if refused.is_bare_400() => false,
+                    Self::TaggingDirective if rejection.is_bare_400() => false,
                     Self::ChecksumAlgorithm | Self::TaggingDirective => is_generic || is_unsupported,
-                    Self::Crc => is_generic || message.contains("checksum") || refused.code.contains("Checksum"),
+                    Self::Crc => is_generic || message.contains("checksum") || rejection.code.contains("Checksum"),
                     _ => is_unsupported,
                 }
     }
 }
 
 /// Whether the server accepts a header, where that is known.
-pub(super) type Support = HashMap<(Operation, Header), bool>;
+pub(super) type HeaderSupport = HashMap<(Operation, Header), bool>;
 
 /// The optional headers of one write, at most three. Sets of them are bit masks over `offered`.
 #[derive(Debug)]
@@ -77,7 +79,7 @@ pub(super) struct OptionalHeaders {
 }
 
 impl OptionalHeaders {
-    pub(super) fn new(operation: Operation, wanted: impl IntoIterator<Item = Header>, support: &Support) -> Self {
+    pub(super) fn new(operation: Operation, wanted: impl IntoIterator<Item = Header>, support: &HeaderSupport) -> Self {
         let is_offered = |header: &Header| support.get(&(operation, *header)) != Some(&false);
         let mut offered: Vec<_> = wanted.into_iter().filter(is_offered).collect();
         offered.sort_unstable();
@@ -94,8 +96,9 @@ impl OptionalHeaders {
     }
 
     /// Omits the smallest untried set of headers that may have caused the refusal. Returns whether there was one.
-    pub(super) fn omit_next(&mut self, refused: &ErrorResponse, support: &Support) -> bool {
-        let is_suspect = |header: Header| !support.contains_key(&(self.operation, header)) && header.may_cause(refused);
+    pub(super) fn omit_next(&mut self, rejection: &ErrorResponse, support: &HeaderSupport) -> bool {
+        let is_suspect =
+            |header: Header| !support.contains_key(&(self.operation, header)) && header.may_cause(rejection);
         let suspects: u8 = self.bits().filter(|(_, header)| is_suspect(*header)).map(|(bit, _)| bit).sum();
         self.suspects |= suspects;
         let untried = (1..=self.suspects).filter(|set| set & !self.suspects == 0 && !self.tried.contains(set));
@@ -110,15 +113,15 @@ impl OptionalHeaders {
     }
 
     /// Records a success, and returns the omitted headers. Every smaller set has failed, so each of them is rejected.
-    pub(super) fn accepted(&self, support: &mut Support) -> Vec<Header> {
+    pub(super) fn accepted(&self, support: &mut HeaderSupport) -> Vec<Header> {
         support.extend(self.offered.iter().map(|header| ((self.operation, *header), self.sends(*header))));
         self.offered.iter().copied().filter(|header| !self.sends(*header)).collect()
     }
 
     /// Records that no fallback helped. The server may have changed, so the support of the suspected headers becomes
     /// unknown again.
-    pub(super) fn failed(&self, refused: &ErrorResponse, support: &mut Support) {
-        for header in self.offered.iter().filter(|header| header.may_cause(refused)) {
+    pub(super) fn failed(&self, rejection: &ErrorResponse, support: &mut HeaderSupport) {
+        for header in self.offered.iter().filter(|header| header.may_cause(rejection)) {
             support.remove(&(self.operation, *header));
         }
     }

@@ -1,4 +1,8 @@
 //! PutObject. Small objects are buffered, checksummed and retried; large ones are streamed in one attempt.
+//!
+//! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support.
+//! `labels.name` is the ETag that the object is expected to get, and `labels.likely_name` a guess at it.
+//! [`BucketError::NotAtOnce`] tells the caller to use a multipart upload instead.
 
 use std::sync::atomic::Ordering;
 
@@ -25,22 +29,22 @@ impl Writer<'_> {
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let len = content.len;
-        let known = labels.name.as_ref().and_then(Md5Sum::from_etag);
+        let expected_md5 = labels.name.as_ref().and_then(Md5Sum::from_etag);
         if len <= MAX_BUFFERED {
-            return self.put_buffered(key, known, content, labels, condition).await;
+            return self.put_buffered(key, expected_md5, content, labels, condition).await;
         }
-        let optional: &[Header] = if known.is_some() { &[Header::ContentMd5] } else { &[] };
+        let optional: &[Header] = if expected_md5.is_some() { &[Header::ContentMd5] } else { &[] };
         let mut negotiation = Negotiation::new(*self, Operation::Put, key, condition, optional)
-            .with_labels(labels, known.as_ref().map(Md5Sum::hex).as_deref());
+            .with_labels(labels, expected_md5.as_ref().map(Md5Sum::hex).as_deref());
         let mut request = negotiation.prepare(Request::new(Method::PUT).key(key)).await?;
         // If the expected ETag only looks like an MD5, the server rejects the content, and the caller uses a multipart
         // upload.
-        if let Some(md5) = &known {
+        if let Some(md5) = &expected_md5 {
             request = negotiation.add(request, Header::ContentMd5, || md5.base64());
         }
         // MD5 is slower than the upload, so skip it if an ETag is likely. That ETag is not sent, but if the server
         // returns it, the content is verified.
-        let (md5, content) = match known.or_else(|| labels.likely_name.as_ref().and_then(Md5Sum::from_etag)) {
+        let (md5, content) = match expected_md5.or_else(|| labels.likely_name.as_ref().and_then(Md5Sum::from_etag)) {
             Some(md5) => (md5, content),
             None => Md5Sum::streaming(content),
         };
@@ -50,27 +54,27 @@ impl Writer<'_> {
             BucketError::Unavailable { reason, .. } => BucketError::NotAtOnce(reason),
             error => error,
         })?;
-        let refused = match self.put_outcome(response, len, &mut negotiation).await? {
+        let rejection = match self.put_outcome(response, len, &mut negotiation).await? {
             Ok(etag) => return Ok(md5.verify(etag)),
-            Err(refused) => refused,
+            Err(rejection) => rejection,
         };
-        let has_fallback = negotiation.fall_back(&refused).await?;
-        Err(self.streamed_put_error(key, has_fallback, refused, condition).await)
+        let has_fallback = negotiation.fall_back(&rejection).await?;
+        Err(self.streamed_put_error(key, has_fallback, rejection, condition).await)
     }
 
-    /// Buffers the content, because its checksum precedes it. `known` is the MD5 from the expected ETag, if there is
-    /// one.
+    /// Buffers the content, because its checksum precedes it. `expected_md5` is the MD5 from the expected ETag, if
+    /// there is one.
     async fn put_buffered(
         &self,
         key: &ObjectKey,
-        known: Option<Md5Sum>,
+        expected_md5: Option<Md5Sum>,
         content: Content,
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let len = content.len;
-        let mut is_known = known.is_some();
-        let (mut md5, content) = match known {
+        let mut has_expected_md5 = expected_md5.is_some();
+        let (mut md5, content) = match expected_md5 {
             Some(md5) => (md5, content),
             None => Md5Sum::streaming(content),
         };
@@ -89,18 +93,22 @@ impl Writer<'_> {
             let request = negotiation.add(request, Header::Crc, || crc.clone().unwrap_or_default());
             let response = self.client.send_replayable(request, || buffered.content()).await?;
             let has_crc = crc.is_some() && headers::reported_crc(response.headers()) == crc.as_deref();
-            let refused = match self.put_outcome(response, len, &mut negotiation).await? {
+            let rejection = match self.put_outcome(response, len, &mut negotiation).await? {
                 Ok(etag) if has_crc => return Ok(Written { what: etag, checked: true }),
                 Ok(etag) => return Ok(md5.verify(etag)),
-                Err(refused) => refused,
+                Err(rejection) => rejection,
             };
-            if is_known && refused.status == StatusCode::BAD_REQUEST && !refused.is_quota() && !refused.is_transient() {
+            if has_expected_md5
+                && rejection.status == StatusCode::BAD_REQUEST
+                && !rejection.is_quota()
+                && !rejection.is_transient()
+            {
                 // The expected ETag may only look like an MD5. Servers report that with various error codes.
-                is_known = false;
+                has_expected_md5 = false;
                 md5 = buffered.md5();
                 negotiation = negotiate(&md5);
-            } else if !negotiation.fall_back(&refused).await? {
-                return Err(explain_denial(self.client, key, refused.into_write_error(condition)).await);
+            } else if !negotiation.fall_back(&rejection).await? {
+                return Err(explain_denial(self.client, key, rejection.into_write_error(condition)).await);
             }
         }
     }
@@ -117,10 +125,10 @@ impl Writer<'_> {
             self.state.encrypts.fetch_or(headers::is_encrypted(response.headers()), Ordering::Relaxed);
             return self.client.written_etag(&response).map(Ok);
         }
-        let refused = self.client.read_error(response).await;
-        match refused.status {
-            StatusCode::PAYLOAD_TOO_LARGE => Err(body_too_large(&self.client.detected, len, &refused)),
-            _ => Ok(Err(refused)),
+        let rejection = self.client.read_error(response).await;
+        match rejection.status {
+            StatusCode::PAYLOAD_TOO_LARGE => Err(body_too_large(&self.client.detected, len, &rejection)),
+            _ => Ok(Err(rejection)),
         }
     }
 
@@ -138,14 +146,14 @@ impl Writer<'_> {
         &self,
         key: &ObjectKey,
         has_fallback: bool,
-        refused: ErrorResponse,
+        rejection: ErrorResponse,
         condition: &Condition,
     ) -> BucketError {
-        let reason = refused.reason();
-        let is_transient = refused.is_transient();
-        let error = match refused.status {
-            StatusCode::BAD_REQUEST => refused.into_missing_checksum_error(condition),
-            _ => explain_denial(self.client, key, refused.into_write_error(condition)).await,
+        let reason = rejection.reason();
+        let is_transient = rejection.is_transient();
+        let error = match rejection.status {
+            StatusCode::BAD_REQUEST => rejection.into_missing_checksum_error(condition),
+            _ => explain_denial(self.client, key, rejection.into_write_error(condition)).await,
         };
         let error = match error {
             BucketError::Retained(_) => error,

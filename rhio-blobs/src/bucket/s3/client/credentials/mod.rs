@@ -38,16 +38,16 @@ struct State {
 
 /// The credentials of one server.
 #[derive(Debug)]
-pub(crate) struct CredentialCache(RwLock<Arc<Provider>>);
+pub(crate) struct CredentialCache(RwLock<Arc<LoginCache>>);
 
 impl CredentialCache {
     pub(super) fn new(login: &S3Login, ca_pem: Option<&[u8]>) -> Self {
-        Self(RwLock::new(Arc::new(Provider::new(login, ca_pem))))
+        Self(RwLock::new(Arc::new(LoginCache::new(login, ca_pem))))
     }
 
     /// Replaces the login. A lookup in flight finishes with the old one, and cannot overwrite the new one.
     pub(crate) fn set(&self, login: &S3Login, ca_pem: Option<&[u8]>) {
-        *self.0.write() = Arc::new(Provider::new(login, ca_pem));
+        *self.0.write() = Arc::new(LoginCache::new(login, ca_pem));
     }
 
     /// The current credentials and their source. `None` for anonymous requests. Fails if a source is configured but
@@ -61,21 +61,21 @@ impl CredentialCache {
         self.provider().expire();
     }
 
-    fn provider(&self) -> Arc<Provider> {
+    fn provider(&self) -> Arc<LoginCache> {
         Arc::clone(&self.0.read())
     }
 }
 
-/// The credentials of one login.
+/// The cached credentials of one login, which is a configured source of credentials.
 #[derive(Debug)]
-struct Provider {
+struct LoginCache {
     /// `None` if the credentials are static.
     chain: Option<Chain>,
     state: RwLock<Option<State>>,
     refreshing: Mutex<()>,
 }
 
-impl Provider {
+impl LoginCache {
     fn new(login: &S3Login, ca_pem: Option<&[u8]>) -> Self {
         let (chain, cached) = match login {
             S3Login::Keys(keys) => (None, Some(Lookup::Keys(Arc::new(keys.clone()), "the configuration"))),

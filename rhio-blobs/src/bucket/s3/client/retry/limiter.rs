@@ -1,4 +1,5 @@
-//! Limits the requests in flight while a server throttles: additive increase, multiplicative decrease.
+//! Limits the requests in flight to an S3 server. The limit is halved when the server throttles (503 `SlowDown` or
+//! 429), and rises by one for each full round of successes.
 
 use std::time::{Duration, Instant};
 

@@ -12,7 +12,7 @@ use rhio_core::throttle::Throttle;
 use tracing::{debug, warn};
 
 use limiter::{Limiter, Permit};
-pub(super) use policy::Cause;
+pub(super) use policy::FailureKind;
 use policy::{Budget, RetryState};
 
 /// The minimum time between two warnings about one server.
@@ -41,15 +41,15 @@ impl S3Stats {
 
 /// An error that a retry may overcome.
 #[derive(Clone, Debug)]
-pub(super) struct Transient {
-    pub(super) cause: Cause,
+pub(super) struct TransientError {
+    pub(super) kind: FailureKind,
     pub(super) reason: String,
     pub(super) retry_after: Option<Duration>,
 }
 
-impl Transient {
-    pub(super) fn new(cause: Cause, reason: impl Into<String>) -> Self {
-        Self { cause, reason: reason.into(), retry_after: None }
+impl TransientError {
+    pub(super) fn new(kind: FailureKind, reason: impl Into<String>) -> Self {
+        Self { kind, reason: reason.into(), retry_after: None }
     }
 }
 
@@ -58,7 +58,7 @@ impl Transient {
 pub(super) struct Retries {
     backoff: RetryState,
     /// The error that caused the last retry.
-    pub(super) last: Option<Transient>,
+    pub(super) last: Option<TransientError>,
 }
 
 /// The concurrency limit, retry budget and counters that all requests to one server share.
@@ -94,7 +94,7 @@ impl Retrier {
     }
 
     /// Waits until an attempt may be sent, and counts it.
-    pub(super) async fn admit(&self, operation: &'static str) -> Permit<'_> {
+    pub(super) async fn acquire_slot(&self, operation: &'static str) -> Permit<'_> {
         let permit = self.limiter.acquire().await;
         *self.state.lock().stats.requests.entry(operation).or_default() += 1;
         permit
@@ -111,17 +111,18 @@ impl Retrier {
         &self,
         operation: &'static str,
         retries: &mut Retries,
-        error: &Transient,
+        error: &TransientError,
         started: Instant,
     ) -> bool {
         let delay = {
             let mut state = self.state.lock();
             // A second timeout would delay the report of an outage. It is worth it only if other requests get through.
-            if error.cause == Cause::Timeout && state.succeeded_at.is_none_or(|at| at < started + started.elapsed() / 2)
+            if error.kind == FailureKind::Timeout
+                && state.succeeded_at.is_none_or(|at| at < started + started.elapsed() / 2)
             {
                 return false;
             }
-            let Some(delay) = retries.backoff.next(error.cause, error.retry_after, fastrand::f64()) else {
+            let Some(delay) = retries.backoff.next(error.kind, error.retry_after, fastrand::f64()) else {
                 return false;
             };
             if !state.budget.withdraw() {
@@ -144,7 +145,7 @@ impl Retrier {
         let mut state = self.state.lock();
         state.budget.deposit(count);
         state.succeeded_at = Some(Instant::now());
-        let Some(error) = retries.last.as_ref().filter(|error| count > 1 || error.cause != Cause::Closed) else {
+        let Some(error) = retries.last.as_ref().filter(|error| count > 1 || error.kind != FailureKind::Closed) else {
             return;
         };
         if !state.warnings.allow(Instant::now()) {

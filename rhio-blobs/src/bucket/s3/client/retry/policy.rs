@@ -21,7 +21,7 @@ const RETRY_COST: u32 = 5;
 
 /// The kind of a transient error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) enum Cause {
+pub(in super::super) enum FailureKind {
     /// The connection closed before the response began, as an idle one may at any time.
     Closed,
     /// No connection, a server error, or a broken response.
@@ -42,13 +42,13 @@ pub(super) struct RetryState {
 
 impl RetryState {
     /// How long to wait before the next attempt; `None` if there is none. `jitter` is in `0.0..=1.0`.
-    pub(super) fn next(&mut self, cause: Cause, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
-        if self.retries + 1 >= MAX_ATTEMPTS || cause == Cause::Timeout && self.timed_out {
+    pub(super) fn next(&mut self, kind: FailureKind, retry_after: Option<Duration>, jitter: f64) -> Option<Duration> {
+        if self.retries + 1 >= MAX_ATTEMPTS || kind == FailureKind::Timeout && self.timed_out {
             return None;
         }
-        let first = match cause {
+        let first = match kind {
             // At least half, to outlast the limit of one write per key and second of GCS and R2.
-            Cause::Throttled => THROTTLE_BACKOFF.mul_f64(0.5 + jitter / 2.0),
+            FailureKind::Throttled => THROTTLE_BACKOFF.mul_f64(0.5 + jitter / 2.0),
             _ => BASE_BACKOFF.mul_f64(jitter),
         };
         let delay = Backoff::new(first, MAX_BACKOFF).delay(self.retries);
@@ -58,7 +58,7 @@ impl RetryState {
         }
         self.retries += 1;
         self.waited += delay;
-        self.timed_out |= cause == Cause::Timeout;
+        self.timed_out |= kind == FailureKind::Timeout;
         Some(delay)
     }
 }
@@ -89,19 +89,19 @@ impl Budget {
 mod tests {
     use super::*;
 
-    fn delays(cause: Cause, retry_after: Option<u64>, jitter: f64) -> Vec<u128> {
+    fn delays(kind: FailureKind, retry_after: Option<u64>, jitter: f64) -> Vec<u128> {
         let mut backoff = RetryState::default();
-        let next = || backoff.next(cause, retry_after.map(Duration::from_secs), jitter);
+        let next = || backoff.next(kind, retry_after.map(Duration::from_secs), jitter);
         std::iter::from_fn(next).map(|delay| delay.as_millis()).collect()
     }
 
     #[test]
     fn backoff_doubles_and_is_bounded() {
-        assert_eq!(delays(Cause::Failed, None, 1.0), [100, 200, 400, 800]);
-        assert_eq!(delays(Cause::Failed, None, 0.0), [0; 4]);
-        assert_eq!(delays(Cause::Throttled, None, 0.0), [125, 250, 500, 1000]);
-        assert_eq!(delays(Cause::Throttled, Some(1), 1.0), [1000, 1000, 1000, 2000]);
-        assert_eq!(delays(Cause::Throttled, Some(u64::MAX), 1.0), [5000]);
-        assert_eq!(delays(Cause::Timeout, None, 1.0), [100]);
+        assert_eq!(delays(FailureKind::Failed, None, 1.0), [100, 200, 400, 800]);
+        assert_eq!(delays(FailureKind::Failed, None, 0.0), [0; 4]);
+        assert_eq!(delays(FailureKind::Throttled, None, 0.0), [125, 250, 500, 1000]);
+        assert_eq!(delays(FailureKind::Throttled, Some(1), 1.0), [1000, 1000, 1000, 2000]);
+        assert_eq!(delays(FailureKind::Throttled, Some(u64::MAX), 1.0), [5000]);
+        assert_eq!(delays(FailureKind::Timeout, None, 1.0), [100]);
     }
 }
