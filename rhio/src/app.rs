@@ -64,7 +64,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let me = PublicKey::from(key.verifying_key());
     summary::started(config, loaded.file.as_deref(), me);
 
-    let listeners = Listeners::bind(config).await?;
+    let listeners = Listeners::bind(config)?;
     let port = Port::bind(config, &key).await?;
     let outboards = OutboardStore::open_bounded(&config.blobs_dir, config.blobs_max_size)
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;

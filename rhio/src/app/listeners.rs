@@ -21,16 +21,14 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    pub async fn bind(config: &Config) -> Result<Self> {
+    pub fn bind(config: &Config) -> Result<Self> {
         let address = config.http_bind_address;
         let api = match config.http_bind_port {
             0 => None,
-            port => Some(http::bind(address, port).await?),
+            port => Some(http::bind(address, port)?),
         };
-        let gateway = match &config.s3_gateway {
-            None => None,
-            Some(settings) => Some(http::bind(address, settings.bind_port).await.map_err(gateway_error)?),
-        };
+        let gateway = config.s3_gateway.as_ref().map(|settings| http::bind(address, settings.bind_port));
+        let gateway = gateway.transpose().map_err(gateway_error)?;
         let tls_files = config.api_tls.as_ref().filter(|_| api.is_some() || gateway.is_some());
         let certificate = tls_files.map(|files| Certificate::load("api.tls", files)).transpose()?;
         let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;

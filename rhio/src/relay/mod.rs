@@ -16,7 +16,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -30,7 +30,7 @@ use tracing::{error, info, warn};
 
 use crate::certificate::Certificate;
 use crate::config_file::FileWatcher;
-use crate::server::http;
+use crate::server::http::{self, BindError};
 use crate::shutdown::{ControlEvent, Signals, next_event};
 use acceptor::{Acceptor, Throttle};
 use metrics::Metrics;
@@ -51,7 +51,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> 
     let Loaded { mut config, file, digest, .. } = loaded;
     let stop = CancellationToken::new();
     let tasks = TaskTracker::new();
-    let state = start(&config, &stop, &tasks).await?;
+    let state = start(&config, &stop, &tasks)?;
     if config.nodes.is_empty() {
         warn!(code = "relay_no_nodes", "no node is allowed to use this relay; add public keys to 'nodes'");
     }
@@ -78,17 +78,12 @@ pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> 
     Ok(())
 }
 
-async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Result<Arc<RelayState>> {
+fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Result<Arc<RelayState>> {
     let metrics = Metrics::new()?;
     let state = Arc::new(RelayState::new(config, metrics.clone()));
     let relay = &config.relay;
-    let listener = http::bind(config.bind_address, relay.bind_port).await;
-    let listener = listener.map_err(|error| {
-        anyhow::anyhow!(
-            "failed to bind relay address {}: {}; free the port or change relay.bind_port",
-            error.address,
-            error.reason
-        )
+    let listener = http::bind(config.bind_address, relay.bind_port).map_err(|BindError { address, reason }| {
+        anyhow!("failed to bind relay address {address}: {reason}; free the port or change relay.bind_port")
     })?;
     let address = listener.local_addr()?;
     let mut tls = None;
@@ -122,7 +117,7 @@ async fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -
     };
     tasks.spawn(acceptor.run(listener, stop.clone()));
     if config.http_bind_port != 0 {
-        let listener = http::bind(config.http_bind_address, config.http_bind_port).await?;
+        let listener = http::bind(config.http_bind_address, config.http_bind_port)?;
         info!(
             code = "relay_http_listening",
             address = %listener.local_addr()?,

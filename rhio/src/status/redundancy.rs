@@ -39,8 +39,8 @@ impl Redundancy {
         if let Some(client) = client.filter(Client::is_connected)
             && checked_at.is_none_or(|at| at.elapsed() >= MAX_AGE)
         {
-            let survey = AccountInspector::new(&client, TIMEOUT);
-            let inspect = Box::pin(shortfalls(&survey, &self.nats.state, self.streams.clone()));
+            let inspector = AccountInspector::new(&client, TIMEOUT);
+            let inspect = Box::pin(shortfalls(&inspector, &self.nats.state, self.streams.clone()));
             if let Ok(Some(current)) = timeout(TIMEOUT, inspect).await {
                 *found = current;
             }

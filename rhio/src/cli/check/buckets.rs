@@ -3,7 +3,6 @@
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_blobs::bucket::s3::S3Server;
@@ -11,11 +10,11 @@ use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_config::{S3, S3Endpoint};
 use rhio_core::objects::keys::KeyFilter;
 use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations};
+use rhio_core::shell::quoted;
 use rhio_router::ErrorCode;
 use tokio::task::JoinError;
 use tokio::time::timeout;
 
-use super::finding::quoted;
 use super::nats::NO_NATS;
 use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
@@ -70,7 +69,7 @@ impl Entry {
     }
 }
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     let config = &world.config;
     let published = config.publish.s3_buckets.iter().map(|entry| Entry {
         used: Use::Publish,
@@ -80,12 +79,8 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
     });
     let subscribed = config.subscribe.s3_buckets.iter().filter_map(|entry| {
         let (bucket, prefix) = entry.destination()?;
-        Some(Entry {
-            used: Use::Subscribe,
-            name: entry.name.clone(),
-            bucket,
-            keys: KeyFilter { prefix, ..KeyFilter::default() },
-        })
+        let keys = KeyFilter { prefix, ..KeyFilter::default() };
+        Some(Entry { used: Use::Subscribe, name: entry.name.clone(), bucket, keys })
     });
     let entries: Vec<_> = published.chain(subscribed).collect();
     for entry in config.subscribe.s3_buckets.iter().filter(|entry| entry.local_bucket.is_none()) {
@@ -106,24 +101,20 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
         let item = Item::named(check, "bucket", &entry.bucket);
         match (&config.s3, &server) {
             (Some(S3 { endpoint: S3Endpoint::Folder(root), .. }), _) => {
-                let root = root.clone();
                 let bucket = entry.bucket.clone();
-                let world = Arc::clone(world);
-                let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used, &about));
+                let checking = tokio::task::spawn_blocking(move || folder(root, &bucket, used, &about));
                 plan.add(item, async move {
                     let bug =
                         |error: JoinError| CheckResult::fail(error.to_string(), "this is a bug; please report it");
                     let unlimited = BucketCapabilities { max_put: u64::MAX, max_copy: u64::MAX, ..Default::default() };
-                    with_writes(checking.await.unwrap_or_else(bug), &world, &entry, unlimited).await
+                    with_writes(checking.await.unwrap_or_else(bug), world, &entry, unlimited).await
                 });
             }
             (Some(s3), Some(Ok(server))) => {
                 let server = server.clone();
-                let s3 = s3.clone();
-                let world = Arc::clone(world);
                 plan.add(item, async move {
-                    let result = on_server(&server, &s3, &entry).await;
-                    with_writes(result, &world, &entry, BucketCapabilities::default()).await
+                    let result = on_server(&server, s3, &entry).await;
+                    with_writes(result, world, &entry, BucketCapabilities::default()).await
                 });
             }
             (Some(_), Some(Err(reason))) => {
@@ -145,9 +136,8 @@ pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
         plan.known(Item::named("s3_storage_class", "s3.storage_class", class), result);
     }
     if let Some(subject) = config.s3.as_ref().and_then(|s3| s3.events.clone()) {
-        let shared = Arc::clone(world);
         plan.add(Item::named("s3_events", "s3.events", subject.as_str()), async move {
-            if shared.nats().await.is_err() {
+            if world.nats().await.is_err() {
                 return CheckResult::skipped(NO_NATS);
             }
             CheckResult::ok("valid subject; delivery of bucket notifications to it is not tested")
@@ -182,19 +172,12 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
         Ok(bucket) => bucket.with_prefix(&entry.keys.prefix),
         Err(error) => return CheckResult::fail(format!("{about}: {error}"), "correct the name"),
     };
-    let listing = timeout(LIST_TIMEOUT, bucket.list(None)).await;
-    match listing {
-        Ok(Ok(page))
-            if entry.used == Use::Publish
-                && !entry.keys.prefix.is_empty()
-                && page.objects.is_empty()
-                && page.next.is_none() =>
-        {
-            CheckResult::warn(
-                format!("{about}, on {endpoint}: no object has this prefix"),
-                "check the entry's 'prefix'",
-            )
-        }
+    let is_prefixed_source = entry.used == Use::Publish && !entry.keys.prefix.is_empty();
+    match timeout(LIST_TIMEOUT, bucket.list(None)).await {
+        Ok(Ok(page)) if is_prefixed_source && page.objects.is_empty() && page.next.is_none() => CheckResult::warn(
+            format!("{about}, on {endpoint}: no object has this prefix"),
+            "check the entry's 'prefix'",
+        ),
         Ok(Ok(page)) => {
             let more = if page.next.is_some() { " or more" } else { "" };
             let objects = page.objects.iter().filter(|object| entry.keys.admits(object.key.as_str()));
@@ -204,7 +187,7 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
         }
         Ok(Err(BucketError::Missing(_))) => CheckResult::fail(
             format!("{about}: does not exist on {endpoint}"),
-            format!("create it: aws --endpoint-url {} s3 mb {}", quoted(endpoint), quoted(&format!("s3://{name}"))),
+            format!("create it: aws --endpoint-url {} s3 mb {}", quoted(endpoint), quoted(format!("s3://{name}"))),
         ),
         Ok(Err(ref error @ BucketError::Forbidden { why, ref reason, .. })) => CheckResult::fail(
             format!("{about}: access denied by {endpoint}{}: {reason}", why.words()),
@@ -225,31 +208,23 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
 fn folder(root: &Path, name: &str, used: Use, about: &str) -> CheckResult {
     let path = root.join(name);
     let shown = path.display();
-    match fs::metadata(&path) {
+    let (problem, remedy) = match fs::metadata(&path) {
         Ok(found) if !found.is_dir() => {
-            return CheckResult::fail(
-                format!("{about}: {shown} is not a directory"),
-                "replace it with a directory, or correct the bucket name",
-            );
+            (" is not a directory".to_owned(), "replace it with a directory, or correct the bucket name".to_owned())
         }
         Ok(found) if used == Use::Subscribe && (found.permissions().readonly() || is_read_only(&path)) => {
-            return CheckResult::fail(format!("{about}: {shown} is read-only"), "grant rhio's user write access");
+            (" is read-only".to_owned(), "grant rhio's user write access".to_owned())
         }
-        Ok(_) => {}
+        Ok(_) => match fs::read_dir(&path) {
+            Ok(_) => return CheckResult::ok(format!("{about}: directory {shown} is readable")),
+            Err(error) => (format!(": {error}"), "grant rhio's user read access".to_owned()),
+        },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return CheckResult::fail(
-                format!("{about}: {shown} does not exist"),
-                format!("mkdir -p {}", quoted(&shown.to_string())),
-            );
+            (" does not exist".to_owned(), format!("mkdir -p {}", quoted(&shown)))
         }
-        Err(error) => {
-            return CheckResult::fail(format!("{about}: {shown}: {error}"), "grant rhio's user access");
-        }
-    }
-    match fs::read_dir(&path) {
-        Ok(_) => CheckResult::ok(format!("{about}: directory {shown} is readable")),
-        Err(error) => CheckResult::fail(format!("{about}: {shown}: {error}"), "grant rhio's user read access"),
-    }
+        Err(error) => (format!(": {error}"), "grant rhio's user access".to_owned()),
+    };
+    CheckResult::fail(format!("{about}: {shown}{problem}"), remedy)
 }
 
 /// Whether the mount or the owner forbids writes, which the mode bits do not show.

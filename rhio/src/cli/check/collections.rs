@@ -1,7 +1,5 @@
 //! The collections. A missing stream is no failure, because the daemon creates it.
 
-use std::sync::Arc;
-
 use futures_util::future::join_all;
 use rhio_api::model::{CollectionState, CollectionStatus};
 use rhio_collections::store::{bucket, streams};
@@ -16,10 +14,9 @@ use crate::cli::render::collections::hidden_entities;
 use crate::cli::render::numbers::counted;
 use crate::status::collection_status;
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     for entry in world.config.all_collections() {
-        let shared = Arc::clone(world);
-        plan.add(item(&entry), async move { check(&shared, &entry.name).await });
+        plan.add(item(&entry), async move { check(world, &entry.name).await });
     }
 }
 
@@ -40,8 +37,8 @@ fn item(entry: &Collection) -> Item {
 
 async fn check(world: &World, name: &str) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let survey = AccountInspector::new(client, REQUEST_TIMEOUT);
-    let found = join_all(streams(name).map(|(name, prefix)| stream(&survey, name, prefix)));
+    let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
+    let found = join_all(streams(name).map(|(name, prefix)| stream(&inspector, name, prefix)));
     let (found, daemon) = tokio::join!(found, world.daemon());
     let running = daemon.and_then(|status| status.collections.iter().find(|collection| collection.name == name));
     match (found.into_iter().collect::<Result<Vec<bool>, _>>(), running) {
@@ -65,17 +62,19 @@ async fn check(world: &World, name: &str) -> CheckResult {
 }
 
 /// Whether a stream exists, or why it cannot be used.
-async fn stream(survey: &AccountInspector, name: String, prefix: String) -> Result<bool, CheckResult> {
+async fn stream(inspector: &AccountInspector, name: String, prefix: String) -> Result<bool, CheckResult> {
     let subject = format!("{prefix}.>");
-    match survey.stream(&name).await {
+    match inspector.stream(&name).await {
         Ok(found) if found.subjects.iter().any(|own| own.starts_with(&prefix)) => Ok(true),
         Ok(_) => Err(CheckResult::fail(
             format!("stream '{name}' exists, but does not capture {subject}"),
             "give the collection another name, or delete that stream if nothing uses it",
         )),
         Err(StreamError::Missing) => {
-            let (other, forbidden) =
-                tokio::join!(survey.captured_by(subject.clone(), LOOKUP_TIMEOUT), forbidden(survey, "CREATE", &name));
+            let (other, forbidden) = tokio::join!(
+                inspector.captured_by(subject.clone(), LOOKUP_TIMEOUT),
+                forbidden(inspector, "CREATE", &name)
+            );
             let taken = other.map(|other| {
                 CheckResult::fail(
                     format!("stream '{name}' cannot be created: stream '{other}' already captures {subject}"),
@@ -84,7 +83,7 @@ async fn stream(survey: &AccountInspector, name: String, prefix: String) -> Resu
             });
             taken.or(forbidden).map_or(Ok(false), Err)
         }
-        Err(error) => Err(forbidden(survey, "INFO", &name)
+        Err(error) => Err(forbidden(inspector, "INFO", &name)
             .await
             .unwrap_or_else(|| CheckResult::fail(format!("stream '{name}': {error}"), "see the JetStream check"))),
     }

@@ -1,10 +1,75 @@
-//! The health of a running daemon. It may have other settings or another user than this command, so passing checks do not imply it.
+//! Turns the status of a running daemon into findings of `rhio check`: its role, its blocked entries and its health problems.
+//! It may have other settings or another user than this command, so it can be unhealthy although all other checks pass.
 
-use rhio_api::model::{NodeStatus, Problem, Verdict};
+use rhio_api::model::{Blocker, NodeStatus, Problem, Verdict};
 use rhio_router::ErrorCode;
 
-use super::{CheckResult, Item};
+use super::nats::NO_NATS;
+use super::world::World;
+use super::{CheckResult, Item, Plan};
 use crate::status::collection_status::is_delta_stream;
+
+/// With `ha.enabled`: the role of the running instance, and which one leads.
+pub(super) fn plan_role(plan: &mut Plan, world: &'static World) {
+    if world.config.ha_enabled {
+        plan.add(Item::single("ha", "role", ""), role(world));
+    }
+}
+
+async fn role(world: &World) -> CheckResult {
+    let Some(status) = world.daemon().await else {
+        // Replicas on other hosts respond only over NATS.
+        return match world.nats().await {
+            Ok(_) => CheckResult::ok("no replica is running"),
+            Err(_) => CheckResult::skipped(NO_NATS),
+        };
+    };
+    match (status.role_summary(), status.lacks_leader()) {
+        (Some(summary), false) => CheckResult::ok(summary),
+        (Some(summary), true) => CheckResult::fail(summary, ErrorCode::NoLeader.remedy()),
+        (None, _) => CheckResult::warn(
+            "the running daemon has no lease; new replicas stay standby until it stops",
+            "restart it with ha.enabled",
+        ),
+    }
+}
+
+/// The publications and subscriptions that are blocked or have a notice. Only the daemon knows what their peers reply.
+pub(super) fn blocked_entries(status: &NodeStatus) -> Vec<(Item, CheckResult)> {
+    let publications = status.publications.iter().filter_map(|entry| {
+        let name = entry.label.as_ref().unwrap_or(&entry.name);
+        blocked("publication", name, &entry.blocker)
+    });
+    let subscriptions = status.subscriptions.iter().filter_map(|entry| {
+        let name = entry.label.as_ref().unwrap_or(&entry.name);
+        blocked("subscription", name, &entry.blocker)
+    });
+    let notices = status.subscriptions.iter().flat_map(|entry| {
+        let item = || Item::named("subscription", "subscription", entry.label.as_ref().unwrap_or(&entry.name));
+        entry.notices.iter().map(move |notice| {
+            let result = match ErrorCode::find(&notice.code) {
+                Some(ErrorCode::SameBucket) => CheckResult::fail(&notice.problem, &notice.remedy),
+                _ => CheckResult::warn(&notice.problem, &notice.remedy),
+            };
+            (item(), result)
+        })
+    });
+    publications.chain(subscriptions).chain(notices).collect()
+}
+
+fn blocked(kind: &'static str, name: &str, blocker: &Blocker) -> Option<(Item, CheckResult)> {
+    let code = blocker.code.as_deref()?;
+    let detail = format!("the daemon is waiting: {}", blocker.waits_for.as_deref()?);
+    let known = ErrorCode::find(code);
+    let remedy = blocker.remedy.as_deref().or(known.map(ErrorCode::remedy)).unwrap_or("see `rhio status`");
+    let result = match known {
+        // The peer's own finding has it.
+        _ if code.starts_with("peer-") => return None,
+        Some(ErrorCode::NotPublished | ErrorCode::NothingPublished) => CheckResult::fail(detail, remedy),
+        _ => CheckResult::warn(detail, remedy),
+    };
+    Some((Item::named(kind, kind, name), result))
+}
 
 /// A finding for each health problem that the checks of peers, role and collections do not report.
 pub(super) fn problems(status: &NodeStatus) -> Vec<(Item, CheckResult)> {

@@ -3,6 +3,7 @@
 use rhio_core::shell;
 use rhio_key::redact;
 use serde::Serialize;
+use tokio::task::JoinError;
 
 use crate::cli::render::text::{Tone, padded, paint, plain, width};
 
@@ -78,6 +79,10 @@ impl CheckResult {
         Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None }
     }
 
+    pub fn crashed(error: JoinError) -> Self {
+        Self::fail(format!("failed to run the check: {error}"), "this is a bug; please report it")
+    }
+
     /// Combines two results for one item. The more severe one decides the outcome, and its remedy comes first.
     pub fn and(self, other: Self) -> Self {
         let detail = format!("{}; {}", self.detail, other.detail);
@@ -92,7 +97,7 @@ impl CheckResult {
 pub struct Finding {
     check: &'static str,
     name: String,
-    result: Outcome,
+    pub result: Outcome,
     detail: String,
     remedy: Option<String>,
     #[serde(skip)]
@@ -106,16 +111,6 @@ impl Finding {
         let redacted = |text: String| redact::urls(&text).into_owned();
         let [name, label, detail] = [name, label, result.detail].map(redacted);
         Self { check, name, result: result.outcome, detail, remedy: result.remedy.map(redacted), label }
-    }
-
-    /// Whether it is a warning, or was skipped.
-    pub fn is_warning(&self) -> bool {
-        self.result == Outcome::Warn
-    }
-
-    /// Whether it does not work.
-    pub fn is_failure(&self) -> bool {
-        self.result == Outcome::Fail
     }
 
     /// One line, with the label padded to `column` characters and control characters escaped.
@@ -136,14 +131,9 @@ pub fn column<'a>(items: impl IntoIterator<Item = &'a Item>) -> usize {
     items.into_iter().map(|item| width(&item.label)).max().unwrap_or_default().min(28)
 }
 
-/// [`shell::quoted`] for a name.
-pub fn quoted(word: &str) -> String {
-    shell::quoted(word)
-}
-
 /// The shell command that applies `flags` to a stream in a JetStream domain.
 pub fn stream_edit(stream: &str, flags: &str, domain: Option<&str>) -> String {
-    let domain = domain.map(|domain| format!(" --js-domain {}", quoted(domain))).unwrap_or_default();
+    let domain = domain.map(|domain| format!(" --js-domain {}", shell::quoted(domain))).unwrap_or_default();
     shell::command("nats stream edit", stream, &format!("{flags}{domain}"))
 }
 

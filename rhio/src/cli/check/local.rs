@@ -3,7 +3,6 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use rhio_config::Config;
 use rhio_core::shell::operand;
@@ -14,7 +13,7 @@ use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::node_key::{KeyError, Source};
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>, file: Option<&Path>, warnings: &[String]) {
+pub(super) fn plan(plan: &mut Plan, world: &World, file: Option<&Path>, warnings: &[String]) {
     for (item, result) in configuration(&world.config, file, warnings) {
         plan.known(item, result);
     }
@@ -88,22 +87,19 @@ fn key(world: &World) -> CheckResult {
 }
 
 /// Folders that rhio works with.
-pub(super) fn plan_folders(plan: &mut Plan, world: &Arc<World>) {
-    let path = world.config.blobs_dir.clone();
+pub(super) fn plan_folders(plan: &mut Plan, world: &'static World) {
+    let path = &world.config.blobs_dir;
     let item = Item::single("blobs_dir", "blobs_dir", path.display().to_string());
-    plan.add(item, blocking(move || working_folder(&path)));
-    for dir in world.config.import.dirs.clone() {
+    plan.add(item, blocking(move || working_folder(path)));
+    for dir in &world.config.import.dirs {
         let item = Item::named("import_dir", "import folder", &dir.display().to_string());
-        plan.add(item, blocking(move || import_folder(&dir)));
+        plan.add(item, blocking(move || import_folder(dir)));
     }
 }
 
 /// Runs a check of the file system, which may hang, on a blocking thread.
 async fn blocking(check: impl FnOnce() -> CheckResult + Send + 'static) -> CheckResult {
-    match tokio::task::spawn_blocking(check).await {
-        Ok(result) => result,
-        Err(error) => CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it"),
-    }
+    tokio::task::spawn_blocking(check).await.unwrap_or_else(CheckResult::crashed)
 }
 
 fn working_folder(path: &Path) -> CheckResult {

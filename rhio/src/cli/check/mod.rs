@@ -4,11 +4,9 @@
 //! fixed order as they finish. If a daemon with this node's key is running, it reports which peers are connected;
 //! otherwise the peers are dialled with that key.
 
-mod api;
 mod buckets;
 mod collections;
 mod daemon;
-mod entries;
 mod finding;
 mod guarantees;
 mod local;
@@ -17,7 +15,6 @@ mod peers;
 mod ports;
 mod queue_storage;
 mod relays;
-mod replicas;
 mod s3_gateway;
 mod standby_streams;
 mod streams;
@@ -26,7 +23,6 @@ mod world;
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_config::{ConfigError, Loaded, Problem};
@@ -36,7 +32,7 @@ use crate::cli::output;
 use crate::cli::render::numbers::counted;
 use crate::terminal;
 
-pub use finding::{CheckResult, Finding, Item, Outcome};
+use finding::{CheckResult, Finding, Item, Outcome};
 use world::World;
 
 /// The timeout for all probes together.
@@ -64,29 +60,31 @@ impl Plan {
 pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let deadline = Instant::now() + TIMEOUT;
     let Loaded { config, file, warnings, .. } = loaded;
-    let world = Arc::new(World::new(config));
+    // Leaked, so that the spawned probes can borrow it. The process ends with this command.
+    let world: &'static World = Box::leak(Box::new(World::new(config)));
     let mut plan = Plan::default();
-    local::plan(&mut plan, &world, file.as_deref(), &warnings);
-    ports::plan(&mut plan, &world);
-    api::plan(&mut plan, &world.config);
-    s3_gateway::plan(&mut plan, &world);
-    replicas::plan(&mut plan, &world);
-    nats::plan(&mut plan, &world);
-    streams::plan(&mut plan, &world);
-    standby_streams::plan(&mut plan, &world);
-    collections::plan(&mut plan, &world);
-    buckets::plan(&mut plan, &world);
-    local::plan_folders(&mut plan, &world);
-    relays::plan(&mut plan, &world);
-    peers::plan(&mut plan, &world);
+    local::plan(&mut plan, world, file.as_deref(), &warnings);
+    ports::plan(&mut plan, world);
+    ports::plan_api(&mut plan, &world.config);
+    s3_gateway::plan(&mut plan, world);
+    daemon::plan_role(&mut plan, world);
+    nats::plan(&mut plan, world);
+    streams::plan(&mut plan, world);
+    standby_streams::plan(&mut plan, world);
+    collections::plan(&mut plan, world);
+    buckets::plan(&mut plan, world);
+    local::plan_folders(&mut plan, world);
+    relays::plan(&mut plan, world);
+    peers::plan(&mut plan, world);
 
     let column = finding::column(plan.0.iter().map(|(item, _)| item));
     let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, tokio::spawn(probe))).collect();
-    let shared = Arc::clone(&world);
     let reported = tokio::spawn(async move {
-        let mut findings = peers::joined(&shared).await;
-        findings.extend(entries::waiting(&shared).await);
-        findings.extend(shared.daemon().await.into_iter().flat_map(daemon::problems));
+        let mut findings = peers::joined(world).await;
+        if let Some(status) = world.daemon().await {
+            findings.extend(daemon::blocked_entries(status));
+            findings.extend(daemon::problems(status));
+        }
         findings
     });
     let mut findings = Vec::new();
@@ -100,10 +98,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     };
     for (item, task) in running {
         let result = match tokio::time::timeout_at(deadline, task).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(error)) => {
-                CheckResult::fail(format!("failed to run the check: {error}"), "this is a bug; please report it")
-            }
+            Ok(joined) => joined.unwrap_or_else(CheckResult::crashed),
             Err(_) => CheckResult::fail(format!("timed out after {} s", TIMEOUT.as_secs()), "try again"),
         };
         report(item, result);
@@ -121,7 +116,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
         let _ = print_end(&findings, json);
     }
     world.close().await;
-    if findings.iter().any(Finding::is_failure) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if findings.iter().any(|finding| finding.result == Outcome::Fail) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// `rhio check --offline`: reports on the configuration alone. It opens no socket and does not read the key.
@@ -157,11 +152,12 @@ fn print_end(findings: &[Finding], json: bool) -> io::Result<()> {
         return print(&terminal::json(&serde_json::to_string_pretty(findings)?));
     }
     let checks = counted(findings.len() as u64, "check");
-    let warnings = match findings.iter().filter(|finding| finding.is_warning()).count() {
+    let count = |outcome| findings.iter().filter(|finding| finding.result == outcome).count();
+    let warnings = match count(Outcome::Warn) {
         0 => String::new(),
         n => format!(", {}", counted(n as u64, "warning")),
     };
-    match findings.iter().filter(|finding| finding.is_failure()).count() {
+    match count(Outcome::Fail) {
         0 => print(&format!("\n{checks}, none failed{warnings}")),
         n => print(&format!("\n{checks}, {n} failed{warnings}")),
     }

@@ -1,6 +1,5 @@
 //! Checks NATS, JetStream and the state stream.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_config::{Endpoint, State, Storage};
@@ -31,50 +30,37 @@ const MIN_PAYLOAD: usize = 66 * 1024;
 /// The reason for skipping a check that needs NATS.
 pub(super) const NO_NATS: &str = "not connected to NATS";
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     let config = &world.config.nats;
-    let servers: Vec<_> = config.endpoint.iter().map(Endpoint::url).collect();
-    let shared = Arc::clone(world);
-    plan.add(Item::single("nats", "NATS", servers.join(", ")), async move { server(&shared).await });
-    let shared = Arc::clone(world);
-    plan.add(Item::single("jetstream", "JetStream", servers.join(", ")), async move { account(&shared).await });
-    let shared = Arc::clone(world);
-    let item = Item::named("state_stream", "state stream", &config.state.stream);
-    plan.add(item, async move { state(&shared).await });
+    let servers = config.endpoint.iter().map(Endpoint::url).collect::<Vec<_>>().join(", ");
+    plan.add(Item::single("nats", "NATS", &servers), server(world, servers.clone()));
+    plan.add(Item::single("jetstream", "JetStream", servers), account(world));
+    plan.add(Item::named("state_stream", "state stream", &config.state.stream), state(world));
 }
 
-async fn server(world: &World) -> CheckResult {
-    let servers: Vec<_> = world.config.nats.endpoint.iter().map(Endpoint::url).collect();
-    match world.nats().await {
-        Ok(client) => {
-            let info = client.server_info();
-            let max = client.max_payload();
-            if max < MIN_PAYLOAD {
-                return CheckResult::fail(
-                    format!("{}: max_payload of {} is too small", servers.join(", "), bytes(max as u64)),
-                    ErrorCode::StateMessageSize.remedy(),
-                );
-            }
-            // What the server advertises is not shown as an address: it may hold anything.
-            let server = format!("{}: server {}", servers.join(", "), info.version);
-            match version::concern(&info.version) {
-                Some(concern) if concern.is_unsupported => {
-                    CheckResult::fail(format!("{server} {}", concern.problem), concern.remedy)
-                }
-                Some(concern) => CheckResult::warn(format!("{server} {}", concern.problem), concern.remedy),
-                None => CheckResult::ok(format!(
-                    "{server} (minimum {}), max payload {}",
-                    version::MINIMUM,
-                    bytes(max as u64)
-                )),
-            }
+async fn server(world: &World, servers: String) -> CheckResult {
+    let client = match world.nats().await {
+        Ok(client) => client,
+        Err(NoNats::TimedOut) => {
+            let remedy = "check nats.endpoint and any firewall in between";
+            return CheckResult::fail(format!("{servers}: connection timed out"), remedy);
         }
-        Err(NoNats::TimedOut) => CheckResult::fail(
-            format!("{}: connection timed out", servers.join(", ")),
-            "check nats.endpoint and any firewall in between",
-        ),
-        Err(NoNats::Error(error)) => CheckResult::fail(error.to_string(), ErrorCode::from(error).remedy()),
+        Err(NoNats::Error(error)) => return CheckResult::fail(error.to_string(), ErrorCode::from(error).remedy()),
+    };
+    let info = client.server_info();
+    let max_payload = client.max_payload();
+    let max = bytes(max_payload as u64);
+    if max_payload < MIN_PAYLOAD {
+        let detail = format!("{servers}: max_payload of {max} is too small");
+        return CheckResult::fail(detail, ErrorCode::StateMessageSize.remedy());
     }
+    // What the server advertises is not shown as an address: it may hold anything.
+    let server = format!("{servers}: server {}", info.version);
+    let Some(concern) = version::concern(&info.version) else {
+        return CheckResult::ok(format!("{server} (minimum {}), max payload {max}", version::MINIMUM));
+    };
+    let report = if concern.is_unsupported { CheckResult::fail } else { CheckResult::warn };
+    report(format!("{server} {}", concern.problem), concern.remedy)
 }
 
 async fn account(world: &World) -> CheckResult {
@@ -86,7 +72,7 @@ async fn account(world: &World) -> CheckResult {
         Err(AccountError::Refused(reason)) => {
             return CheckResult::fail(reason, "grant this NATS user access to JetStream");
         }
-        Err(AccountError::Silent) => return account_timed_out(world).await,
+        Err(AccountError::Silent) => return account_timed_out(world, client).await,
     };
     let limit = |used: u64, limit: Option<u64>, unit: fn(u64) -> String| match limit {
         Some(max) => format!("{} of {}", unit(used), unit(max)),
@@ -95,12 +81,9 @@ async fn account(world: &World) -> CheckResult {
     let streams = limit(account.streams, account.max_streams, count);
     let storage = limit(account.storage, account.max_storage, bytes);
     let detail = format!("enabled; streams: {streams}; storage: {storage}");
-    let full = account.max_storage.is_some_and(|max| account.storage >= max / 10 * 9);
-    if full {
-        return CheckResult::warn(
-            detail,
-            "the account's storage is nearly full: raise its limit, or limit its streams",
-        );
+    if account.max_storage.is_some_and(|max| account.storage >= max / 10 * 9) {
+        let remedy = "the account's storage is nearly full: raise its limit, or limit its streams";
+        return CheckResult::warn(detail, remedy);
     }
     CheckResult::ok(detail)
 }
@@ -114,8 +97,7 @@ fn disabled() -> CheckResult {
 }
 
 /// The result when the account request times out. A user without that permission can still replicate.
-async fn account_timed_out(world: &World) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+async fn account_timed_out(world: &World, client: &Client) -> CheckResult {
     let response = AccountInspector::new(client, REQUEST_TIMEOUT).stream(&world.config.nats.state.stream).await;
     if !matches!(response, Err(StreamError::Silent(_))) {
         return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
@@ -130,21 +112,21 @@ async fn account_timed_out(world: &World) -> CheckResult {
 async fn state(world: &World) -> CheckResult {
     let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
     let config = &world.config.nats.state;
-    let survey = AccountInspector::new(client, REQUEST_TIMEOUT);
+    let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
     let own = world.me().map(|me| StateSubject::Address(me).of(me));
-    let found = match survey.stream(&config.stream).await {
+    let found = match inspector.stream(&config.stream).await {
         Ok(found) => found,
         Err(StreamError::Missing) => {
             let config = &planned(world, client).await;
-            return redundancy(world, client, config.replicas.into(), missing(&survey, config, own).await);
+            return redundancy(world, client, config.replicas.into(), missing(&inspector, config, own).await);
         }
         Err(error) => {
-            let forbidden = forbidden(&survey, "INFO", &config.stream).await;
+            let forbidden = forbidden(&inspector, "INFO", &config.stream).await;
             return forbidden.unwrap_or_else(|| CheckResult::fail(error.to_string(), "see the JetStream check"));
         }
     };
     let result = existing(&found, own.as_deref());
-    let too_few = shortfalls(&survey, config, collection_streams(&world.config)).await.unwrap_or_default();
+    let too_few = shortfalls(&inspector, config, collection_streams(&world.config)).await.unwrap_or_default();
     if too_few.is_empty() || result.outcome == Outcome::Fail {
         return redundancy(world, client, found.replicas, result);
     }
@@ -181,26 +163,26 @@ fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult
 }
 
 /// The result if the server denies this request for a stream.
-pub(super) async fn forbidden(survey: &AccountInspector, what: &str, stream: &str) -> Option<CheckResult> {
-    let error = survey.find_denial(format!("STREAM.{what}.{stream}")).await?;
+pub(super) async fn forbidden(inspector: &AccountInspector, what: &str, stream: &str) -> Option<CheckResult> {
+    let error = inspector.find_denial(format!("STREAM.{what}.{stream}")).await?;
     Some(CheckResult::fail(error.to_string(), ErrorCode::from(&error).remedy()))
 }
 
-async fn missing(survey: &AccountInspector, config: &State, own: Option<String>) -> CheckResult {
+async fn missing(inspector: &AccountInspector, config: &State, own: Option<String>) -> CheckResult {
     // Two streams can't capture the same subjects.
     if let Some(own) = own
-        && let Some(other) = survey.captured_by(own, LOOKUP_TIMEOUT).await
+        && let Some(other) = inspector.captured_by(own, LOOKUP_TIMEOUT).await
     {
         return CheckResult::fail(
             format!("cannot be created: stream '{other}' already captures $RHIO.>"),
             format!("remove $RHIO.> (or >) from stream '{other}', or set nats.state.stream to it"),
         );
     }
-    let account = survey.account(config).await.unwrap_or_default();
+    let account = inspector.account(config).await.unwrap_or_default();
     if let Some((why, cause)) = unsuited(config, &account) {
         return CheckResult::fail(format!("cannot be created: {why}"), cause.remedy());
     }
-    if let Some(checked) = forbidden(survey, "CREATE", &config.stream).await {
+    if let Some(checked) = forbidden(inspector, "CREATE", &config.stream).await {
         return checked;
     }
     let storage = match config.storage {
@@ -264,10 +246,7 @@ fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
     }
     match own.map(captured) {
         Some(false) => CheckResult::ok("exists (write not tested); this node's subjects will be added to it"),
-        _ => {
-            let replicas = counted(found.replicas, "replica");
-            CheckResult::ok(format!("exists, {replicas} (write not tested)"))
-        }
+        _ => CheckResult::ok(format!("exists, {} (write not tested)", counted(found.replicas, "replica"))),
     }
 }
 

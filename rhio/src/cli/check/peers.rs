@@ -1,7 +1,6 @@
 //! Checks the peers: from a running daemon's status, or else by dialling them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::{Check, CheckState, NodeStatus, Peer, Side};
@@ -36,16 +35,14 @@ struct Known {
     author: bool,
 }
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     let config = &world.config;
     for known in known(config, world.me()) {
-        let shared = Arc::clone(world);
         let item = item(&known.key.to_string(), &config.title(&PeerRef::Key(known.key)));
-        plan.add(item, async move { check(&shared, &known).await });
+        plan.add(item, async move { check(world, &known).await });
     }
     for name in unlisted_names(config) {
-        let shared = Arc::clone(world);
-        plan.add(item(&name, &name), async move { check_joined(&shared, &name).await });
+        plan.add(item(&name, &name), async move { check_joined(world, &name).await });
     }
 }
 
@@ -191,9 +188,7 @@ async fn check(world: &World, known: &Known) -> CheckResult {
     }
     let network = match world.network().await {
         Ok(network) => network,
-        Err(reason) => {
-            return CheckResult::fail(format!("cannot connect: {reason}"), "see the private key check");
-        }
+        Err(reason) => return CheckResult::fail(format!("cannot connect: {reason}"), "see the private key check"),
     };
     let begun = Instant::now();
     let checked = match timeout(DIAL_TIMEOUT, network.dial(known.key, &known.endpoints)).await {
@@ -330,20 +325,17 @@ async fn connected(world: &World, connection: &Connection, addresses: &str, took
     let CloseReason::ByPeer(code) = reason else {
         return CheckResult::fail(format!("at {addresses}: connection lost: {reason}"), "try again");
     };
+    let me = world.me().map_or_else(|| "(no key yet)".to_owned(), |me| me.to_string());
     match code {
         CloseCode::Refused => CheckResult::fail(
             format!("reachable at {addresses}, but refuses this node"),
-            format!("add this node's public key to the peer's 'nodes': {}", our_key(world)),
+            format!("add this node's public key to the peer's 'nodes': {me}"),
         ),
         code => CheckResult::warn(
             format!("reachable at {addresses}, but closed the connection: {}", code.reason()),
             "try again",
         ),
     }
-}
-
-fn our_key(world: &World) -> String {
-    world.me().map_or_else(|| "(no key yet)".to_owned(), |me| me.to_string())
 }
 
 fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {

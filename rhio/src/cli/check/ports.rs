@@ -1,27 +1,25 @@
-//! Checks the UDP port and the HTTP port.
+//! Checks that the UDP and HTTP ports are free or belong to this node, and what the API exposes without a token or TLS.
 
 use std::io;
-use std::sync::Arc;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
+use rhio_config::Config;
 use rhio_net::endpoint::{NetworkError, check_port};
 use rhio_net::udp::buffers::{RECOMMENDED_SIZE, granted};
 
 use super::world::World;
 use super::{CheckResult, Item, Plan};
+use crate::certificate;
 use crate::cli::client::reply::StatusError;
 use crate::cli::render::numbers::bytes;
 use crate::server::http::bind;
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     let config = &world.config;
-    let shared = Arc::clone(world);
-    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), async move { udp(&shared).await });
+    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), udp(world));
     plan.known(Item::single("udp_buffers", "UDP buffers", ""), buffers());
-    let shared = Arc::clone(world);
-    plan.add(
-        Item::single("http_port", "HTTP port", config.http_bind_port.to_string()),
-        async move { http(&shared).await },
-    );
+    plan.add(Item::single("http_port", "HTTP port", config.http_bind_port.to_string()), http(world));
 }
 
 async fn udp(world: &World) -> CheckResult {
@@ -75,7 +73,7 @@ async fn http(world: &World) -> CheckResult {
     if port == 0 {
         return CheckResult::ok("HTTP is disabled (http_bind_port is 0); `rhio status` uses NATS");
     }
-    let reason = match bind(world.config.http_bind_address, port).await {
+    let reason = match bind(world.config.http_bind_address, port) {
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(error) => error.reason,
     };
@@ -106,5 +104,50 @@ async fn http(world: &World) -> CheckResult {
             format!("{port} is in use by a process that does not respond"),
             format!("find the process (ss -tlpn 'sport = :{port}') and stop it, or {other}"),
         ),
+    }
+}
+
+pub(super) fn plan_api(plan: &mut Plan, config: &Config) {
+    let result = match config.http_bind_port {
+        0 if config.s3_gateway.is_none() => exposure(config),
+        _ => exposure(config).and(encryption(config)),
+    };
+    let secrets = config.api_token_file.iter().chain(config.api_tls.iter().map(|files| &files.key));
+    let result = secrets.filter_map(|path| permissions(path)).fold(result, CheckResult::and);
+    plan.known(Item::single("api", "API access", ""), result);
+}
+
+/// Only advice, because containers often mount secrets this way.
+fn permissions(path: &Path) -> Option<CheckResult> {
+    let is_public = path.metadata().ok()?.mode() & 0o004 != 0;
+    is_public
+        .then(|| CheckResult::advice(format!("{} is world-readable", path.display()), "restrict it with chmod o-r"))
+}
+
+fn is_loopback(config: &Config) -> bool {
+    config.http_bind_address.is_some_and(|address| address.is_loopback())
+}
+
+/// The default is valid on a trusted network, so it gets advice and no warning.
+fn exposure(config: &Config) -> CheckResult {
+    if config.api_require_token {
+        return CheckResult::ok("the token is required, except for probes and /metrics");
+    }
+    let nats = "any NATS user that may publish to rhio.> can add peers and run commands";
+    let who = if is_loopback(config) { "any local user" } else { "anyone who reaches it" };
+    let detail = match config.http_bind_port {
+        0 => format!("without a token, {nats}"),
+        port => format!("without a token, HTTP port {port} exposes status and object keys to {who}, and {nats}"),
+    };
+    let token = if config.api_token.is_some() { "" } else { "api.token_file and " };
+    CheckResult::advice(detail, format!("set {token}api.require_token, as `rhio init --secure` does"))
+}
+
+fn encryption(config: &Config) -> CheckResult {
+    match config.api_tls.as_ref().map(|files| certificate::read("api.tls", files)) {
+        Some(Ok(_)) => CheckResult::ok("the TLS certificate matches its key"),
+        Some(Err(error)) => CheckResult::fail(format!("{error:#}"), "correct api.tls; rhio does not start with it"),
+        None if is_loopback(config) => CheckResult::ok("HTTP listens only on loopback"),
+        None => CheckResult::advice("HTTP is not encrypted", "set api.tls, or http_bind_address: 127.0.0.1"),
     }
 }

@@ -18,7 +18,7 @@ const STATE_HEADROOM: u64 = 1 << 20;
 const RISK: &str = "which can block the state stream and keep rhio from draining the queue";
 
 /// `None` unless the source is a queue with the state stream's storage type. Never a failure.
-pub(super) async fn check(survey: &AccountInspector, config: &Nats, source: &StreamFacts) -> Option<CheckResult> {
+pub(super) async fn check(inspector: &AccountInspector, config: &Nats, source: &StreamFacts) -> Option<CheckResult> {
     if source.retention == Retention::Limits {
         return None;
     }
@@ -27,7 +27,7 @@ pub(super) async fn check(survey: &AccountInspector, config: &Nats, source: &Str
         storage: if source.in_memory { Storage::Memory } else { Storage::File },
         ..config.state.clone()
     };
-    let (state, account) = tokio::join!(survey.stream(&config.state.stream), survey.account(&tier));
+    let (state, account) = tokio::join!(inspector.stream(&config.state.stream), inspector.account(&tier));
     let state = state.unwrap_or_else(|_| StreamFacts {
         in_memory: config.state.storage == Storage::Memory,
         replicas: source.replicas,

@@ -1,6 +1,5 @@
 //! Checks that each relay responds. Only a running daemon can find out whether a relay lists this node.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -17,11 +16,9 @@ use crate::error_chain::cause;
 /// How long a relay may take to respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     for relay in &world.config.network.relays {
-        let shared = Arc::clone(world);
-        let url = relay.clone();
-        plan.add(Item::named("relay", "relay", relay), async move { check(&shared, &url).await });
+        plan.add(Item::named("relay", "relay", relay), check(world, relay));
     }
 }
 

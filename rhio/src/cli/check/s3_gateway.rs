@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_config::GatewayBucket;
@@ -16,24 +15,24 @@ use crate::server::http::s3::{HOST_ID, host_id};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     let Some(settings) = &world.config.s3_gateway else { return };
     let item = Item::single("s3_gateway_port", "S3 gateway port", settings.bind_port.to_string());
-    plan.add(item, port(Arc::clone(world), settings.bind_port));
+    plan.add(item, port(world, settings.bind_port));
     for (name, source) in &settings.buckets {
-        plan.add(Item::named("s3_gateway_bucket", "gateway bucket", name), mapping(Arc::clone(world), source.clone()));
+        plan.add(Item::named("s3_gateway_bucket", "gateway bucket", name), mapping(world, source.clone()));
     }
 }
 
-async fn port(world: Arc<World>, port: u16) -> CheckResult {
-    let reason = match bind(world.config.http_bind_address, port).await {
+async fn port(world: &World, port: u16) -> CheckResult {
+    let reason = match bind(world.config.http_bind_address, port) {
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(error) => error.reason,
     };
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change s3_gateway.bind_port");
     }
-    if is_own_gateway(&world, port).await {
+    if is_own_gateway(world, port).await {
         return CheckResult::ok(format!("{port} is in use by this node's daemon"));
     }
     CheckResult::fail(
@@ -53,9 +52,9 @@ async fn is_own_gateway(world: &World, port: u16) -> bool {
 }
 
 /// Only a warning, because without a daemon the names of joined peers are unknown.
-async fn mapping(world: Arc<World>, GatewayBucket { node, bucket }: GatewayBucket) -> CheckResult {
+async fn mapping(world: &World, GatewayBucket { node, bucket }: GatewayBucket) -> CheckResult {
     let config = &world.config;
-    let keys = keys_by_name(&world).await;
+    let keys = keys_by_name(world).await;
     let is_published = config.publish.s3_buckets.iter().any(|entry| entry.bucket == bucket);
     let mut subscriptions = config.subscribe.s3_buckets.iter().filter(|entry| entry.remote_bucket == bucket);
     if (is_published && is_author(&keys, &node, "self"))

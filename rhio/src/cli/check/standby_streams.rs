@@ -1,7 +1,6 @@
 //! Whether a stream with following consumers suits an application that moves here, and may declare it at every start.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use rhio_nats::client::inspector::{AccountInspector, StreamError};
 use rhio_nats::jetstream::facts::StreamFacts;
@@ -15,12 +14,10 @@ use crate::cli::render::numbers::{bytes, counted};
 const SIZING: &str = "if the application declares the stream, limit it by max_msgs or max_age at both sites, with a max_bytes \
                       that is never reached: 400 bytes more for each message (docs/operations/site-failover.md)";
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     let following = world.config.subscribe.nats_subjects.iter().filter(|entry| !entry.consumers.is_empty());
-    for stream in following.map(|entry| entry.stream.clone()).collect::<BTreeSet<_>>() {
-        let world = Arc::clone(world);
-        let item = Item::named("standby_stream", "standby stream", &stream);
-        plan.add(item, async move { check(&world, &stream).await });
+    for stream in following.map(|entry| entry.stream.as_str()).collect::<BTreeSet<_>>() {
+        plan.add(Item::named("standby_stream", "standby stream", stream), check(world, stream));
     }
 }
 

@@ -1,11 +1,11 @@
 //! Checks the source and destination streams. They are opened as the daemon opens them, which creates nothing.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use p2panda_core::SigningKey;
 use rhio_config::{Publish, PublishSubject, SubscribeSubject};
 use rhio_core::messages::subscriber::write_strategy::Contention;
+use rhio_core::shell::quoted;
 use rhio_core::subject::Filter;
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::jetstream::facts::{Retention, StreamFacts};
@@ -15,7 +15,6 @@ use rhio_nats::source::{SourceError, SourceStream};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::time::timeout;
 
-use super::finding::quoted;
 use super::guarantees::Destination;
 use super::nats::{NO_NATS, REQUEST_TIMEOUT};
 use super::queue_storage;
@@ -28,16 +27,12 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 /// The JetStream API level of NATS 2.14.
 const CONSUMER_RESET_LEVEL: u32 = 4;
 
-pub(super) fn plan(plan: &mut Plan, world: &Arc<World>) {
-    for entry in world.config.publish.nats_subjects.clone() {
-        let shared = Arc::clone(world);
-        let item = Item::named("publish_stream", "stream", &entry.stream);
-        plan.add(item, async move { published(&shared, &entry).await });
+pub(super) fn plan(plan: &mut Plan, world: &'static World) {
+    for entry in &world.config.publish.nats_subjects {
+        plan.add(Item::named("publish_stream", "stream", &entry.stream), published(world, entry));
     }
-    for entry in world.config.subscribe.nats_subjects.clone() {
-        let shared = Arc::clone(world);
-        let item = Item::named("subscribe_stream", "stream", &entry.stream);
-        plan.add(item, async move { subscribed(&shared, &entry).await });
+    for entry in &world.config.subscribe.nats_subjects {
+        plan.add(Item::named("subscribe_stream", "stream", &entry.stream), subscribed(world, entry));
     }
     overlaps(plan, &world.config.publish);
 }
@@ -73,9 +68,8 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
             if let Some(conflict) = Diagnostic::consumers_on_queue(&stream).filter(|_| !entry.consumers.is_empty()) {
                 return CheckResult::fail(format!("{about}: {conflict}"), conflict.remedy());
             }
-            let storage =
-                queue_storage::check(&AccountInspector::new(client, REQUEST_TIMEOUT), &world.config.nats, &stream)
-                    .await;
+            let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
+            let storage = queue_storage::check(&inspector, &world.config.nats, &stream).await;
             storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
         }
         Ok(Err(SourceError::Missing(_))) if is_created(world, &entry.stream) => {
@@ -106,8 +100,8 @@ fn is_created(world: &World, stream: &str) -> bool {
     world.config.subscribe.nats_subjects.iter().any(|entry| entry.stream == stream && entry.create.is_some())
 }
 
-async fn to_be_created(about: &str, survey: &AccountInspector, stream: &str) -> CheckResult {
-    match survey.find_denial(format!("STREAM.CREATE.{stream}")).await {
+async fn to_be_created(about: &str, inspector: &AccountInspector, stream: &str) -> CheckResult {
+    match inspector.find_denial(format!("STREAM.CREATE.{stream}")).await {
         Some(error) => {
             CheckResult::fail(format!("{about}: cannot be created: {error}"), ErrorCode::from(&error).remedy())
         }
@@ -153,7 +147,7 @@ fn not_captured(about: &str, stream: &str, filter: &Filter, subjects: &str) -> C
     let found = if subjects.is_empty() { "no subjects" } else { subjects };
     CheckResult::fail(
         format!("{about}: the stream does not capture this subject (it has {found})"),
-        format!("nats stream edit {} --subjects {}, or correct 'subject'", quoted(stream), quoted(&all.join(","))),
+        format!("nats stream edit {} --subjects {}, or correct 'subject'", quoted(stream), quoted(all.join(","))),
     )
 }
 
@@ -206,7 +200,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
         Ok(Ok(sink)) => {
             let stream = sink.info();
             let publications = || world.config.publish.nats_subjects.iter().filter(|it| it.stream == entry.stream);
-            let swallowed = publications().find(|published| published.subject.overlaps(&entry.subject));
+            let overlapping = publications().find(|published| published.subject.overlaps(&entry.subject));
             let destination = Destination {
                 stream: &stream,
                 writes: entry.writes,
@@ -220,7 +214,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
             }
             let strategy = capabilities.strategy_with(entry.writes, sink.allows_batches(), Contention::default());
             let about = format!("{about} (writes: {strategy}; {capabilities})");
-            let remarks = sink_remarks(&about, entry, &stream, swallowed).and(destination.guarantees());
+            let remarks = sink_remarks(&about, entry, &stream, overlapping).and(destination.guarantees());
             evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
         }
         Ok(Err(SinkError::Missing(_))) if is_created(world, &entry.stream) => {
@@ -242,7 +236,7 @@ fn sink_remarks(
     about: &str,
     entry: &SubscribeSubject,
     config: &StreamFacts,
-    swallowed: Option<&PublishSubject>,
+    overlapping: Option<&PublishSubject>,
 ) -> CheckResult {
     let subjects = config.subjects.join(", ");
     let covered = config.subjects.iter().filter_map(|s| Filter::parse(s).ok()).any(|s| s.covers(&entry.subject));
@@ -264,7 +258,7 @@ fn sink_remarks(
         );
     }
     let queue = !matches!(config.retention, Retention::Limits);
-    if let (true, Some(published)) = (queue, swallowed) {
+    if let (true, Some(published)) = (queue, overlapping) {
         return CheckResult::warn(
             format!(
                 "{about}: this queue stream is also the source of publication '{}', so replicated messages are \
@@ -392,8 +386,11 @@ mod tests {
             signatures: Default::default(),
             consumers: Default::default(),
         };
-        let swallowed = result("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, Some(&published));
-        assert!(swallowed.outcome == Outcome::Warn && swallowed.detail.contains("never acknowledged"), "{swallowed:?}");
+        let overlapping = result("s.>", StreamFacts { retention: Retention::WorkQueue, ..stream() }, Some(&published));
+        assert!(
+            overlapping.outcome == Outcome::Warn && overlapping.detail.contains("never acknowledged"),
+            "{overlapping:?}"
+        );
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The connections and responses that the probes of `rhio check` share. Each is created by the first probe that needs
 //! it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::NodeStatus;
@@ -36,7 +35,6 @@ pub enum NoNats {
 }
 
 /// What probes share.
-#[derive(Debug)]
 pub struct World {
     /// The configuration under test.
     pub config: Config,
@@ -128,7 +126,7 @@ impl World {
     }
 
     /// Closes what was opened.
-    pub async fn close(self: &Arc<Self>) {
+    pub async fn close(&self) {
         if let Some(Ok(network)) = self.network.get() {
             network.close(CLOSE_TIMEOUT).await;
         }

@@ -54,28 +54,18 @@ pub struct BindError {
 }
 
 /// Binds the port. Without an address it listens on all of them, IPv6 and IPv4 where the system has both.
-///
-/// # Errors
-/// When the port is in use or the address is unavailable.
-pub async fn bind(address: Option<IpAddr>, port: u16) -> Result<TcpListener, BindError> {
-    let wanted = match address {
-        Some(address) => vec![address],
-        None => vec![IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)],
+pub fn bind(address: Option<IpAddr>, port: u16) -> Result<TcpListener, BindError> {
+    let bind = |ip: IpAddr| {
+        let address = SocketAddr::new(ip, port);
+        listen(address).map_err(|reason| BindError { address, reason })
     };
-    let mut failure = None;
-    for address in wanted {
-        let address = SocketAddr::new(address, port);
-        match listen(address) {
-            Ok(listener) => return Ok(listener),
-            // Falling back to IPv4 would hide the conflict.
-            Err(reason) if reason.kind() == std::io::ErrorKind::AddrInUse => return Err(BindError { address, reason }),
-            Err(reason) => failure = Some(BindError { address, reason }),
+    match bind(address.unwrap_or(Ipv6Addr::UNSPECIFIED.into())) {
+        // If the port is in use, falling back to IPv4 would hide the conflict.
+        Err(error) if address.is_none() && error.reason.kind() != std::io::ErrorKind::AddrInUse => {
+            bind(Ipv4Addr::UNSPECIFIED.into())
         }
+        bound => bound,
     }
-    Err(failure.unwrap_or_else(|| BindError {
-        address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port),
-        reason: std::io::Error::from(std::io::ErrorKind::AddrNotAvailable),
-    }))
 }
 
 fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
