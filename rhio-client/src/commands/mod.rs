@@ -1,5 +1,6 @@
 //! The commands of `rhio` and `rhio-client` that use a node's API. Not a stable API.
 
+mod arguments;
 mod changes;
 mod collection;
 mod console;
@@ -13,6 +14,7 @@ mod ls;
 mod put;
 mod votes;
 
+pub use arguments::{path, redact_error};
 pub use collection::Collection;
 pub use get::Get;
 pub use ls::Ls;

@@ -1,40 +1,19 @@
 //! The arguments of subcommands, and the parsers of their values.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::{PathBufValueParser, TypedValueParser};
 use rhio_api::model::{InviteRequest, Ttl};
 use rhio_api::operations::Verb;
 use rhio_config::NodeEndpoint;
 use rhio_core::duration;
+use rhio_core::settings::router::check_name;
 use serde_json::{Value, json};
 
 use super::client::Target;
 use super::jobs;
-use super::receipts::{WaitOptions, parse_timeout};
-use super::status::StatusOptions;
 use crate::server::options::parse_consumer;
 use crate::server::request::{Request, parse_endpoint};
-
-/// How a command reaches the daemon.
-#[derive(Clone, Debug, Args)]
-pub struct TargetArgs {
-    /// Use HTTP with the node at this address
-    #[arg(long, value_name = "URL", conflicts_with = "nats", global = true)]
-    url: Option<String>,
-
-    /// Use NATS only
-    #[arg(long, global = true)]
-    nats: bool,
-}
-
-impl From<TargetArgs> for Target {
-    fn from(TargetArgs { url, nats }: TargetArgs) -> Self {
-        Self { url, nats }
-    }
-}
 
 /// What the commands on a subscription take.
 #[derive(Clone, Debug, Args)]
@@ -43,23 +22,23 @@ pub struct SubscriptionArgs {
     name: String,
 
     #[command(flatten)]
-    target: TargetArgs,
+    target: Target,
 }
 
 impl SubscriptionArgs {
     /// The request and where it goes.
     pub fn request(self, verb: Verb) -> (Target, Request) {
-        (self.target.into(), Request::named(verb, &self.name))
+        (self.target, Request::named(verb, &self.name))
     }
 
     /// The request of `rhio verify`, and where it goes.
     pub fn verify(self, deep: bool) -> (Target, Request) {
-        (self.target.into(), jobs::request(Verb::Verify, json!({ "name": self.name, "deep": deep })))
+        (self.target, jobs::request(Verb::Verify, json!({ "name": self.name, "deep": deep })))
     }
 
     /// The request of `rhio resync --prune`, and where it goes.
     pub fn prune(self) -> (Target, Request) {
-        (self.target.into(), jobs::request(Verb::Resync, json!({ "name": self.name, "prune": true })))
+        (self.target, jobs::request(Verb::Resync, json!({ "name": self.name, "prune": true })))
     }
 }
 
@@ -79,7 +58,7 @@ pub struct MoveArgs {
     consumer: Option<String>,
 
     #[command(flatten)]
-    target: TargetArgs,
+    target: Target,
 }
 
 impl MoveArgs {
@@ -100,7 +79,7 @@ impl MoveArgs {
             // Only when given, because 0.4 nodes refuse this option.
             options.extend(self.consumer.map(|consumer| ("consumer".to_owned(), consumer.into())));
         }
-        (self.target.into(), jobs::request(verb, options))
+        (self.target, jobs::request(verb, options))
     }
 }
 
@@ -112,13 +91,13 @@ pub struct PinArgs {
     path: String,
 
     #[command(flatten)]
-    target: TargetArgs,
+    target: Target,
 }
 
 impl PinArgs {
     /// The request and where it goes.
     pub fn request(self, verb: Verb) -> (Target, Request) {
-        (self.target.into(), Request::named(verb, &self.path))
+        (self.target, Request::named(verb, &self.path))
     }
 }
 
@@ -127,42 +106,26 @@ impl PinArgs {
 pub struct WaitArgs {
     /// What this node publishes: BUCKET, BUCKET/PREFIX or STREAM
     #[arg(value_name = "TARGET")]
-    name: String,
+    pub name: String,
 
     /// A subscriber's name or public key; repeat it to wait for several
     #[arg(long, required = true)]
-    node: Vec<String>,
+    pub node: Vec<String>,
 
     /// For a bucket: how many of the nodes must sign for each object [default: all]
     #[arg(long, value_name = "N")]
-    copies: Option<usize>,
+    pub copies: Option<usize>,
 
     /// Fail for an empty target, or a node that is not audited or follows deletes
     #[arg(long)]
-    strict: bool,
+    pub strict: bool,
 
     /// When to give up, such as 90s or 1h30m
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_timeout)]
-    timeout: Duration,
+    pub timeout: Duration,
 
     #[command(flatten)]
-    target: TargetArgs,
-}
-
-impl WaitArgs {
-    /// The wait and where it goes.
-    pub fn options(self) -> (Target, WaitOptions) {
-        (
-            self.target.into(),
-            WaitOptions {
-                name: self.name,
-                nodes: self.node,
-                copies: self.copies,
-                strict: self.strict,
-                timeout: self.timeout,
-            },
-        )
-    }
+    pub target: Target,
 }
 
 /// What `rhio invite` takes.
@@ -181,7 +144,7 @@ pub struct InviteArgs {
     endpoint: Vec<NodeEndpoint>,
 
     #[command(flatten)]
-    target: TargetArgs,
+    target: Target,
 }
 
 impl InviteArgs {
@@ -190,52 +153,32 @@ impl InviteArgs {
         let ttl = self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs()));
         let endpoints = self.endpoint.iter().map(ToString::to_string);
         let body = InviteRequest { name: self.name, ttl, endpoints: endpoints.collect() };
-        (self.target.into(), Request::json(Verb::Invite, &body))
+        (self.target, Request::json(Verb::Invite, &body))
     }
 }
 
 /// What `rhio status` takes.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, PartialEq, Args)]
 pub struct StatusArgs {
     /// The node's HTTP address [default: http://127.0.0.1 with the configured http_bind_port]
     #[arg(long, value_name = "URL", conflicts_with = "nats")]
-    url: Option<String>,
+    pub url: Option<String>,
 
     /// Query over NATS instead of HTTP
     #[arg(long)]
-    nats: bool,
+    pub nats: bool,
 
     /// Refresh continuously and show rates, until Ctrl-C
     #[arg(short, long)]
-    watch: bool,
+    pub watch: bool,
 
     /// Refresh interval in seconds, 0.1 to 86400
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds, requires = "watch")]
-    interval: Duration,
-}
-
-impl StatusArgs {
-    /// Whether the node is named by its address, so that the local configuration is optional.
-    pub fn has_url(&self) -> bool {
-        self.url.is_some()
-    }
-
-    /// The command's options.
-    pub fn options(self, json: bool) -> StatusOptions {
-        let Self { url, nats, watch, interval } = self;
-        StatusOptions { url, nats, watch, interval, json }
-    }
-}
-
-/// A path, which may begin with `~/` and is not a key.
-pub fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(rhio_key::home::expand)
+    pub interval: Duration,
 }
 
 pub fn name(text: &str) -> Result<String, String> {
-    rhio_core::settings::router::check_name(text)
-        .map(|()| text.to_owned())
-        .map_err(|problem| format!("the name {problem}"))
+    check_name(text).map(|()| text.to_owned()).map_err(|problem| format!("the name {problem}"))
 }
 
 pub fn kubernetes_name(text: &str) -> Result<String, &'static str> {
@@ -251,5 +194,17 @@ fn seconds(text: &str) -> Result<Duration, String> {
     match text.parse::<f64>() {
         Ok(seconds) if (0.1..=86_400.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
         _ => Err("expected a number of seconds from 0.1 to 86400".to_owned()),
+    }
+}
+
+/// Reads `--timeout`: a duration, milliseconds, or zero for a single check.
+///
+/// # Errors
+/// When it is none of these.
+fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+    match text.strip_suffix("ms").and_then(|millis| millis.parse::<u32>().ok()) {
+        Some(millis) => Ok(Duration::from_millis(millis.into())),
+        None if matches!(text, "0" | "0s") => Ok(Duration::ZERO),
+        None => duration::parse_positive(text),
     }
 }

@@ -7,15 +7,13 @@ use std::time::Duration;
 use clap::Subcommand;
 use clap_complete::Shell;
 use rhio_api::operations::Verb;
-use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes};
+use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes, path};
 use rhio_core::duration;
 
-use super::args::{
-    InviteArgs, MoveArgs, PinArgs, StatusArgs, SubscriptionArgs, TargetArgs, WaitArgs, kubernetes_name, name, path,
-};
+use super::args::{InviteArgs, MoveArgs, PinArgs, StatusArgs, SubscriptionArgs, WaitArgs, kubernetes_name, name};
 use super::client::Target;
 use super::invocation::Invocation;
-use super::{check, control, daemon, datasets, generate, help, init, jobs, key, kubernetes, proof, receipts, status};
+use super::{check, control, daemon, generate, help, init, jobs, key, kubernetes, proof, receipts, status};
 use crate::node_key;
 use crate::server::request::Request;
 
@@ -66,7 +64,7 @@ pub enum Command {
         args: Ls,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Download an object, a byte range or a prefix, from any provider
     Get {
@@ -75,7 +73,7 @@ pub enum Command {
         args: Get,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Upload a file, a folder or standard input into a published bucket
     #[command(visible_alias = "post")]
@@ -85,7 +83,7 @@ pub enum Command {
         args: Put,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Read and write collections: records that every member site can change
     Collection {
@@ -94,7 +92,7 @@ pub enum Command {
         action: Collection,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Cast or change this node's vote on whether some content is valid
     Vote {
@@ -103,7 +101,7 @@ pub enum Command {
         args: Vote,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Show the votes and the verdict on some content
     Votes {
@@ -112,10 +110,10 @@ pub enum Command {
         args: Votes,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Show which readers have signed for everything that is published
-    Receipts(TargetArgs),
+    Receipts(Target),
     /// Wait until nodes have signed for a bucket, prefix or stream
     #[command(after_help = help::WAIT_HELP)]
     Wait(WaitArgs),
@@ -189,7 +187,7 @@ pub enum Command {
         name: String,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// List, remove or export peers
     #[command(after_help = help::PEERS_HELP)]
@@ -199,7 +197,7 @@ pub enum Command {
         action: Option<PeersAction>,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Print a shell completion script
     Completions {
@@ -224,7 +222,7 @@ pub enum ProofAction {
         args: proof::export::Args,
         /// How to reach the daemon.
         #[command(flatten)]
-        target: TargetArgs,
+        target: Target,
     },
     /// Verify a proof file offline; exits with 1 if it is invalid
     Verify(proof::verify::Args),
@@ -255,7 +253,6 @@ impl Command {
         let send =
             |(target, request): (Target, Request)| cli.with_node(target, |node| control::run(node, request, json));
         let job = |(target, request): (Target, Request)| cli.with_node(target, |node| jobs::run(node, request, json));
-        let dataset = |target: TargetArgs, command| cli.with_node(target, |node| datasets::run(node, command, json));
         match self {
             Self::Init { name, secure } => init::run(&cli.overrides, name, secure, json),
             Self::Keygen { path: Some(path), .. } => key::generate_at(&path, json),
@@ -264,29 +261,33 @@ impl Command {
             }
             Self::Keygen { .. } => cli.with_config(|loaded| key::print(node_key::generate(&loaded.config), json)),
             Self::Id => cli.with_config(|loaded| key::print(node_key::load(&loaded.config), json)),
-            Self::Check { offline } => cli.with_config_or(check::print_invalid, |loaded| {
-                if offline { check::run_offline(loaded, json) } else { cli.block_on(check::run(loaded, json)) }
-            }),
+            Self::Check { offline } => match cli.load_or(check::print_invalid) {
+                Ok(loaded) if offline => check::run_offline(loaded, json),
+                Ok(loaded) => cli.block_on(check::run(loaded, json)),
+                Err(code) => code,
+            },
             Self::Completions { shell } => generate::completions(definition(), shell, json),
             Self::Man { dir } => generate::man_pages(definition(), &dir, json),
             Self::Relay => daemon::run_relay(cli),
-            Self::Status(args) if args.has_url() => {
-                cli.block_on(status::run(cli.optional_config(), false, args.options(json)))
+            // With an address, the local configuration is optional.
+            Self::Status(args) if args.url.is_some() => {
+                cli.block_on(status::run(cli.optional_config(), false, args, json))
             }
-            Self::Status(args) => cli.with_config(|loaded| {
-                cli.block_on(status::run(loaded.config, loaded.file.is_some(), args.options(json)))
-            }),
-            Self::Ls { args, target } => dataset(target, datasets::Command::Ls(args)),
-            Self::Get { args, target } => dataset(target, datasets::Command::Get(args)),
-            Self::Put { args, target } => dataset(target, datasets::Command::Put(args)),
-            Self::Collection { action, target } => dataset(target, datasets::Command::Collection(action)),
-            Self::Vote { args, target } => dataset(target, datasets::Command::Vote(args)),
-            Self::Votes { args, target } => dataset(target, datasets::Command::Votes(args)),
+            Self::Status(args) => {
+                cli.with_config(|loaded| cli.block_on(status::run(loaded.config, loaded.file.is_some(), args, json)))
+            }
+            Self::Ls { args, target } => cli.with_api(target, json, async |api| args.run(&api, json).await),
+            Self::Get { args, target } => {
+                cli.with_api(target, json && !args.is_to_stdout(), async |api| args.run(&api, json).await)
+            }
+            Self::Put { args, target } => cli.with_api(target, json, async |api| args.run(&api, json).await),
+            Self::Collection { action, target } => {
+                cli.with_api(target, json, async |api| action.run(&api.into(), json).await)
+            }
+            Self::Vote { args, target } => cli.with_api(target, json, async |api| args.run(&api.into(), json).await),
+            Self::Votes { args, target } => cli.with_api(target, json, async |api| args.run(&api.into(), json).await),
             Self::Receipts(target) => cli.with_node(target, |node| receipts::list(node, json)),
-            Self::Wait(args) => {
-                let (target, options) = args.options();
-                cli.with_node(target, |node| receipts::wait(node, options, json))
-            }
+            Self::Wait(args) => cli.with_node(args.target.clone(), |node| receipts::wait(node, args, json)),
             Self::Proof(ProofAction::Export { args, target }) => {
                 cli.with_node(target, |node| proof::export::run(node, args, json))
             }
@@ -306,10 +307,8 @@ impl Command {
             Self::Peers { action, target } => match action.unwrap_or(PeersAction::List) {
                 PeersAction::List => cli.with_node(target, |node| control::list_peers(node, json)),
                 PeersAction::Export => cli.with_node(target, |node| control::export_peers(node, json)),
-                PeersAction::Remove { name } => send((target.into(), Request::named(Verb::RemovePeer, &name))),
-                PeersAction::Inherit { public_key } => {
-                    send((target.into(), Request::named(Verb::InheritPeers, &public_key)))
-                }
+                PeersAction::Remove { name } => send((target, Request::named(Verb::RemovePeer, &name))),
+                PeersAction::Inherit { public_key } => send((target, Request::named(Verb::InheritPeers, &public_key))),
             },
         }
     }

@@ -10,20 +10,17 @@ use rhio_router::Command;
 use serde_json::{Value, json};
 
 use super::client::NodeClient;
-use super::output::{self, failed, print, print_json};
+use super::output::{self, CommandResult, print, print_json};
 use super::render::{self, View};
 use crate::server::request::{MAX_REQUEST_LEN, Request};
 use crate::terminal;
 
 /// Sends a command and prints its result.
-pub async fn run(node: NodeClient, request: Request, json: bool) -> ExitCode {
-    let outcome = match node.command(&request).await {
-        Ok(outcome) => outcome,
-        Err(reason) => return failed(&reason, json),
-    };
+pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResult {
+    let outcome = node.command(&request).await?;
     if json {
         print_json(&outcome);
-        return ExitCode::SUCCESS;
+        return Ok(ExitCode::SUCCESS);
     }
     outcome.text().lines().for_each(|line| print(&terminal::line(line)));
     if let Outcome::Invite(invite) = &outcome {
@@ -43,18 +40,11 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> ExitCode {
             );
         }
     }
-    ExitCode::SUCCESS
+    Ok(ExitCode::SUCCESS)
 }
 
 /// `rhio join`. The token `-` is the first line of standard input.
-pub async fn join(node: NodeClient, token: String, name: String, json: bool) -> ExitCode {
-    match join_request(token, name) {
-        Ok(request) => run(node, request, json).await,
-        Err(reason) => failed(&reason, json),
-    }
-}
-
-fn join_request(mut token: String, name: String) -> Result<Request, String> {
+pub async fn join(node: NodeClient, mut token: String, name: String, json: bool) -> CommandResult {
     if token == "-" {
         token.clear();
         let read = io::stdin().lock().take(MAX_REQUEST_LEN as u64).read_line(&mut token);
@@ -63,30 +53,31 @@ fn join_request(mut token: String, name: String) -> Result<Request, String> {
     if token.trim().is_empty() {
         return Err("the token is empty; pass the output of `rhio invite`".to_owned());
     }
-    Ok(Request::json(Verb::Join, &JoinRequest { token, name }))
+    run(node, Request::json(Verb::Join, &JoinRequest { token, name }), json).await
 }
 
 /// `rhio peers`.
-pub async fn list_peers(node: NodeClient, json: bool) -> ExitCode {
-    match node.status().await {
-        Ok(status) if json => print_json(&status.peers),
-        Ok(status) => {
-            print(&render::peers(&status, &View { width: output::size().0, colour: output::colour(), before: None }))
-        }
-        Err(reason) => return failed(&reason, json),
-    }
-    ExitCode::SUCCESS
+pub async fn list_peers(node: NodeClient, json: bool) -> CommandResult {
+    let status = node.status().await?;
+    let view = View { width: output::size().0, colour: output::colour(), before: None };
+    if json {
+        print_json(&status.peers)
+    } else {
+        print(&render::peers(&status, &view))
+    };
+    Ok(ExitCode::SUCCESS)
 }
 
 /// `rhio peers export`.
-pub async fn export_peers(node: NodeClient, json: bool) -> ExitCode {
+pub async fn export_peers(node: NodeClient, json: bool) -> CommandResult {
     let listed = node.node_config().map(|config| config.nodes.as_slice()).unwrap_or_default();
-    match node.status().await.map(|status| nodes(&status.peers, listed)) {
-        Ok(nodes) if json => print_json(&json!({ "nodes": nodes })),
-        Ok(nodes) => print(&yaml(&nodes)),
-        Err(reason) => return failed(&reason, json),
-    }
-    ExitCode::SUCCESS
+    let nodes = nodes(&node.status().await?.peers, listed);
+    if json {
+        print_json(&json!({ "nodes": nodes }))
+    } else {
+        print(&yaml(&nodes))
+    };
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The entries of `nodes` for the listed and joined peers. A key that only an `allow` list or a subscription names is left

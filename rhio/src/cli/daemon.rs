@@ -28,7 +28,7 @@ pub fn run(cli: &Invocation) -> ExitCode {
         tracing::info!(target: TARGET, code = "starting", version = env!("CARGO_PKG_VERSION"), "starting rhio");
         Ok(move |signals: Signals| app::run(loaded, cli.overrides.clone(), key, signals))
     };
-    run_process(prepare, cli.json)
+    exit_code(run_process(prepare, cli.json))
 }
 
 pub fn run_relay(cli: &Invocation) -> ExitCode {
@@ -38,7 +38,12 @@ pub fn run_relay(cli: &Invocation) -> ExitCode {
         tracing::info!(target: TARGET, code = "relay_starting", version = env!("CARGO_PKG_VERSION"), "starting rhio relay");
         Ok(move |signals: Signals| relay::run(loaded, cli.overrides.clone(), signals))
     };
-    run_process(prepare, cli.json)
+    exit_code(run_process(prepare, cli.json))
+}
+
+fn exit_code(outcome: Result<(), ExitCode>) -> ExitCode {
+    stderr::flush();
+    outcome.err().unwrap_or(ExitCode::SUCCESS)
 }
 
 /// Loads the configuration, starts logging, and makes a panic end the process.
@@ -92,17 +97,7 @@ fn daemon_runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Runs the process until it stops. `prepare` does the blocking part of the startup, and returns the rest.
-fn run_process<S, F>(prepare: impl FnOnce() -> Result<S, ExitCode>, json: bool) -> ExitCode
-where
-    S: FnOnce(Signals) -> F,
-    F: Future<Output = anyhow::Result<()>>,
-{
-    let code = try_run(prepare, json).err().unwrap_or(ExitCode::SUCCESS);
-    stderr::flush();
-    code
-}
-
-fn try_run<S, F>(prepare: impl FnOnce() -> Result<S, ExitCode>, json: bool) -> Result<(), ExitCode>
+fn run_process<S, F>(prepare: impl FnOnce() -> Result<S, ExitCode>, json: bool) -> Result<(), ExitCode>
 where
     S: FnOnce(Signals) -> F,
     F: Future<Output = anyhow::Result<()>>,

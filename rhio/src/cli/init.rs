@@ -10,7 +10,7 @@ use rhio_config::{Config, DEFAULT_BIND_PORT, Overrides};
 use rhio_core::settings::router::check_name;
 use rhio_core::shell::quoted;
 use ring::rand::{SecureRandom, SystemRandom};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::output::{print, print_error, print_json};
 use crate::node_key::{self, NodeKey, Source};
@@ -167,10 +167,9 @@ fn write_new(file: &Path, text: &str, mode: u32) -> io::Result<()> {
 
 /// The file's content. A JSON value is valid YAML.
 fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &Overrides) -> String {
-    let setting = |comment: &str, key: &str, value: serde_json::Value, example: serde_json::Value| match value.is_null()
-    {
-        true => format!("\n# {comment}\n#{key}: {example}\n"),
-        false => format!("\n# {comment}\n{key}: {value}\n"),
+    let setting = |comment: &str, key: &str, value: Value, example: Value| match value {
+        Value::Null => format!("\n# {comment}\n#{key}: {example}\n"),
+        value => format!("\n# {comment}\n{key}: {value}\n"),
     };
     let Overrides { config: _, private_key_path: _, bind_port, http_bind_port, blobs_dir, log_level } = overrides;
     let blobs_dir = blobs_dir.as_deref().map(Path::to_string_lossy);

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rhio_client::datasets::Client;
 use rhio_config::{Config, ConfigError, Loaded, Overrides};
 
 use super::client::{NodeClient, Target};
-use super::output::{failed, print_error};
+use super::output::{CommandResult, failed, print_error};
 use crate::terminal;
 
 /// The exit code for an invalid configuration. clap uses the same for an invalid command line.
@@ -25,17 +26,13 @@ impl Invocation {
         self.load().map_or_else(|code| code, command)
     }
 
-    /// Like [`with_config`](Self::with_config), for a command with its own JSON for an invalid configuration.
-    pub fn with_config_or(&self, print_json: fn(&ConfigError), command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
-        self.load_or(print_json).map_or_else(|code| code, command)
-    }
-
     /// Loads the configuration, or reports why it is invalid and returns the exit code.
     pub fn load(&self) -> Result<Loaded, ExitCode> {
         self.load_or(|error| print_error(error, true))
     }
 
-    fn load_or(&self, print_json: fn(&ConfigError)) -> Result<Loaded, ExitCode> {
+    /// Like [`Self::load`], for a command with its own JSON for an invalid configuration.
+    pub fn load_or(&self, print_json: fn(&ConfigError)) -> Result<Loaded, ExitCode> {
         rhio_config::load(&self.overrides, &rhio_config::environment()).map_err(|error| {
             error.problems().iter().for_each(|problem| terminal::report("error", problem));
             if self.json {
@@ -56,12 +53,20 @@ impl Invocation {
             .unwrap_or_default()
     }
 
-    /// Runs `command` with a client of the configured node.
-    pub fn with_node<F>(&self, target: impl Into<Target>, command: impl FnOnce(NodeClient) -> F) -> ExitCode
-    where
-        F: Future<Output = ExitCode>,
-    {
-        self.with_config(|loaded| self.block_on(command(NodeClient::new(loaded.config, target.into()))))
+    /// Runs `command` with a client of the configured node, and reports its error.
+    pub fn with_node(&self, target: Target, command: impl AsyncFnOnce(NodeClient) -> CommandResult) -> ExitCode {
+        self.with_config(|loaded| {
+            let running = command(NodeClient::new(loaded.config, target));
+            self.block_on(async { running.await.unwrap_or_else(|reason| failed(&reason, self.json)) })
+        })
+    }
+
+    /// Runs one of the commands that rhio shares with `rhio-client`. `json` applies to an error in reaching the node.
+    pub fn with_api(&self, target: Target, json: bool, command: impl AsyncFnOnce(Client) -> ExitCode) -> ExitCode {
+        self.with_node(target, async move |node| match node.transport().await {
+            Ok(transport) => Ok(command(Client::new(transport)).await),
+            Err(reason) => Ok(failed(&reason, json)),
+        })
     }
 
     /// Runs an asynchronous command to its end.

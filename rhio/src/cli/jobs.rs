@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::client::NodeClient;
-use super::output::{failed, print, print_json};
+use super::output::{CommandResult, print, print_json};
 use super::render::numbers::count;
 use crate::server::request::Request;
 use crate::terminal;
@@ -38,11 +38,8 @@ pub fn request(verb: Verb, mut options: Value) -> Request {
 }
 
 /// Starts a job, shows its progress on standard error, and prints its result.
-pub async fn run(node: NodeClient, request: Request, json: bool) -> ExitCode {
-    let job = match complete(&node, &request).await {
-        Ok(job) => job,
-        Err(reason) => return failed(&reason, json),
-    };
+pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResult {
+    let job = complete(&node, &request).await?;
     if json {
         print_json(&job);
     } else {
@@ -51,7 +48,7 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> ExitCode {
         job.message.lines().take(results).for_each(|line| print(&terminal::line(line)));
     }
     job.errors.iter().for_each(|error| terminal::report("error", error));
-    if job.state == JobState::Succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    Ok(if job.state == JobState::Succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn complete(node: &NodeClient, request: &Request) -> Result<Job, String> {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use rhio_core::shell::operand;
 use rhio_key::IdentityError;
+use serde_json::json;
 
 use super::output::{self, failed};
 use crate::node_key::{KeyError, NodeKey};
@@ -17,26 +18,21 @@ pub fn generate_at(path: &Path, json: bool) -> ExitCode {
 
 /// Prints the public key, or why there is none.
 pub fn print(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
-    match identity {
-        Ok(identity) => {
-            identity.warnings().for_each(|warning| terminal::report("warning", warning));
-            let key = identity.public_key().to_string();
-            let path = identity.source.path();
-            let source = identity.source.kind();
-            if json {
-                output::print_json(
-                    &serde_json::json!({ "public_key": key, "private_key_path": path, "private_key_source": source }),
-                );
-            } else {
-                output::print(&key);
-            }
-            ExitCode::SUCCESS
+    let identity = match identity {
+        Ok(identity) => identity,
+        Err(ref error @ KeyError::File(IdentityError::Missing(ref path))) => {
+            return failed(&format!("{error}; generate one with `rhio keygen {}`", operand(path.display())), json);
         }
-        Err(error) => match &error {
-            KeyError::File(IdentityError::Missing(path)) => {
-                failed(&format!("{error}; generate one with `rhio keygen {}`", operand(path.display())), json)
-            }
-            _ => failed(&error, json),
-        },
+        Err(error) => return failed(&error, json),
+    };
+    identity.warnings().for_each(|warning| terminal::report("warning", warning));
+    let key = identity.public_key().to_string();
+    let path = identity.source.path();
+    let source = identity.source.kind();
+    if json {
+        output::print_json(&json!({ "public_key": key, "private_key_path": path, "private_key_source": source }));
+    } else {
+        output::print(&key);
     }
+    ExitCode::SUCCESS
 }

@@ -4,12 +4,11 @@
 //! print through `output` and [`render`].
 
 mod args;
-pub mod check;
+mod check;
 pub mod client;
 mod commands;
 mod control;
 mod daemon;
-mod datasets;
 mod generate;
 mod help;
 mod init;
@@ -27,15 +26,13 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, Parser};
-use rhio_key::redact;
+use rhio_client::commands::{path, redact_error};
+use rhio_config::Overrides;
 use rhio_process::signals;
 
-use self::args::path;
 pub use self::commands::Command;
-use rhio_config::Overrides;
-
 use self::invocation::Invocation;
 
 /// `rhio`'s command line.
@@ -99,21 +96,9 @@ pub struct Options {
 
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
-    without_program(std::env::args_os().collect()).and_then(Cli::try_parse_from).unwrap_or_else(|mut error| {
+    without_program(std::env::args_os().collect()).and_then(Cli::try_parse_from).unwrap_or_else(|error| {
         signals::unblock();
-        // In other errors, `InvalidArg` is the name of one of our own options.
-        let typed = match error.kind() {
-            ErrorKind::UnknownArgument => ContextKind::InvalidArg,
-            ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
-            _ => ContextKind::InvalidValue,
-        };
-        if let Some(ContextValue::String(text)) = error.get(typed)
-            && redact::argument(text) != *text
-        {
-            error.insert(typed, ContextValue::String(redact::argument(text)));
-            // Tips repeat the argument.
-            error.remove(ContextKind::Suggested);
-        }
+        let error = redact_error(error);
         if error.use_stderr() {
             let text = error.to_string();
             let summary = text.split("\n\n").next().unwrap_or_default().split_whitespace().skip(1).collect::<Vec<_>>();
@@ -152,7 +137,7 @@ mod tests {
 
     use clap_complete::Shell;
 
-    use super::status::StatusOptions;
+    use super::args::StatusArgs;
     use super::*;
 
     #[test]
@@ -190,16 +175,15 @@ mod tests {
     #[test]
     fn status_options_are_parsed() {
         let parsed = |line: &[&str]| match Cli::try_parse_from(line) {
-            Ok(Cli { command: Some(Command::Status(args)), options }) => Some(args.options(options.json)),
+            Ok(Cli { command: Some(Command::Status(args)), options }) => Some((args, options.json)),
             _ => None,
         };
-        let plain =
-            StatusOptions { url: None, nats: false, watch: false, interval: Duration::from_secs(1), json: false };
-        assert_eq!(parsed(&["rhio", "status"]), Some(plain.clone()));
+        let plain = StatusArgs { url: None, nats: false, watch: false, interval: Duration::from_secs(1) };
+        assert_eq!(parsed(&["rhio", "status"]), Some((plain.clone(), false)));
         let half = Duration::from_millis(500);
-        let watched = StatusOptions { url: Some("h:1".into()), watch: true, interval: half, json: true, ..plain };
+        let watched = StatusArgs { url: Some("h:1".into()), watch: true, interval: half, ..plain };
         let line = ["rhio", "-c", "x", "status", "--url", "h:1", "-w", "--interval", "0.5", "--json", "-l", "DEBUG"];
-        assert_eq!(parsed(&line), Some(watched));
+        assert_eq!(parsed(&line), Some((watched, true)));
         for wrong in [&["--interval", "5"][..], &["-w", "--interval", "0"], &["-w", "--interval", "NaN"]] {
             assert_eq!(parsed(&[&["rhio", "status"], wrong].concat()), None, "{wrong:?}");
         }

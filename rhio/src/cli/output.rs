@@ -8,6 +8,9 @@ use rhio_api::model::Failure;
 
 use crate::terminal;
 
+/// An exit status, or the error for [`failed`] to report.
+pub type CommandResult = Result<ExitCode, String>;
+
 /// The width without a terminal.
 const WIDTH: usize = 80;
 /// Wider than this, lines are hard to follow.

@@ -8,11 +8,11 @@ use rhio_api::model::{
 };
 use rhio_api::operations::{HttpOp, encoded};
 use rhio_client::datasets::Client;
-use rhio_core::duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::args::WaitArgs;
 use super::client::NodeClient;
-use super::output::{self, failed, print, print_json};
+use super::output::{self, CommandResult, print, print_json};
 use super::render::numbers::{counted, duration};
 use super::render::table::{Cell, Column, Row, table};
 use super::render::text::Tone;
@@ -29,23 +29,21 @@ const FINAL_GRACE: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// `rhio receipts`.
-pub async fn list(node: NodeClient, json: bool) -> ExitCode {
-    let fetching = async {
-        let client = Client::new(node.transport().await?);
-        client.get_json::<Vec<ReaderReceipt>>(HttpOp::Receipts.path()).await.map_err(|error| error.to_string())
-    };
-    match fetching.await {
-        Ok(receipts) if json => print_json(&receipts),
-        Ok(receipts) if receipts.is_empty() => print("no publication has a reader"),
-        Ok(receipts) => {
-            let columns =
-                [Column::name("PUBLICATION"), Column::name("NODE"), Column::text("STATE"), Column::text("SIGNED")];
-            let rows: Vec<_> = receipts.iter().map(row).collect();
-            print(&table(&columns, &rows, output::size().0, output::colour()).join("\n"));
-        }
-        Err(reason) => return failed(&reason, json),
+pub async fn list(node: NodeClient, json: bool) -> CommandResult {
+    let client = Client::new(node.transport().await?);
+    let receipts: Vec<ReaderReceipt> =
+        client.get_json(HttpOp::Receipts.path()).await.map_err(|error| error.to_string())?;
+    if json {
+        print_json(&receipts);
+    } else if receipts.is_empty() {
+        print("no publication has a reader");
+    } else {
+        let columns =
+            [Column::name("PUBLICATION"), Column::name("NODE"), Column::text("STATE"), Column::text("SIGNED")];
+        let rows: Vec<_> = receipts.iter().map(row).collect();
+        print(&table(&columns, &rows, output::size().0, output::colour()).join("\n"));
     }
-    ExitCode::SUCCESS
+    Ok(ExitCode::SUCCESS)
 }
 
 fn row(of: &ReaderReceipt) -> Row {
@@ -82,47 +80,20 @@ fn describe(Missing { node, reason, unit, count, examples }: &Missing) -> String
     if examples.is_empty() { text } else { format!("{text}: {}{more}", examples.join(", ")) }
 }
 
-/// What `rhio wait` waits for.
-#[derive(Clone, Debug)]
-pub struct WaitOptions {
-    /// `BUCKET`, `BUCKET/PREFIX` or `STREAM`.
-    pub name: String,
-    /// The nodes that have to sign.
-    pub nodes: Vec<String>,
-    /// How many of them have to sign for each object; `None` for all.
-    pub copies: Option<usize>,
-    /// Whether to fail unless the target is safe to delete.
-    pub strict: bool,
-    /// When to give up.
-    pub timeout: Duration,
-}
-
-/// Reads `--timeout`: a duration, milliseconds, or zero for a single check.
-///
-/// # Errors
-/// When it is none of these.
-pub fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    match text.strip_suffix("ms").and_then(|millis| millis.parse::<u32>().ok()) {
-        Some(millis) => Ok(Duration::from_millis(millis.into())),
-        None if matches!(text, "0" | "0s") => Ok(Duration::ZERO),
-        None => duration::parse_positive(text),
-    }
-}
-
 /// `rhio wait`.
-pub async fn wait(node: NodeClient, options: WaitOptions, json: bool) -> ExitCode {
+pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandResult {
     let deadline = Instant::now() + options.timeout;
     let mut last = None;
     let is_unsafe: fn(&Wait) -> bool =
         if options.strict { |wait| !strict::violations(wait).is_empty() } else { |_| false };
     let outcome = poll(&node, &options, deadline, is_unsafe, &mut last).await;
-    let Some(mut wait) = last else { return failed(&outcome.err().unwrap_or_default(), json) };
+    let Some(mut wait) = last else { return Err(outcome.err().unwrap_or_default()) };
     wait.error = outcome.err().or(wait.error);
     if options.strict && wait.state == WaitState::Done && !strict::is_empty(&wait) {
         wait.error = finish_audits(&node, &options, deadline, &mut wait).await.err();
     }
     if wait.state != WaitState::Failed && is_unsafe(&wait) {
-        return report_unsafe(wait, json);
+        return Ok(report_unsafe(wait, json));
     }
     let is_done = wait.state == WaitState::Done;
     if json {
@@ -133,12 +104,10 @@ pub async fn wait(node: NodeClient, options: WaitOptions, json: bool) -> ExitCod
     wait.audits.iter().filter_map(warning).for_each(|warning| terminal::report("warning", warning));
     if is_done {
         if strict::is_empty(&wait) {
-            terminal::report(
-                "warning",
-                format_args!("'{}' holds none of this node's data, so nothing was checked", wait.target),
-            );
+            let warning = format!("'{}' holds none of this node's data, so nothing was checked", wait.target);
+            terminal::report("warning", warning);
         }
-        return ExitCode::SUCCESS;
+        return Ok(ExitCode::SUCCESS);
     }
     let verdict = if wait.state == WaitState::Failed { "cannot get" } else { "gave up waiting for" };
     terminal::report("error", format_args!("{verdict} receipts for '{}'", wait.target));
@@ -151,19 +120,19 @@ pub async fn wait(node: NodeClient, options: WaitOptions, json: bool) -> ExitCod
         None if wait.missing.is_empty() => terminal::report("note", "the target was still being listed"),
         None => {}
     }
-    ExitCode::FAILURE
+    Ok(ExitCode::FAILURE)
 }
 
 /// Adds the audits that were still pending when `--copies` was met. The daemon has ended them with the wait, and polling
 /// it again would repeat the race, so a second wait names only those nodes.
 async fn finish_audits(
     node: &NodeClient,
-    options: &WaitOptions,
+    options: &WaitArgs,
     deadline: Instant,
     wait: &mut Wait,
 ) -> Result<(), String> {
-    let rest = WaitOptions { nodes: strict::pending_nodes(wait), copies: None, ..options.clone() };
-    if rest.nodes.is_empty() {
+    let rest = WaitArgs { node: strict::pending_nodes(wait), copies: None, ..options.clone() };
+    if rest.node.is_empty() {
         return Ok(());
     }
     let mut last = None;
@@ -229,13 +198,13 @@ fn summary(wait: &Wait, copies: Option<usize>) -> String {
 /// Polls until there is a verdict, a refusal or the deadline, or until `is_enough`. It outlasts a restart or failover of the node.
 async fn poll(
     node: &NodeClient,
-    options: &WaitOptions,
+    options: &WaitArgs,
     deadline: Instant,
     is_enough: fn(&Wait) -> bool,
     last: &mut Option<Wait>,
 ) -> Result<(), String> {
     let copies = options.copies.map(|copies| format!("&copies={copies}")).unwrap_or_default();
-    let query = format!("target={}&nodes={}{copies}", encoded(&options.name), encoded(&options.nodes.join(",")));
+    let query = format!("target={}&nodes={}{copies}", encoded(&options.name), encoded(&options.node.join(",")));
     let mut client = None;
     loop {
         let token = last.as_ref().map(|wait| format!("&token={}", encoded(&wait.token))).unwrap_or_default();

@@ -6,35 +6,21 @@ use std::time::Duration;
 
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
+use rhio_process::signals::Signals;
 use tokio::time::MissedTickBehavior;
 
+use super::args::StatusArgs;
 use super::client::reply::StatusReply;
 use super::client::{NodeClient, StatusPoller, Target};
 use super::output::{colour, failed, print_error, size};
 use super::render::text::plain;
 use super::render::{View, render};
 use crate::node_key;
-use crate::shutdown::Signals;
 use crate::terminal;
-
-/// The options of `rhio status`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StatusOptions {
-    /// The node's HTTP address; `None`: the configured port on this machine.
-    pub url: Option<String>,
-    /// Use the configured NATS.
-    pub nats: bool,
-    /// Refresh continuously.
-    pub watch: bool,
-    /// The refresh interval.
-    pub interval: Duration,
-    /// Print the JSON as received, once per refresh.
-    pub json: bool,
-}
 
 /// The node whose status is wanted.
 #[derive(Clone, Copy)]
-enum Wanted<'a> {
+enum ExpectedNode<'a> {
     /// Whichever responds: at `--url`, or without a configuration file.
     Any,
     Key(PublicKey),
@@ -42,50 +28,50 @@ enum Wanted<'a> {
     Configured(&'a Config),
 }
 
-impl Wanted<'_> {
+impl ExpectedNode<'_> {
     fn key(self) -> Option<PublicKey> {
         if let Self::Key(key) = self { Some(key) } else { None }
     }
 }
 
 /// Shows the status. Success means that the node is ready; with `watch`, that it was ended by a signal.
-pub async fn run(config: Config, has_file: bool, options: StatusOptions) -> ExitCode {
-    let node = NodeClient::new(config, Target { url: options.url.clone(), nats: options.nats });
-    let wanted = node.node_config().map_or(Wanted::Any, |config| match node_key::load(config) {
-        Ok(key) => Wanted::Key(key.public_key()),
-        Err(_) if has_file => Wanted::Configured(config),
-        Err(_) => Wanted::Any,
+pub async fn run(config: Config, has_file: bool, options: StatusArgs, json: bool) -> ExitCode {
+    let node = NodeClient::new(config, Target { url: options.url, nats: options.nats });
+    let expected = node.node_config().map_or(ExpectedNode::Any, |config| match node_key::load(config) {
+        Ok(key) => ExpectedNode::Key(key.public_key()),
+        Err(_) if has_file => ExpectedNode::Configured(config),
+        Err(_) => ExpectedNode::Any,
     });
     let mut poller = match node.status_poller() {
         Ok(poller) => poller,
-        Err(reason) => return failed(&reason, options.json),
+        Err(reason) => return failed(&reason, json),
     };
     if options.watch {
-        return watch(&mut poller, wanted, &options).await;
+        return watch(&mut poller, expected, options.interval, json).await;
     }
-    match poller.poll(wanted.key()).await {
+    match poller.poll(expected.key()).await {
         Ok(reply) => {
-            let shown = show(&reply, wanted, &options);
-            let meant = other_node_note(&reply, wanted).is_none();
+            let shown = show(&reply, expected, json);
+            let meant = other_node_note(&reply, expected).is_none();
             if shown.is_ok() && meant && reply.status.health.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(problem) => {
             eprintln!("error: {}\n  → {}", plain(&problem), poller.remedy());
-            print_error(&format_args!("{problem}; {}", poller.remedy()), options.json);
+            print_error(&format_args!("{problem}; {}", poller.remedy()), json);
             ExitCode::FAILURE
         }
     }
 }
 
 /// The note for a status that comes from another node than the configured one.
-fn other_node_note(reply: &StatusReply, wanted: Wanted<'_>) -> Option<String> {
+fn other_node_note(reply: &StatusReply, expected: ExpectedNode<'_>) -> Option<String> {
     let found = plain(&reply.status.public_key);
-    match wanted {
-        Wanted::Key(wanted) if !reply.is_of(wanted) => Some(format!(
-            "showing another node, {found}, because the configured node {wanted} did not respond; check that it is \
+    match expected {
+        ExpectedNode::Key(expected) if !reply.is_of(expected) => Some(format!(
+            "showing another node, {found}, because the configured node {expected} did not respond; check that it is \
              running, or select a node with --url"
         )),
-        Wanted::Configured(config) if !reply.matches(config) => Some(format!(
+        ExpectedNode::Configured(config) if !reply.matches(config) => Some(format!(
             "showing another node, {found}, whose name, network_id or bind_port differs from the configuration; check \
              that the configured node is running, or select a node with --private-key-path or --url"
         )),
@@ -93,12 +79,12 @@ fn other_node_note(reply: &StatusReply, wanted: Wanted<'_>) -> Option<String> {
     }
 }
 
-fn show(reply: &StatusReply, wanted: Wanted<'_>, options: &StatusOptions) -> io::Result<()> {
-    if let Some(note) = other_node_note(reply, wanted) {
+fn show(reply: &StatusReply, expected: ExpectedNode<'_>, json: bool) -> io::Result<()> {
+    if let Some(note) = other_node_note(reply, expected) {
         terminal::report("note", note);
     }
     let mut out = io::stdout().lock();
-    if options.json {
+    if json {
         return writeln!(out, "{}", terminal::json(reply.text.trim_end()));
     }
     let (width, _) = size();
@@ -106,7 +92,7 @@ fn show(reply: &StatusReply, wanted: Wanted<'_>, options: &StatusOptions) -> io:
 }
 
 /// Refreshes the status until a signal arrives.
-async fn watch(poller: &mut StatusPoller<'_>, wanted: Wanted<'_>, options: &StatusOptions) -> ExitCode {
+async fn watch(poller: &mut StatusPoller<'_>, expected: ExpectedNode<'_>, interval: Duration, json: bool) -> ExitCode {
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(error) => {
@@ -114,24 +100,24 @@ async fn watch(poller: &mut StatusPoller<'_>, wanted: Wanted<'_>, options: &Stat
             return ExitCode::FAILURE;
         }
     };
-    let mut ticks = tokio::time::interval(options.interval);
+    let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut screen = Screen { cleared: false };
     let mut before: Option<StatusReply> = None;
     loop {
         let polled = tokio::select! {
             _ = signals.next() => return ExitCode::SUCCESS,
-            polled = async { ticks.tick().await; poller.poll(wanted.key()).await } => polled,
+            polled = async { ticks.tick().await; poller.poll(expected.key()).await } => polled,
         };
         let shown = match &polled {
-            Ok(reply) if options.json => show(reply, wanted, options),
+            Ok(reply) if json => show(reply, expected, json),
             Ok(reply) => {
                 let before = before.as_ref().map(|reply| &reply.status);
                 let text = render(&reply.status, &View { width: size().0, colour: colour(), before });
-                let note = other_node_note(reply, wanted).map(|note| format!("note: {note}\n\n")).unwrap_or_default();
+                let note = other_node_note(reply, expected).map(|note| format!("note: {note}\n\n")).unwrap_or_default();
                 screen.show(&format!("{note}{text}"))
             }
-            Err(problem) if options.json => {
+            Err(problem) if json => {
                 print_error(problem, true);
                 writeln!(io::stderr(), "error: {}", plain(problem))
             }

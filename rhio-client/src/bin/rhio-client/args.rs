@@ -2,16 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::builder::{PathBufValueParser, TypedValueParser};
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
-use rhio_client::commands::Collection;
+use rhio_client::commands::{Collection, path, redact_error};
 use rhio_client::datasets::Client;
 use rhio_client::{ClientCert, Credentials, Nats, SubjectMapping, Tls};
 use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
-use rhio_key::redact;
 
 use crate::objects;
 
@@ -276,27 +273,7 @@ impl Options {
 
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
-    Cli::try_parse().unwrap_or_else(|mut error| {
-        // In other errors, `InvalidArg` is the name of one of our own options.
-        let typed = match error.kind() {
-            ErrorKind::UnknownArgument => ContextKind::InvalidArg,
-            ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
-            _ => ContextKind::InvalidValue,
-        };
-        if let Some(ContextValue::String(text)) = error.get(typed)
-            && redact::argument(text) != *text
-        {
-            error.insert(typed, ContextValue::String(redact::argument(text)));
-            // Tips repeat the argument.
-            error.remove(ContextKind::Suggested);
-        }
-        error.exit()
-    })
-}
-
-/// A path, which may begin with `~/` and is not a key.
-fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(rhio_key::home::expand)
+    Cli::try_parse().unwrap_or_else(|error| redact_error(error).exit())
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -22,9 +22,11 @@ const PATH: &str = HttpOp::Status.path();
 pub struct Http {
     client: reqwest::Client,
     url: Url,
-    name: String,
+    /// The address, without credentials or path.
+    pub name: String,
     token: Option<Secret>,
-    trust: Option<Trust>,
+    /// The pinned certificate, if this is the configured node's port.
+    pub trust: Option<Trust>,
 }
 
 impl Http {
@@ -69,16 +71,6 @@ impl Http {
         Self::new(&format!("{scheme}://{}", SocketAddr::new(address, config.http_bind_port)), config)
     }
 
-    /// The pinned certificate, if this is the configured node's port.
-    pub fn trust(&self) -> Option<&Trust> {
-        self.trust.as_ref()
-    }
-
-    /// The address, without credentials or path.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Requests the status. The token is sent only if the node asks for it, because it displaces a proxy's credentials.
     ///
     /// # Errors
@@ -94,13 +86,11 @@ impl Http {
     pub(crate) async fn probe(&self, port: u16) -> Option<HeaderMap> {
         let mut url = self.url.join("/").ok()?;
         url.set_port(Some(port)).ok()?;
-        let response = client(&url, self.trust(), Policy::none()).ok()?.head(url).send().await.ok()?;
+        let response = client(&url, self.trust.as_ref(), Policy::none()).ok()?.head(url).send().await.ok()?;
         Some(response.headers().clone())
     }
 
     async fn status_with(&self, headers: HeaderMap) -> Result<StatusReply, StatusError> {
-        let no_response =
-            |error: reqwest::Error| StatusError::NoResponse { from: self.name.clone(), reason: reason(&error) };
         let unexpected = |reason: String| StatusError::Unexpected { from: self.name.clone(), reason };
         let sent = self.client.get(self.url.clone()).headers(headers).send().await;
         let response = sent.map_err(|error| {
@@ -108,7 +98,7 @@ impl Http {
             if error.is_request() && !error.is_connect() && !error.is_timeout() {
                 unexpected(cause(&error))
             } else {
-                no_response(error)
+                self.no_response(&error)
             }
         })?;
         let status = response.status();
@@ -124,10 +114,8 @@ impl Http {
     }
 
     async fn body(&self, mut response: Response) -> Result<Vec<u8>, StatusError> {
-        let no_response =
-            |error: reqwest::Error| StatusError::NoResponse { from: self.name.clone(), reason: reason(&error) };
         let mut bytes = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(no_response)? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| self.no_response(&error))? {
             bytes.extend_from_slice(&chunk);
             if bytes.len() > MAX_RESPONSE_LEN {
                 let reason = format!("the body exceeds {MAX_RESPONSE_LEN} bytes");
@@ -135,6 +123,15 @@ impl Http {
             }
         }
         Ok(bytes)
+    }
+
+    fn no_response(&self, error: &reqwest::Error) -> StatusError {
+        let reason = if error.is_timeout() {
+            format!("timed out after {} s", STATUS_TIMEOUT.as_secs())
+        } else {
+            explain_tls_error(cause(error))
+        };
+        StatusError::NoResponse { from: self.name.clone(), reason }
     }
 
     /// Sends a command. Redirects are not followed, so that tokens go nowhere else.
@@ -152,7 +149,7 @@ impl Http {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let method = route.method.as_str().parse::<Method>().map_err(|error| error.to_string())?;
         let no_response = |error: reqwest::Error| format!("no response from {}: {}", self.name, cause(&error));
-        let sending = client(&url, self.trust(), Policy::none()).map_err(no_response)?.request(method, url);
+        let sending = client(&url, self.trust.as_ref(), Policy::none()).map_err(no_response)?.request(method, url);
         let response =
             sending.headers(headers).body(body).timeout(COMMAND_TIMEOUT).send().await.map_err(no_response)?;
         let status = response.status();
@@ -203,14 +200,6 @@ fn is_local(url: &Url) -> bool {
 
 fn ip(url: &Url) -> Option<IpAddr> {
     url.host_str()?.trim_matches(['[', ']']).parse().ok()
-}
-
-fn reason(error: &reqwest::Error) -> String {
-    if error.is_timeout() {
-        format!("timed out after {} s", STATUS_TIMEOUT.as_secs())
-    } else {
-        explain_tls_error(cause(error))
-    }
 }
 
 #[cfg(test)]

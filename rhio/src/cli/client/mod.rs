@@ -164,11 +164,11 @@ impl NodeClient {
         match channel {
             Channel::Url(url) => {
                 let http = Http::new(&url, &self.config).map_err(invalid_url)?;
-                Ok(transports::http(&url, token, http.trust(), TOKEN_REQUIRED)?)
+                Ok(transports::http(&url, token, http.trust.as_ref(), TOKEN_REQUIRED)?)
             }
             Channel::Local { http, previous_error, .. } => {
                 let remedy = format!("{previous_error}; or set api.token or api.token_file to use HTTP");
-                Ok(transports::http(http.name(), token, http.trust(), &remedy)?)
+                Ok(transports::http(&http.name, token, http.trust.as_ref(), &remedy)?)
             }
             Channel::Nats => Ok(Arc::new(Tunnel::connect(&self.config).await.map_err(SendError::Undelivered)?)),
         }

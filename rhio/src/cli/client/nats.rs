@@ -49,9 +49,7 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
             Ok(Ok(reply)) => reply,
             // Another node's status is better than none.
             _ if found.is_some() => break,
-            Ok(Err(RequestError::NoResponders)) => {
-                return Err(no_response("no responders".to_owned()));
-            }
+            Ok(Err(RequestError::NoResponders)) => return Err(no_response("no responders".to_owned())),
             Ok(Err(error @ RequestError::Failed(_))) => return Err(no_response(error.to_string())),
             _ => {
                 return Err(no_response(
@@ -69,10 +67,9 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
         let reply = StatusReply::decode(from, &reply.payload)?;
         let Some(wanted) = wanted.filter(|wanted| !reply.is_of(*wanted)) else { return Ok(reply) };
         // Older daemons and some NATS users lack the per-node subject, so the shared one comes first and is retried.
+        let own_subject = node_subject(&wanted.to_string(), NatsOp::Status.name());
         if found.is_none()
-            && let Ok(own) =
-                call(client, &node_subject(&wanted.to_string(), NatsOp::Status.name()), Bytes::new(), REQUEST_TIMEOUT)
-                    .await
+            && let Ok(own) = call(client, &own_subject, Bytes::new(), REQUEST_TIMEOUT).await
             && own.error.is_none()
         {
             return StatusReply::decode(from, &own.payload);

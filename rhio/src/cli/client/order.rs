@@ -1,13 +1,17 @@
 //! The order in which each kind of request tries the transports. No IO.
 
+use clap::Args;
 use rhio_config::Config;
 
-/// The flags that restrict the transports.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// How a command reaches the daemon.
+#[derive(Clone, Debug, Default, Args)]
 pub struct Target {
-    /// Only this HTTP address.
+    /// Use HTTP with the node at this address
+    #[arg(long, value_name = "URL", conflicts_with = "nats", global = true)]
     pub url: Option<String>,
-    /// Only NATS.
+
+    /// Use NATS only
+    #[arg(long, global = true)]
     pub nats: bool,
 }
 

@@ -63,7 +63,7 @@ impl<'a> StatusPoller<'a> {
             Source::Local(_) if self.config.api_tls.is_some() => {
                 "check that the daemon is running, and restart it if api.tls is new; --nats needs no TLS".to_owned()
             }
-            Source::Url(http) if http.name().starts_with("https:") => {
+            Source::Url(http) if http.name.starts_with("https:") => {
                 "check that the daemon is running at --url with api.tls; SSL_CERT_FILE names a private CA".to_owned()
             }
             Source::Url(_) => {

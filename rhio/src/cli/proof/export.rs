@@ -12,7 +12,7 @@ use rhio_core::receipts::format::{MAX_PROOF_LEN, Proof};
 
 use super::report::Report;
 use crate::cli::client::NodeClient;
-use crate::cli::output::failed;
+use crate::cli::output::CommandResult;
 use crate::terminal;
 
 /// Longer than the daemon's own timeout, whose error says more.
@@ -39,20 +39,16 @@ pub struct Args {
 }
 
 /// Gets the proof from the daemon, writes it, and prints what it shows.
-pub async fn run(node: NodeClient, args: Args, json: bool) -> ExitCode {
-    let proof = match tokio::time::timeout(TIMEOUT, fetch(&node, &args)).await {
-        Ok(Ok(proof)) => proof,
-        Ok(Err(error)) => return failed(&error, json),
-        Err(_) => return failed(&"timed out waiting for the proof", json),
-    };
-    if let Err(error) = std::fs::write(&args.output, proof.encode()) {
-        return failed(&format!("failed to write {}: {error}", args.output.display()), json);
-    }
+pub async fn run(node: NodeClient, args: Args, json: bool) -> CommandResult {
+    let fetched = tokio::time::timeout(TIMEOUT, fetch(&node, &args)).await;
+    let proof = fetched.map_err(|_| "timed out waiting for the proof")?.map_err(|error| error.to_string())?;
+    let written = std::fs::write(&args.output, proof.encode());
+    written.map_err(|error| format!("failed to write {}: {error}", args.output.display()))?;
     Report::of(&proof).print(json);
     if proof.signers().is_empty() {
         terminal::report("warning", "no receipt covers this item yet, so the proof shows only that it was published");
     }
-    ExitCode::SUCCESS
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn fetch(node: &NodeClient, args: &Args) -> anyhow::Result<Proof> {
