@@ -24,8 +24,7 @@ use super::collections::{self, Reconciler};
 use super::nats::Connection;
 use super::port::Endpoint;
 use crate::server;
-use crate::status::overview::Overview;
-use crate::status::running::Running;
+use crate::status::overview::{Overview, Running};
 use crate::validation::Validation;
 
 /// How long a router may take to drain. Kubernetes gives a pod 30 s to stop, and users expect 10.
@@ -110,7 +109,7 @@ impl Instance {
             collections: Arc::clone(&collections),
             validation: Arc::clone(&validation),
         };
-        overview.set_running(running.clone());
+        overview.set_running(Some(running.clone()));
 
         tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&reconciler).run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(forward(endpoint.connections, accepted)));

@@ -11,8 +11,7 @@ use rhio_router::{Command, Reply, Router};
 use tracing::{debug, info};
 
 use super::request::{Request, target};
-use crate::status::overview::{MAX_COMMANDS, Overview};
-use crate::status::running::Running;
+use crate::status::overview::{MAX_COMMANDS, Overview, Running};
 
 /// How long a command may run. The router's own timeouts are shorter.
 pub const TIMEOUT: Duration = Duration::from_secs(30);

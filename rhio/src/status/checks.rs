@@ -178,10 +178,6 @@ impl Checks {
         let Some(probe) = probes.get_mut(subject) else { return Default::default() };
         (probe.uses.clone(), !std::mem::take(&mut probe.has_new_uses) && probe.ok == Some(true))
     }
-
-    fn subjects(&self) -> Vec<Subject> {
-        self.probes.read().keys().cloned().collect()
-    }
 }
 
 /// The clients through which a leader and a standby alike run the checks.
@@ -211,7 +207,7 @@ pub async fn run(dependencies: Dependencies, checks: Checks) {
 }
 
 async fn check_all(dependencies: &Dependencies, checks: &Checks) {
-    let subjects = checks.subjects();
+    let subjects: Vec<Subject> = checks.probes.read().keys().cloned().collect();
     // A standby has no pollers, so the streams count too.
     let streams = subjects.iter().filter(|subject| matches!(subject, Subject::Stream(_))).count();
     let interval = idle_interval(streams).max(dependencies.client.idle_interval());

@@ -1,20 +1,12 @@
-//! Collects the conditions that need an operator or lose data while the node keeps running. Each one makes health `Degraded`;
-//! none makes the node unready. `docs/operations/troubleshooting.md` lists them, with what clears each.
+//! Records why the configuration file is not in effect: it is invalid, needs a restart, or differs from the leader's.
+//! Each of these conditions makes health `Degraded`; none makes the node unready. `docs/operations/troubleshooting.md` lists
+//! them, with what clears each.
 
 use parking_lot::Mutex;
 use rhio_router::{Diagnostic, ErrorCode};
 
 /// Characters of a configuration error that are shown. The log has all of it.
 const MAX_ERROR_CHARS: usize = 500;
-
-/// An error that degrades health.
-#[derive(Clone, Debug)]
-pub struct Condition {
-    /// What it affects, such as `configuration`.
-    pub what: String,
-    /// The error.
-    pub diagnostic: Diagnostic,
-}
 
 /// How the configuration file differs from what is in effect.
 #[derive(Debug, Default)]
@@ -59,14 +51,10 @@ impl ReloadStatus {
         self.0.lock().drift = drift.map(|message| Diagnostic::new(ErrorCode::ReplicaDiffers, message));
     }
 
-    fn conditions(&self) -> Vec<Diagnostic> {
+    /// The conditions that hold now, each with the name of what it affects.
+    pub fn conditions(&self) -> Vec<(String, Diagnostic)> {
         let reload = self.0.lock();
-        reload.refused.iter().chain(&reload.restart).chain(&reload.drift).cloned().collect()
+        let all = reload.refused.iter().chain(&reload.restart).chain(&reload.drift);
+        all.map(|diagnostic| ("configuration".to_owned(), diagnostic.clone())).collect()
     }
-}
-
-/// All conditions that hold now: the configuration's, and the router's.
-pub fn collect(reload: &ReloadStatus, router: &[(String, Diagnostic)]) -> Vec<Condition> {
-    let configuration = reload.conditions().into_iter().map(|diagnostic| ("configuration".to_owned(), diagnostic));
-    configuration.chain(router.iter().cloned()).map(|(what, diagnostic)| Condition { what, diagnostic }).collect()
 }

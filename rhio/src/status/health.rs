@@ -5,12 +5,11 @@ use std::sync::Arc;
 use rhio_api::model::{
     Blocker, Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
 };
-use rhio_collections::store::deltas_stream;
 use rhio_core::log::fork::{Contradiction, Fork};
-use rhio_router::ErrorCode;
+use rhio_router::{Diagnostic, ErrorCode};
 
 use super::checks::Subject;
-use super::conditions::Condition;
+use super::collection_status::is_delta_stream;
 
 /// The error code of a check without a recent result.
 const UNKNOWN_CODE: &str = "not-known-yet";
@@ -30,8 +29,8 @@ pub struct Inputs<'a> {
     pub peers: &'a [Peer],
     /// Recently detected log forks.
     pub forks: &'a [Arc<Fork>],
-    /// Further errors that need an operator, or that report lost data.
-    pub conditions: &'a [Condition],
+    /// Further errors that need an operator or report lost data, each with the name of what it affects.
+    pub conditions: &'a [(String, Diagnostic)],
 }
 
 /// Computes the health. An entry's error is omitted if a failing check or an offline author explains it.
@@ -53,15 +52,11 @@ pub fn evaluate(inputs: &Inputs) -> Health {
     problems.extend(failing("NATS", &nats));
     if nats.state == CheckState::Ok {
         problems.extend(failing("state stream", &state));
-        for stream in &streams {
-            problems.extend(failing("stream", stream));
-        }
+        problems.extend(streams.iter().filter_map(|stream| failing("stream", stream)));
     }
     problems.extend(failing("UDP port", &network));
     problems.extend(inputs.forks.iter().map(|fork| forked(fork, inputs.peers)));
-    for bucket in &buckets {
-        problems.extend(failing("bucket", bucket));
-    }
+    problems.extend(buckets.iter().filter_map(|bucket| failing("bucket", bucket)));
     let is_down = [&nats, &state, &network].iter().any(|check| check.state != CheckState::Ok);
     let is_ok = |check: &Check| check.state == CheckState::Ok;
     let ready = !is_down && streams.iter().chain(&buckets).all(is_ok);
@@ -90,7 +85,7 @@ pub fn evaluate(inputs: &Inputs) -> Health {
             problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained));
         }
     }
-    problems.extend(inputs.conditions.iter().map(degrading));
+    problems.extend(inputs.conditions.iter().map(|(what, diagnostic)| of_diagnostic(what, diagnostic)));
     let status = match (is_down, problems.is_empty() && ready) {
         (true, _) => Verdict::Error,
         (false, true) => Verdict::Running,
@@ -135,11 +130,9 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
         }),
         CheckState::Failing => {
             let problem = check.last_error.clone().unwrap_or_else(|| "not responding".to_owned());
-            let cause = cause(check.last_error_code.as_ref());
+            let cause = parse_code(check.last_error_code.as_ref());
             let remedy = match cause {
-                cause if kind == "stream" && check.name.starts_with(&deltas_stream("")) => {
-                    cause.collection_remedy().to_owned()
-                }
+                cause if kind == "stream" && is_delta_stream(&check.name) => cause.collection_remedy().to_owned(),
                 ErrorCode::StreamMissing => {
                     let command = rhio_core::shell::command("nats stream add", &check.name, "--subjects …");
                     format!("create it: {command}; rhio resumes automatically")
@@ -153,22 +146,23 @@ fn failing(kind: &str, check: &Check) -> Option<Problem> {
 }
 
 /// Parses an error code. A newer release may send codes that this one lacks.
-fn cause(code: Option<&String>) -> ErrorCode {
+fn parse_code(code: Option<&String>) -> ErrorCode {
     code.and_then(|code| ErrorCode::find(code)).unwrap_or(ErrorCode::Internal)
 }
 
-fn degrading(Condition { what, diagnostic }: &Condition) -> Problem {
-    Problem {
-        what: what.clone(),
-        problem: diagnostic.to_string(),
-        code: diagnostic.code().to_owned(),
-        remedy: diagnostic.remedy().to_owned(),
-        blocks_readiness: false,
-    }
+/// A problem that leaves the node ready, with its code's remedy.
+pub fn degrading(what: String, problem: String, code: ErrorCode) -> Problem {
+    Problem { what, problem, code: code.code().to_owned(), remedy: code.remedy().to_owned(), blocks_readiness: false }
+}
+
+fn of_diagnostic(what: &str, diagnostic: &Diagnostic) -> Problem {
+    let code = diagnostic.code().to_owned();
+    let remedy = diagnostic.remedy().to_owned();
+    Problem { what: what.to_owned(), problem: diagnostic.to_string(), code, remedy, blocks_readiness: false }
 }
 
 fn not_connected(peer: &Peer) -> Problem {
-    let cause = peer.code.as_ref().map_or(ErrorCode::NotConnected, |code| cause(Some(code)));
+    let cause = peer.code.as_ref().map_or(ErrorCode::NotConnected, |code| parse_code(Some(code)));
     let problem = match (cause, &peer.last_error) {
         (ErrorCode::RefusesUs, _) => {
             "connection refused by the peer: this node's public key is not in its 'nodes'".to_owned()
@@ -180,13 +174,7 @@ fn not_connected(peer: &Peer) -> Problem {
     let tried: Vec<_> =
         peer.dial_addresses().filter(|address| !problem.contains(address)).take(MAX_ADDRESSES).collect();
     let problem = if tried.is_empty() { problem } else { format!("{problem} (dialled {})", tried.join(", ")) };
-    Problem {
-        what: about_node(peer.title()),
-        problem,
-        code: cause.code().to_owned(),
-        remedy: cause.remedy().to_owned(),
-        blocks_readiness: false,
-    }
+    degrading(about_node(peer.title()), problem, cause)
 }
 
 fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
@@ -213,18 +201,12 @@ fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
             first.hash()
         ),
     };
-    Problem {
-        what: about_node(title(name, &key)),
-        problem,
-        code: ErrorCode::Forked.code().to_owned(),
-        remedy: ErrorCode::Forked.remedy().to_owned(),
-        blocks_readiness: false,
-    }
+    degrading(about_node(title(name, &key)), problem, ErrorCode::Forked)
 }
 
 fn waiting(what: String, state: EntryState, blocker: &Blocker) -> Option<Problem> {
     let problem = blocker.waits_for.clone().filter(|_| state == EntryState::Waiting)?;
-    let cause = cause(blocker.code.as_ref());
+    let cause = parse_code(blocker.code.as_ref());
     let remedy = blocker.remedy.clone().unwrap_or_else(|| cause.remedy().to_owned());
     Some(Problem { what, problem, code: cause.code().to_owned(), remedy, blocks_readiness: false })
 }

@@ -4,6 +4,7 @@
 //! derived from the status at each scrape, so that the two agree.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use prometheus::core::Collector;
 use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
@@ -22,7 +23,8 @@ use crate::telemetry::logging;
 /// The content type of the response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-const ENTRY: &[&str] = &["kind", "name", "local"];
+/// The names of the labels that identify a publication, and a subscription.
+const PUBLICATION: &[&str] = &["kind", "name", "local"];
 const SUBSCRIPTION: &[&str] = &["kind", "name", "local", "author"];
 
 /// Collects the metrics of one scrape.
@@ -45,11 +47,14 @@ impl Page {
         self.add(IntCounterVec::new(Opts::new(name, help), labels))
     }
 
-    fn single(&self, name: &str, help: &str, value: Option<f64>) -> prometheus::Result<()> {
-        if let Some(value) = value {
-            self.gauge(name, help, &[])?.with_label_values::<&str>(&[]).set(value);
-        }
-        Ok(())
+    /// A gauge without labels.
+    fn single(&self, name: &str, help: &str, value: f64) -> prometheus::Result<()> {
+        self.gauge(name, help, &[]).map(|gauge| gauge.with_label_values::<&str>(&[]).set(value))
+    }
+
+    /// A counter without labels.
+    fn total(&self, name: &str, help: &str, count: u64) -> prometheus::Result<()> {
+        self.counter(name, help, &[]).map(|counter| counter.with_label_values::<&str>(&[]).inc_by(count))
     }
 }
 
@@ -70,7 +75,7 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
         return TextEncoder::new().encode_to_string(&page.registry.gather());
     }
     let forks = status.recent_forks.len() as f64;
-    page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", Some(forks))?;
+    page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", forks)?;
     objects(&page, &status)?;
     let original = original_metrics::gather(&status)?;
     let Status { publications, mut subscriptions, peers: known, .. } = status;
@@ -100,7 +105,7 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
     let info = page.gauge("rhio_node_info", "Always 1, labelled with the node's name", &["peer", "node_name"])?;
     let key = overview.public_key().to_string();
     info.with_label_values(&[model::title(None, &key), &overview.name().unwrap_or_default()]).set(1.0);
-    page.single("rhio_ready", "1 if the node is ready", Some(flag(health.ready)))?;
+    page.single("rhio_ready", "1 if the node is ready", flag(health.ready))?;
     let verdict = page.gauge("rhio_health", "1 for the current health status, 0 for the others", &["status"])?;
     for status in [Verdict::Running, Verdict::Degraded, Verdict::Error] {
         verdict.with_label_values(&[&format!("{status:?}")]).set(flag(status == health.status));
@@ -117,20 +122,21 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
     }
     let nats = overview.nats().map(|client| (client.is_connected(), client.connects()));
     let connected = nats.is_some_and(|(connected, _)| connected);
-    page.single("rhio_nats_connected", "1 while connected to NATS", Some(flag(connected)))?;
-    let connects = page.counter("rhio_nats_connects_total", "Connections established to NATS", &[])?;
-    connects.with_label_values::<&str>(&[]).inc_by(nats.map_or(0, |(_, connects)| connects));
-    let started = epoch_seconds(overview.started());
-    page.single("rhio_start_time_seconds", "Process start time, in Unix seconds", Some(started))
+    page.single("rhio_nats_connected", "1 while connected to NATS", flag(connected))?;
+    page.total(
+        "rhio_nats_connects_total",
+        "Connections established to NATS",
+        nats.map_or(0, |(_, connects)| connects),
+    )?;
+    let started = epoch_seconds(overview.started);
+    page.single("rhio_start_time_seconds", "Process start time, in Unix seconds", started)
 }
 
 fn role(page: &Page, state: &RoleState) -> prometheus::Result<()> {
     let is_active = flag(state.role == Role::Active);
-    page.single("rhio_ha_leader", "1 on the leader and without ha.enabled, 0 on a standby", Some(is_active))?;
-    page.single("rhio_ha_term", "Latest known term; each new leader increments it", Some(state.term as f64))?;
-    let takeovers = page.counter("rhio_ha_takeovers_total", "Times this process became the leader", &[])?;
-    takeovers.with_label_values::<&str>(&[]).inc_by(state.takeovers);
-    Ok(())
+    page.single("rhio_ha_leader", "1 on the leader and without ha.enabled, 0 on a standby", is_active)?;
+    page.single("rhio_ha_term", "Latest known term; each new leader increments it", state.term as f64)?;
+    page.total("rhio_ha_takeovers_total", "Times this process became the leader", state.takeovers)
 }
 
 /// Process metrics from `/proc`. Those that cannot be read are absent.
@@ -139,13 +145,12 @@ fn process(page: &Page) -> prometheus::Result<()> {
     let Ok(me) = procfs::process::Process::myself() else { return Ok(()) };
     if let Ok(stat) = me.stat() {
         let resident = stat.rss * procfs::page_size();
-        page.single("rhio_process_resident_memory_bytes", "Resident memory in bytes", Some(resident as f64))?;
+        page.single("rhio_process_resident_memory_bytes", "Resident memory in bytes", resident as f64)?;
         let ticks = (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64;
         let opts = Opts::new("rhio_process_cpu_seconds_total", "User and system CPU time in seconds");
         page.add(CounterVec::new(opts, &[]))?.with_label_values::<&str>(&[]).inc_by(ticks);
     }
-    let open = me.fd_count().ok().map(|open| open as f64);
-    page.single("rhio_process_open_fds", "Open file descriptors", open)
+    me.fd_count().map_or(Ok(()), |open| page.single("rhio_process_open_fds", "Open file descriptors", open as f64))
 }
 
 fn kind(kind: Kind) -> &'static str {
@@ -172,29 +177,27 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
     let states = page.gauge(
         "rhio_publication_state",
         "1 for the current state of a publication, 0 for the others",
-        &["kind", "name", "local", "state"],
+        &with(PUBLICATION, "state"),
     )?;
-    let signed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", ENTRY)?;
-    let signed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", ENTRY)?;
-    let operations = page.counter("rhio_sealed_operations_total", "Operations signed and stored", ENTRY)?;
-    let sent = page.counter("rhio_sent_messages_total", "Messages or catalog entries sent to peers", ENTRY)?;
-    let sent_bytes = page.counter("rhio_sent_bytes_total", "Bytes sent to peers", ENTRY)?;
-    let bad = page.counter("rhio_unreplicable_messages_total", "Messages that cannot be replicated", ENTRY)?;
-    let pending = page.gauge("rhio_publication_pending_messages", "Messages or objects not yet signed", ENTRY)?;
-    let readers = page.gauge("rhio_publication_readers", "Connected subscribers", ENTRY)?;
+    let signed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", PUBLICATION)?;
+    let signed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", PUBLICATION)?;
+    let operations = page.counter("rhio_sealed_operations_total", "Operations signed and stored", PUBLICATION)?;
+    let sent = page.counter("rhio_sent_messages_total", "Messages or catalog entries sent to peers", PUBLICATION)?;
+    let sent_bytes = page.counter("rhio_sent_bytes_total", "Bytes sent to peers", PUBLICATION)?;
+    let bad = page.counter("rhio_unreplicable_messages_total", "Messages that cannot be replicated", PUBLICATION)?;
+    let pending = page.gauge("rhio_publication_pending_messages", "Messages or objects not yet signed", PUBLICATION)?;
+    let readers = page.gauge("rhio_publication_readers", "Connected subscribers", PUBLICATION)?;
     let errors =
-        page.counter("rhio_publication_troubles_total", "Errors, by error code", &["kind", "name", "local", "code"])?;
+        page.counter("rhio_publication_troubles_total", "Errors, by error code", &with(PUBLICATION, "code"))?;
     let progress = page.gauge(
         "rhio_publication_last_progress_timestamp_seconds",
         "Time of the last signed operation, in Unix seconds",
-        ENTRY,
+        PUBLICATION,
     )?;
     for publication in publications {
-        let local = publication.stream.as_ref().or(publication.bucket.as_ref()).map_or("", String::as_str);
-        let labels = [kind(publication.kind), publication.name.as_str(), local];
+        let labels = publication_labels(publication);
         for (state, name) in STATES {
-            let labels = [labels[0], labels[1], labels[2], name];
-            states.with_label_values(&labels).set(flag(publication.state == state));
+            states.with_label_values(&with(&labels, name)).set(flag(publication.state == state));
         }
         signed.with_label_values(&labels).inc_by(publication.sealed.messages);
         signed_bytes.with_label_values(&labels).inc_by(publication.sealed.bytes);
@@ -204,12 +207,9 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
         if let Some(unreplicable) = publication.unreplicable {
             bad.with_label_values(&labels).inc_by(unreplicable);
         }
-        if let Some(waiting) = publication.lag.messages.or(publication.lag.objects) {
-            pending.with_label_values(&labels).set(waiting as f64);
-        }
-        let with = |code| [labels[0], labels[1], labels[2], code];
+        set_known(&pending, &labels, publication.lag.messages.or(publication.lag.objects).map(|n| n as f64));
         for (code, count) in error_counts(&publication.errors.troubles) {
-            errors.with_label_values(&with(code)).inc_by(count);
+            errors.with_label_values(&with(&labels, code)).inc_by(count);
         }
         readers.with_label_values(&labels).set(publication.readers.len() as f64);
         set_time(&progress, &labels, publication.last_progress.as_deref());
@@ -226,23 +226,22 @@ fn lost(
     let by_reason = "Messages lost, by reason";
     let at_most = "Upper bound on messages lost for any reason";
     let split = |name: &str, labels: &[&str]| page.counter(name, by_reason, labels);
-    let lost = split("rhio_publication_lost_messages_total", &["kind", "name", "local", "reason"])?;
-    let bound = page.gauge("rhio_publication_lost_messages_at_most", at_most, ENTRY)?;
+    let lost = split("rhio_publication_lost_messages_total", &with(PUBLICATION, "reason"))?;
+    let bound = page.gauge("rhio_publication_lost_messages_at_most", at_most, PUBLICATION)?;
     for publication in publications {
-        let local = publication.stream.as_ref().or(publication.bucket.as_ref()).map_or("", String::as_str);
-        let labels = [kind(publication.kind), publication.name.as_str(), local];
+        let labels = publication_labels(publication);
         bound.with_label_values(&labels).set(publication.losses.at_most as f64);
         for (reason, count) in reasons(publication.losses) {
-            lost.with_label_values(&[labels[0], labels[1], labels[2], reason]).inc_by(count);
+            lost.with_label_values(&with(&labels, reason)).inc_by(count);
         }
     }
-    let lost = split("rhio_subscription_lost_messages_total", &["kind", "name", "local", "author", "reason"])?;
+    let lost = split("rhio_subscription_lost_messages_total", &with(SUBSCRIPTION, "reason"))?;
     let bound = page.gauge("rhio_subscription_lost_messages_at_most", at_most, SUBSCRIPTION)?;
     for subscription in subscriptions {
         let labels = labels(subscription);
         bound.with_label_values(&labels).set(subscription.losses.at_most as f64);
         for (reason, count) in reasons(subscription.losses) {
-            lost.with_label_values(&with(labels, reason)).inc_by(count);
+            lost.with_label_values(&with(&labels, reason)).inc_by(count);
         }
     }
     Ok(())
@@ -257,6 +256,12 @@ fn reasons(losses: model::Losses) -> impl Iterator<Item = (&'static str, u64)> {
     all.into_iter().filter_map(|(reason, count)| Some((reason, count?)))
 }
 
+/// A publication's labels: its kind, name, and local stream or bucket.
+fn publication_labels(publication: &model::Publication) -> [&str; 3] {
+    let local = publication.stream.as_ref().or(publication.bucket.as_ref()).map_or("", String::as_str);
+    [kind(publication.kind), publication.name.as_str(), local]
+}
+
 /// A subscription's labels: its kind, name, local stream or bucket, and author.
 fn labels(subscription: &model::Subscription) -> [&str; 4] {
     let local = subscription.stream.as_ref().or(subscription.bucket.as_ref()).map_or("", String::as_str);
@@ -265,9 +270,8 @@ fn labels(subscription: &model::Subscription) -> [&str; 4] {
     [kind(subscription.kind), subscription.name.as_str(), local, author]
 }
 
-fn with<'a>(labels: [&'a str; 4], last: &'a str) -> [&'a str; 5] {
-    let [kind, name, local, author] = labels;
-    [kind, name, local, author, last]
+fn with<'a>(labels: &[&'a str], last: &'a str) -> Vec<&'a str> {
+    [labels, &[last]].concat()
 }
 
 /// The state and lag of subscriptions.
@@ -275,7 +279,7 @@ fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> pr
     let states = page.gauge(
         "rhio_subscription_state",
         "1 for the current state of a subscription, 0 for the others",
-        &["kind", "name", "local", "author", "state"],
+        &with(SUBSCRIPTION, "state"),
     )?;
     let paused = page.gauge("rhio_subscription_paused", "1 while an operator has paused it", SUBSCRIPTION)?;
     let known = page.gauge("rhio_subscription_lag_known", "1 if the lag is known", SUBSCRIPTION)?;
@@ -292,7 +296,7 @@ fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> pr
     let held_back = page.gauge(
         "rhio_subscription_held_back_objects",
         "Objects that are held back for lack of a valid verdict",
-        &["kind", "name", "local", "author", "verdict"],
+        &with(SUBSCRIPTION, "verdict"),
     )?;
     let progress = page.gauge(
         "rhio_subscription_last_progress_timestamp_seconds",
@@ -302,27 +306,20 @@ fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> pr
     for subscription in subscriptions {
         let labels = labels(subscription);
         for (state, name) in STATES.into_iter().chain([(EntryState::Paused, "paused")]) {
-            states.with_label_values(&with(labels, name)).set(flag(subscription.state == state));
+            states.with_label_values(&with(&labels, name)).set(flag(subscription.state == state));
         }
         paused.with_label_values(&labels).set(flag(subscription.state == EntryState::Paused));
         let lag = &subscription.lag;
         known.with_label_values(&labels).set(flag(lag.messages.or(lag.objects).is_some()));
-        let values = [
-            (&messages, lag.messages.map(|n| n as f64)),
-            (&objects, lag.objects.map(|n| n as f64)),
-            (&bytes, lag.bytes.map(|n| n as f64)),
-            (&seconds, lag.seconds),
-        ];
-        for (gauge, value) in values {
-            if let Some(value) = value {
-                gauge.with_label_values(&labels).set(value);
-            }
-        }
+        set_known(&messages, &labels, lag.messages.map(|n| n as f64));
+        set_known(&objects, &labels, lag.objects.map(|n| n as f64));
+        set_known(&bytes, &labels, lag.bytes.map(|n| n as f64));
+        set_known(&seconds, &labels, lag.seconds);
         held.with_label_values(&labels).set(flag(subscription.held_deletes));
         if subscription.kind == Kind::Bucket {
             let held = subscription.held_back.unwrap_or_default();
-            held_back.with_label_values(&with(labels, "undecided")).set(held.undecided as f64);
-            held_back.with_label_values(&with(labels, "invalid")).set(held.invalid as f64);
+            held_back.with_label_values(&with(&labels, "undecided")).set(held.undecided as f64);
+            held_back.with_label_values(&with(&labels, "invalid")).set(held.invalid as f64);
         }
         set_time(&progress, &labels, subscription.last_progress.as_deref());
     }
@@ -338,31 +335,25 @@ fn subscription_counters(page: &Page, subscriptions: &[model::Subscription]) -> 
     let applied_bytes = counter("rhio_applied_bytes_total", "Bytes durably stored")?;
     let gone = counter("rhio_gone_messages_total", "Messages discarded by the source stream before replication")?;
     let restarts = counter("rhio_subscription_restarts_total", "Restarts of a stalled subscription")?;
-    let split =
-        |name: &str, help: &str, by: &'static str| page.counter(name, help, &["kind", "name", "local", "author", by]);
+    let split = |name: &str, help: &str, by: &'static str| page.counter(name, help, &with(SUBSCRIPTION, by));
     let refused = split("rhio_refused_total", "Rejections of data from the publisher, by reason", "reason")?;
     let errors = split("rhio_subscription_troubles_total", "Errors, by error code", "code")?;
     for subscription in subscriptions {
         let labels = labels(subscription);
-        let counts = [
-            (&verified, subscription.verified.messages),
-            (&verified_bytes, subscription.verified.bytes),
-            (&applied, subscription.applied.messages),
-            (&applied_bytes, subscription.applied.bytes),
-            (&restarts, subscription.restarts),
-        ];
-        for (counter, value) in counts {
-            counter.with_label_values(&labels).inc_by(value);
-        }
+        verified.with_label_values(&labels).inc_by(subscription.verified.messages);
+        verified_bytes.with_label_values(&labels).inc_by(subscription.verified.bytes);
+        applied.with_label_values(&labels).inc_by(subscription.applied.messages);
+        applied_bytes.with_label_values(&labels).inc_by(subscription.applied.bytes);
+        restarts.with_label_values(&labels).inc_by(subscription.restarts);
         if let Some(count) = subscription.gone {
             gone.with_label_values(&labels).inc_by(count);
         }
         for (_, reason) in Rejection::ALL {
             let count = subscription.refused_by_reason.get(reason).copied().unwrap_or_default();
-            refused.with_label_values(&with(labels, reason)).inc_by(count);
+            refused.with_label_values(&with(&labels, reason)).inc_by(count);
         }
         for (code, count) in error_counts(&subscription.errors.troubles) {
-            errors.with_label_values(&with(labels, code)).inc_by(count);
+            errors.with_label_values(&with(&labels, code)).inc_by(count);
         }
     }
     Ok(())
@@ -370,15 +361,11 @@ fn subscription_counters(page: &Page, subscriptions: &[model::Subscription]) -> 
 
 /// Peers choose the names of consumers, so those are not labels.
 fn consumers(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
-    let roles = page.gauge(
-        "rhio_consumers",
-        "Selected durable consumers, by role",
-        &["kind", "name", "local", "author", "role"],
-    )?;
+    let roles = page.gauge("rhio_consumers", "Selected durable consumers, by role", &with(SUBSCRIPTION, "role"))?;
     let active = page.gauge(
         "rhio_consumers_active",
         "Selected durable consumers, by the site at which they deliver messages",
-        &["kind", "name", "local", "author", "site"],
+        &with(SUBSCRIPTION, "site"),
     )?;
     let ready = page.gauge("rhio_subscription_standby_ready", "1 if the standby could take over", SUBSCRIPTION)?;
     let age = page.gauge(
@@ -389,29 +376,26 @@ fn consumers(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::
     // A selection that matches nothing has no consumers, and is not ready.
     for subscription in subscriptions.iter().filter(|it| !it.consumers.is_empty() || it.standby_ready.is_some()) {
         let labels = labels(subscription);
-        if let Some(is_ready) = subscription.standby_ready {
-            ready.with_label_values(&labels).set(flag(is_ready));
-        }
+        set_known(&ready, &labels, subscription.standby_ready.map(flag));
         for site in ActiveSite::ALL {
             let count = subscription.consumers.iter().filter(|one| one.active == site).count();
-            active.with_label_values(&with(labels, site.as_str())).set(count as f64);
+            active.with_label_values(&with(&labels, site.as_str())).set(count as f64);
         }
         let in_role = |role: ConsumerRole| subscription.consumers.iter().filter(move |one| one.role == role);
         for role in ConsumerRole::ALL {
-            roles.with_label_values(&with(labels, role.as_str())).set(in_role(role).count() as f64);
+            roles.with_label_values(&with(&labels, role.as_str())).set(in_role(role).count() as f64);
         }
-        if let Some(oldest) = in_role(ConsumerRole::Following).filter_map(|one| one.age_seconds).max() {
-            age.with_label_values(&labels).set(oldest as f64);
-        }
+        let oldest = in_role(ConsumerRole::Following).filter_map(|one| one.age_seconds).max();
+        set_known(&age, &labels, oldest.map(|seconds| seconds as f64));
     }
     Ok(())
 }
 
 fn peers(page: &Page, peers: &[model::Peer], subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let known = peers.iter().filter(|peer| peer.configured);
-    page.single("rhio_peers_known", "Configured peers", Some(known.count() as f64))?;
+    page.single("rhio_peers_known", "Configured peers", known.count() as f64)?;
     let connected = peers.iter().filter(|peer| peer.connected).count() as f64;
-    page.single("rhio_peers_connected", "Connected peers", Some(connected))?;
+    page.single("rhio_peers_connected", "Connected peers", connected)?;
     let is_connected = page.gauge("rhio_peer_connected", "1 while connected to the peer", &["peer"])?;
     let wanted = page.gauge("rhio_peer_wanted", "1 if this node maintains a connection to the peer", &["peer"])?;
     let rtt = page.gauge("rhio_peer_round_trip_seconds", "Round-trip time of the current connection", &["peer"])?;
@@ -430,18 +414,10 @@ fn peers(page: &Page, peers: &[model::Peer], subscriptions: &[model::Subscriptio
         is_connected.with_label_values(&label).set(flag(peer.connected));
         let is_forwarded = !peer.connected && is_reached_via_replica(peer, subscriptions);
         wanted.with_label_values(&label).set(flag(peer.wanted && !is_forwarded));
-        if let Some(seconds) = peer.round_trip_seconds {
-            rtt.with_label_values(&label).set(seconds);
-        }
-        if let Some(path_kind) = peer.path {
-            relayed.with_label_values(&label).set(flag(path_kind == model::Way::Relayed));
-        }
-        if let Some(share) = peer.loss {
-            loss.with_label_values(&label).set(share);
-        }
-        if let Some(rate) = peer.path_bytes_per_second {
-            path.with_label_values(&label).set(rate as f64);
-        }
+        set_known(&rtt, &label, peer.round_trip_seconds);
+        set_known(&relayed, &label, peer.path.map(|kind| flag(kind == model::Way::Relayed)));
+        set_known(&loss, &label, peer.loss);
+        set_known(&path, &label, peer.path_bytes_per_second.map(|rate| rate as f64));
         received.with_label_values(&label).inc_by(peer.received_bytes);
         sent.with_label_values(&label).inc_by(peer.sent_bytes);
         for (method, bytes) in peer.saved_bytes.by_method() {
@@ -462,12 +438,9 @@ fn names(
     let info = |name: &str, labels: &[&str], names: &[&str]| {
         page.gauge(name, "Always 1, labelled with the configured names", &[labels, names].concat())
     };
-    let gauge = info("rhio_publication_info", ENTRY, &["label"])?;
+    let gauge = info("rhio_publication_info", PUBLICATION, &["label"])?;
     for entry in publications {
-        let local = entry.stream.as_ref().or(entry.bucket.as_ref()).map_or("", String::as_str);
-        gauge
-            .with_label_values(&[kind(entry.kind), &entry.name, local, entry.label.as_deref().unwrap_or_default()])
-            .set(1.0);
+        gauge.with_label_values(&with(&publication_labels(entry), entry.label.as_deref().unwrap_or_default())).set(1.0);
     }
     let gauge = info("rhio_subscription_info", SUBSCRIPTION, &["label", "author_name"])?;
     for entry in subscriptions {
@@ -476,9 +449,8 @@ fn names(
     }
     let gauge = info("rhio_peer_info", &["peer"], &["peer_name"])?;
     for peer in peers.iter().filter(|peer| peer.configured) {
-        gauge
-            .with_label_values(&[model::title(None, &peer.public_key), peer.name.as_deref().unwrap_or_default()])
-            .set(1.0);
+        let labels = [model::title(None, &peer.public_key), peer.name.as_deref().unwrap_or_default()];
+        gauge.with_label_values(&labels).set(1.0);
     }
     Ok(())
 }
@@ -507,14 +479,9 @@ fn s3(page: &Page, overview: &Overview) -> prometheus::Result<()> {
     for (operation, count) in &stats.requests {
         requests.with_label_values(&[operation]).inc_by(*count);
     }
-    let counts = [
-        ("rhio_s3_retries_total", "S3 requests repeated after a transient error", stats.retries),
-        ("rhio_s3_throttled_total", "S3 responses that asked for a lower request rate", stats.throttled),
-    ];
-    for (name, help, count) in counts {
-        page.counter(name, help, &[])?.with_label_values::<&str>(&[]).inc_by(count);
-    }
-    let limit = Some(stats.concurrency_limit as f64);
+    page.total("rhio_s3_retries_total", "S3 requests repeated after a transient error", stats.retries)?;
+    page.total("rhio_s3_throttled_total", "S3 responses that asked for a lower request rate", stats.throttled)?;
+    let limit = stats.concurrency_limit as f64;
     page.single("rhio_s3_concurrency_limit", "S3 requests allowed in flight; throttling lowers it", limit)
 }
 
@@ -527,18 +494,17 @@ fn s3_gateway(page: &Page, overview: &Overview) -> prometheus::Result<()> {
     let requests = page.counter("rhio_s3_gateway_requests_total", "S3 gateway requests", &["operation", "status"])?;
     // One series exists before the first request.
     requests.with_label_values(&["GetObject", "200"]).inc_by(0);
-    for ((operation, status), count) in traffic.requests() {
+    let counts = traffic.requests.lock().clone();
+    for ((operation, status), count) in counts {
         requests.with_label_values(&[operation, status.to_string().as_str()]).inc_by(count);
     }
-    let total = |name: &str, help: &str, count: u64| {
-        page.counter(name, help, &[]).map(|counter| counter.with_label_values::<&str>(&[]).inc_by(count))
-    };
-    total("rhio_s3_gateway_sent_bytes_total", "Object content sent to S3 clients", traffic.sent_bytes())?;
-    let Some(running) = overview.running().filter(|_| overview.is_active()) else { return Ok(()) };
+    let sent_bytes = traffic.sent_bytes.load(Ordering::Relaxed);
+    page.total("rhio_s3_gateway_sent_bytes_total", "Object content sent to S3 clients", sent_bytes)?;
+    let Some(running) = overview.leading() else { return Ok(()) };
     let cache = running.router.cache_stats();
-    total("rhio_s3_gateway_cache_hit_bytes_total", "Content read from the block cache", cache.hit_bytes)?;
-    total("rhio_s3_gateway_cache_miss_bytes_total", "Content that the block cache lacked", cache.miss_bytes)?;
-    page.single("rhio_s3_gateway_cache_bytes", "Size of the block cache", Some(cache.bytes as f64))
+    page.total("rhio_s3_gateway_cache_hit_bytes_total", "Content read from the block cache", cache.hit_bytes)?;
+    page.total("rhio_s3_gateway_cache_miss_bytes_total", "Content that the block cache lacked", cache.miss_bytes)?;
+    page.single("rhio_s3_gateway_cache_bytes", "Size of the block cache", cache.bytes as f64)
 }
 
 fn collections(page: &Page, collections: &[model::CollectionStatus]) -> prometheus::Result<()> {
@@ -568,13 +534,9 @@ fn collections(page: &Page, collections: &[model::CollectionStatus]) -> promethe
         }
         entities.with_label_values(&[name]).set(collection.entities as f64);
         hidden.with_label_values(&[name]).set(collection.hidden as f64);
-        for (gauge, value) in [
-            (&history_bytes, collection.history_bytes),
-            (&history_max_bytes, collection.history_max_bytes),
-            (&history_subjects, collection.history_subjects),
-        ] {
-            value.inspect(|value| gauge.with_label_values(&[name]).set(*value as f64));
-        }
+        set_known(&history_bytes, &[name], collection.history_bytes.map(|n| n as f64));
+        set_known(&history_max_bytes, &[name], collection.history_max_bytes.map(|n| n as f64));
+        set_known(&history_subjects, &[name], collection.history_subjects.map(|n| n as f64));
         deltas.with_label_values(&[name]).set(collection.deltas as f64);
         rejected.with_label_values(&[name]).set(collection.rejected as f64);
         writes.with_label_values(&[name]).inc_by(collection.writes);
@@ -590,18 +552,18 @@ fn collections(page: &Page, collections: &[model::CollectionStatus]) -> promethe
 }
 
 fn validation(page: &Page, status: &model::ValidationStatus) -> prometheus::Result<()> {
-    let counts = [
-        ("rhio_validation_votes_total", "Validator replies recorded as votes", status.recorded),
-        ("rhio_validation_failures_total", "Validator requests that gave no vote", status.failures),
-    ];
-    for (name, help, count) in counts {
-        page.counter(name, help, &[])?.with_label_values::<&str>(&[]).inc_by(count);
+    page.total("rhio_validation_votes_total", "Validator replies recorded as votes", status.recorded)?;
+    page.total("rhio_validation_failures_total", "Validator requests that gave no vote", status.failures)?;
+    page.single("rhio_validation_pending_objects", "Objects that wait for the validator", status.pending as f64)
+}
+
+/// An unknown value has no series.
+fn set_known(gauge: &GaugeVec, labels: &[&str], value: Option<f64>) {
+    if let Some(value) = value {
+        gauge.with_label_values(labels).set(value);
     }
-    page.single("rhio_validation_pending_objects", "Objects that wait for the validator", Some(status.pending as f64))
 }
 
 fn set_time(gauge: &GaugeVec, labels: &[&str], at: Option<&str>) {
-    if let Some(millis) = at.and_then(epoch_millis) {
-        gauge.with_label_values(labels).set(millis as f64 / 1e3);
-    }
+    set_known(gauge, labels, at.and_then(epoch_millis).map(|millis| millis as f64 / 1e3));
 }

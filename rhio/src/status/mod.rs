@@ -4,19 +4,17 @@
 //! [`rhio_api::model`]. [`health`] derives problems and readiness from them, and [`metrics`] renders them for Prometheus.
 
 pub mod checks;
-pub(crate) mod collection_status;
+pub mod collection_status;
 pub mod conditions;
-mod gateway_traffic;
 pub mod health;
 pub mod history;
 pub mod metrics;
-mod operations;
-pub(crate) mod original_health;
+pub mod operations;
+pub mod original_health;
 mod original_metrics;
 pub mod overview;
 pub mod progress;
-pub(crate) mod redundancy;
+pub mod redundancy;
 pub mod role;
-pub mod running;
 mod s3_retries;
-pub(crate) mod standby;
+pub mod standby;

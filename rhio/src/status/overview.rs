@@ -1,34 +1,35 @@
 //! [`Overview`] holds everything that the HTTP server and the NATS service read: the current router, the health checks,
 //! the role and the reloadable settings. It assembles the node's status from them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
 use p2panda_core::SigningKey;
 use parking_lot::RwLock;
 use rhio_api::model;
 use rhio_api::times::rfc3339;
+use rhio_collections::Collections;
 use rhio_config::{Config, HealthFormat, PeerRef, S3Gateway, Secret, SubscribeSubject};
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_nats::client::Client;
-use rhio_nats::state::StateError;
-use rhio_router::{Diagnostic, ErrorCode, Metrics, ObjectPage, Status};
+use rhio_nats::state::{StateError, StateStore};
+use rhio_router::{Diagnostic, ErrorCode, Metrics, Router, Status};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::checks::Checks;
 use super::collection_status;
-use super::conditions::{self, ReloadStatus};
-use super::gateway_traffic::GatewayTraffic;
+use super::conditions::ReloadStatus;
 use super::health::{self, Inputs};
 use super::history::{INTERVAL, Recorder, Sample};
 use super::operations;
 use super::progress::Progress;
 use super::redundancy::Redundancy;
 use super::role::{Role, RoleStatus};
-use super::running::Running;
-use crate::validation;
+use crate::validation::Validation;
 
 /// The timeout for reading the state stream.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +43,7 @@ pub struct Overview {
     me: PublicKey,
     network_id: String,
     listens: Vec<String>,
-    started: SystemTime,
+    pub started: SystemTime,
     /// The health checks of the node's dependencies.
     pub checks: Checks,
     /// The outcome of the last reload.
@@ -55,12 +56,30 @@ pub struct Overview {
     pub metrics: Arc<Metrics>,
     /// A permit for each command that may run.
     pub commands: Arc<Semaphore>,
-    pub(crate) gateway_traffic: GatewayTraffic,
+    pub gateway_traffic: GatewayTraffic,
     denied_subjects: RwLock<Vec<String>>,
     running: RwLock<Option<Running>>,
     standby: RwLock<Option<(Client, SigningKey)>>,
     configured: RwLock<Arc<Configured>>,
     cached_count: Mutex<Option<(Instant, Option<u64>)>>,
+}
+
+/// The parts of the node that exist once it has reached NATS.
+#[derive(Clone)]
+pub struct Running {
+    pub router: Arc<Router>,
+    pub client: Client,
+    pub state: Arc<StateStore>,
+    pub collections: Arc<Collections>,
+    pub validation: Arc<Validation>,
+}
+
+/// What this process's S3 gateway has served, in either role.
+#[derive(Default)]
+pub struct GatewayTraffic {
+    /// The number of requests, by operation and HTTP status.
+    pub requests: parking_lot::Mutex<BTreeMap<(&'static str, u16), u64>>,
+    pub sent_bytes: AtomicU64,
 }
 
 /// The settings that a reload can change.
@@ -163,13 +182,18 @@ impl Overview {
     }
 
     /// Sets the router that requests go to, replacing the previous one. `None` while it restarts.
-    pub fn set_running(&self, running: impl Into<Option<Running>>) {
-        *self.running.write() = running.into();
+    pub fn set_running(&self, running: Option<Running>) {
+        *self.running.write() = running;
     }
 
     /// The current router; `None` until the node has reached NATS, and while the router restarts.
     pub fn running(&self) -> Option<Running> {
         self.running.read().clone()
+    }
+
+    /// Like [`Self::running`], but `None` as soon as the lease is lost.
+    pub fn leading(&self) -> Option<Running> {
+        self.running().filter(|_| self.is_active())
     }
 
     /// Sets what a standby needs to reach the leader. `None` on the leader.
@@ -197,19 +221,14 @@ impl Overview {
         self.is_active() && self.running().is_some()
     }
 
-    /// When the process started.
-    pub fn started(&self) -> SystemTime {
-        self.started
-    }
-
     /// The node's public key.
     pub fn public_key(&self) -> PublicKey {
         self.me
     }
 
     /// The router's status; empty until it has started, and on a standby.
-    fn router_status(&self) -> Status {
-        self.running().filter(|_| self.is_active()).map(|running| running.router.status()).unwrap_or_default()
+    pub fn router_status(&self) -> Status {
+        self.leading().map(|running| running.router.status()).unwrap_or_default()
     }
 
     /// The router's status, with the fields of subscriptions that need the configuration or the history. Its cost grows with
@@ -229,47 +248,18 @@ impl Overview {
         status
     }
 
-    /// The known and the connected peers.
-    pub fn peers(&self) -> Vec<model::Peer> {
-        self.router_status().peers
-    }
-
-    /// The publications.
-    pub fn publications(&self) -> Vec<model::Publication> {
-        self.router_status().publications
-    }
-
-    /// The subscriptions.
-    pub fn subscriptions(&self) -> Vec<model::Subscription> {
-        self.snapshot().subscriptions
-    }
-
     /// The collections; empty until they have started, and on a standby.
     pub fn collections(&self) -> Vec<model::CollectionStatus> {
-        let running = self.running().filter(|_| self.is_active());
-        running.iter().flat_map(|running| running.collections.status()).map(collection_status::describe).collect()
+        self.leading()
+            .iter()
+            .flat_map(|running| running.collections.status())
+            .map(collection_status::describe)
+            .collect()
     }
 
     /// The voters and the validator; `None` without a `validation` section, and on a standby.
     pub fn validation(&self) -> Option<model::ValidationStatus> {
-        let status = self.running().filter(|_| self.is_active())?.validation.status()?;
-        let validation::Status { voters, subject, pending, in_flight, recorded, failures, error } = status;
-        Some(model::ValidationStatus { voters, subject, pending, in_flight, recorded, failures, error })
-    }
-
-    /// The failed objects of a bucket entry, by key, after `after`. `None` when no entry has this id.
-    pub fn obstacles(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<model::Obstacle>> {
-        self.running()?.router.object_failures(id, after, max)
-    }
-
-    /// Transfers in flight.
-    pub fn transfers(&self) -> Vec<model::Transfer> {
-        self.router_status().transfers
-    }
-
-    /// Proofs that authors have signed two versions of a log.
-    pub fn forks(&self) -> Vec<model::Fork> {
-        self.router_status().forks.iter().map(|fork| operations::fork(fork)).collect()
+        self.leading()?.validation.status()
     }
 
     /// The node's current health.
@@ -280,7 +270,8 @@ impl Overview {
     /// The node's health, given a [snapshot](Self::snapshot) that the caller also reports.
     pub fn health_of(&self, status: &Status) -> model::Health {
         let checks = self.checks.list();
-        let mut conditions = status.conditions.clone();
+        let mut conditions = self.reload.conditions();
+        conditions.extend_from_slice(&status.conditions);
         conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
         // Without NATS every collection fails, and that is reported once.
         if self.nats().is_some_and(|client| client.is_connected()) {
@@ -295,7 +286,7 @@ impl Overview {
             subscriptions: &status.subscriptions,
             peers: &status.peers,
             forks: &status.recent_forks,
-            conditions: &conditions::collect(&self.reload, &conditions),
+            conditions: &conditions,
         })
     }
 
@@ -386,12 +377,6 @@ impl Overview {
         let found = tokio::time::timeout(STATE_TIMEOUT, read).await.ok()?.ok()?;
         Some(found.iter().map(operations::operation).collect())
     }
-
-    /// A page of the known objects: see [`Router::objects`](rhio_router::Router::objects).
-    pub async fn blobs(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
-        let Some(running) = self.running() else { return Some(ObjectPage::default()) };
-        running.router.objects(bucket, cursor, max).await
-    }
 }
 
 /// Samples every entry into the history, until stopped.
@@ -410,8 +395,7 @@ pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
             lag_seconds: lag.seconds,
             backlog,
         };
-        let running = overview.running().filter(|_| overview.is_active());
-        let status = running.map(|running| running.router.progress()).unwrap_or_default();
+        let status = overview.leading().map(|running| running.router.progress()).unwrap_or_default();
         let publications =
             status.publications.into_iter().map(|entry| (entry.id, sample(entry.sealed, entry.lag, None)));
         let subscriptions = status.subscriptions.into_iter().map(|entry| {

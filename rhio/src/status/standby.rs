@@ -4,6 +4,8 @@ use rhio_api::model::{Health, NodeStatus, Problem, Verdict};
 use rhio_router::ErrorCode;
 use serde_json::{Value, json};
 
+use super::health::degrading;
+
 /// The leader's health with the standby's readiness, and with the problems that only the standby has.
 pub fn health(mut leader: Health, own: &Health, replica: &str) -> Health {
     let is_same = |a: &Problem, b: &Problem| a.code == b.code && a.what == b.what;
@@ -40,14 +42,7 @@ pub fn status(mut leader: Value, own: &NodeStatus) -> Option<Value> {
 
 /// Adds the `no-leader` problem to the standby's own health.
 pub fn add_no_leader(own: &mut Health, reason: String) {
-    let code = ErrorCode::NoLeader;
-    own.problems.push(Problem {
-        what: "leader".to_owned(),
-        problem: reason,
-        code: code.code().to_owned(),
-        remedy: code.remedy().to_owned(),
-        blocks_readiness: false,
-    });
+    own.problems.push(degrading("leader".to_owned(), reason, ErrorCode::NoLeader));
     if own.status == Verdict::Running {
         own.status = Verdict::Degraded;
     }

@@ -16,6 +16,7 @@ mod worker;
 
 use std::sync::Arc;
 
+use rhio_api::model::ValidationStatus;
 use rhio_collections::Collections;
 use rhio_collections::votes::Votes;
 use rhio_config::Config;
@@ -26,25 +27,6 @@ use tokio::sync::watch;
 use self::attempt::Validator;
 use self::verdicts::VerdictSource;
 use self::worker::Progress;
-
-/// The voters, and the requests to the validator.
-#[derive(Clone, Debug)]
-pub struct Status {
-    /// The number of voters, this node included.
-    pub voters: usize,
-    /// The validator's subject.
-    pub subject: Option<String>,
-    /// Objects that are queued, in flight or waiting for a retry.
-    pub pending: usize,
-    /// Requests in flight.
-    pub in_flight: usize,
-    /// Replies that became votes.
-    pub recorded: u64,
-    /// Requests that gave no vote.
-    pub failures: u64,
-    /// Why pending objects have no vote.
-    pub error: Option<String>,
-}
 
 /// It lasts as long as one router.
 pub struct Validation {
@@ -71,11 +53,11 @@ impl Validation {
     }
 
     /// `None` without a `validation` section. It does no IO.
-    pub fn status(&self) -> Option<Status> {
+    pub fn status(&self) -> Option<ValidationStatus> {
         let subject = self.settings.borrow().as_ref()?.subject.clone();
         let voters = self.votes()?.voters().len();
         let state = self.progress.lock();
-        Some(Status {
+        Some(ValidationStatus {
             voters,
             subject,
             pending: state.queue.pending(),

@@ -114,7 +114,8 @@ async fn scan(validator: &Validator<'_>, progress: &Progress) -> Result<(), Stri
 
 async fn dispatch(validator: &Validator<'_>, progress: &Progress) {
     let mut attempts = FuturesUnordered::new();
-    let mut log = FailureLog::new();
+    let mut warnings = Throttle::new(WARN_INTERVAL);
+    let mut has_warned = false;
     loop {
         let due = {
             let queue = &mut progress.lock().queue;
@@ -133,13 +134,19 @@ async fn dispatch(validator: &Validator<'_>, progress: &Progress) {
             Outcome::Recorded => progress.lock().recorded += 1,
             Outcome::Failed(error) | Outcome::Unreachable(error) => {
                 progress.lock().failures += 1;
-                log.failed(error);
+                if warnings.allow(Instant::now()) {
+                    has_warned = true;
+                    warn!(code = "validator_failed", error, "the validator gave no vote; retrying");
+                } else {
+                    debug!(error, "the validator gave no vote; retrying");
+                }
             }
             Outcome::Skipped | Outcome::Deferred => {}
         }
         progress.update(|queue, now| queue.finish(hash, outcome, now));
-        if log.is_open && progress.lock().queue.error().is_none() {
-            log.recovered();
+        if has_warned && progress.lock().queue.error().is_none() {
+            has_warned = false;
+            info!(code = "validator_recovered", "no object is waiting for a failed validator request any more");
         }
     }
 }
@@ -148,30 +155,5 @@ async fn at(due: Option<Instant>) {
     match due {
         Some(due) => sleep_until(due).await,
         None => pending().await,
-    }
-}
-
-struct FailureLog {
-    throttle: Throttle<Instant>,
-    /// The last line is a warning.
-    is_open: bool,
-}
-
-impl FailureLog {
-    fn new() -> Self {
-        Self { throttle: Throttle::new(WARN_INTERVAL), is_open: false }
-    }
-
-    fn failed(&mut self, error: &str) {
-        if !self.throttle.allow(Instant::now()) {
-            return debug!(error, "the validator gave no vote; retrying");
-        }
-        self.is_open = true;
-        warn!(code = "validator_failed", error, "the validator gave no vote; retrying");
-    }
-
-    fn recovered(&mut self) {
-        self.is_open = false;
-        info!(code = "validator_recovered", "no object is waiting for a failed validator request any more");
     }
 }

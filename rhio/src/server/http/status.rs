@@ -12,12 +12,12 @@ use rhio_api::model;
 use rhio_api::operations::encoded;
 use rhio_config::HealthFormat;
 use rhio_core::id::{LogId, OpSeq};
-use rhio_router::is_object_cursor;
+use rhio_router::{ObjectPage, is_object_cursor};
 use serde::{Deserialize, Serialize};
 
 use super::error::ErrorResponse;
 use crate::status::overview::Overview;
-use crate::status::{health, metrics, original_health};
+use crate::status::{health, metrics, operations, original_health};
 
 type Shared = State<Arc<Overview>>;
 
@@ -67,30 +67,30 @@ pub async fn status(State(overview): Shared) -> Json<model::NodeStatus> {
 }
 
 pub async fn peers(State(overview): Shared) -> Json<Vec<model::Peer>> {
-    Json(overview.peers())
+    Json(overview.router_status().peers)
 }
 
 pub async fn peer_count(State(overview): Shared) -> Json<model::PeerCount> {
-    let peers = overview.peers();
+    let peers = overview.router_status().peers;
     let connected = peers.iter().filter(|peer| peer.connected).count() as u64;
     Json(model::PeerCount { count: peers.len() as u64, connected })
 }
 
 pub async fn publications(State(overview): Shared) -> Json<Vec<model::Publication>> {
-    Json(overview.publications())
+    Json(overview.router_status().publications)
 }
 
 pub async fn subscriptions(State(overview): Shared) -> Json<Vec<model::Subscription>> {
-    Json(overview.subscriptions())
+    Json(overview.snapshot().subscriptions)
 }
 
 /// Proofs that authors have signed two versions of a log.
 pub async fn forks(State(overview): Shared) -> Json<Vec<model::Fork>> {
-    Json(overview.forks())
+    Json(overview.router_status().forks.iter().map(|fork| operations::fork(fork)).collect())
 }
 
 pub async fn transfers(State(overview): Shared) -> Json<Vec<model::Transfer>> {
-    Json(overview.transfers())
+    Json(overview.router_status().transfers)
 }
 
 pub async fn history(State(overview): Shared) -> Json<model::History> {
@@ -149,7 +149,10 @@ pub async fn blobs(
     if !query.cursor.as_deref().is_none_or(is_object_cursor) {
         return Err(ErrorResponse::invalid("'cursor' is invalid; take it from the previous page's Link header"));
     }
-    let page = overview.blobs(query.bucket.as_deref(), query.cursor.as_deref(), limit).await;
+    let page = match overview.running() {
+        Some(node) => node.router.objects(query.bucket.as_deref(), query.cursor.as_deref(), limit).await,
+        None => Some(ObjectPage::default()),
+    };
     let page =
         page.ok_or_else(|| ErrorResponse::unavailable("cannot list objects: a subscription is not ready; try again"))?;
     let bucket = query.bucket.map(|bucket| format!("&bucket={}", encoded(&bucket))).unwrap_or_default();
@@ -174,7 +177,7 @@ pub async fn obstacles(
     let limit = limit(query.limit)?;
     let id =
         query.id.ok_or_else(|| ErrorResponse::invalid("parameter 'id' is required; /api/v1/status lists the ids"))?;
-    let found = overview.obstacles(&id, query.after.as_deref(), limit);
+    let found = overview.running().and_then(|node| node.router.object_failures(&id, query.after.as_deref(), limit));
     let found = found.ok_or_else(|| {
         let reason = format!("no bucket publication or subscription has id '{id}'; /api/v1/status lists the ids");
         ErrorResponse(StatusCode::NOT_FOUND, reason)

@@ -16,8 +16,7 @@ use tracing::debug;
 
 use super::authorized;
 use crate::server::collections::{ErrorBody, Executor, Output, Request, check_len, decode_fields};
-use crate::status::overview::Overview;
-use crate::status::running::Running;
+use crate::status::overview::{Overview, Running};
 
 /// Bytes of the requests that wait or run, each counted with [`OVERHEAD`]. NATS has no backpressure, so more are refused.
 const BUDGET: usize = 32 << 20;

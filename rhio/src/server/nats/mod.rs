@@ -28,8 +28,7 @@ use tracing::{debug, info, warn};
 
 use self::endpoints::{Endpoint, Handler};
 use crate::server::{command, request, votes};
-use crate::status::overview::Overview;
-use crate::status::running::Running;
+use crate::status::overview::{Overview, Running};
 
 /// The service's name.
 const NAME: &str = "rhio";

@@ -1,6 +1,7 @@
 //! Authenticates a request, and runs it here or at the leader.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
@@ -168,13 +169,15 @@ fn source<'a>(settings: &'a S3Gateway, operation: &Operation) -> Result<&'a Gate
 /// Counts the response, and an object's content as it is sent.
 fn counted(overview: Arc<Overview>, operation: Option<&Operation>, response: Response) -> Response {
     let status = response.status();
-    overview.gateway_traffic.count_request(operation.map_or("unknown", Operation::name), status.as_u16());
+    let labels = (operation.map_or("unknown", Operation::name), status.as_u16());
+    *overview.gateway_traffic.requests.lock().entry(labels).or_default() += 1;
     if !(matches!(operation, Some(Operation::GetObject(_))) && status.is_success()) {
         return response;
     }
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
-            overview.gateway_traffic.count_bytes(frame.data_ref().map_or(0, Bytes::len) as u64);
+            let len = frame.data_ref().map_or(0, Bytes::len) as u64;
+            overview.gateway_traffic.sent_bytes.fetch_add(len, Ordering::Relaxed);
             frame
         }))
     })
