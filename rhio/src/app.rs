@@ -21,13 +21,13 @@ use p2panda_core::SigningKey;
 use rhio_blobs::outboard::OutboardStore;
 use rhio_config::{Config, Loaded, Overrides};
 use rhio_core::id::PublicKey;
+use rhio_process::signals::Signals;
 use rhio_router::Metrics;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
 
-use crate::shutdown::Signals;
 use crate::status::checks::Subject;
 use crate::status::overview::{self, Overview};
 
@@ -70,7 +70,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;
     let overview = observe(config, me, &port)?;
     let host = Host { key, network_id: config.network_id.clone(), outboards, overview: Arc::clone(&overview) };
-    let identity = config.ha_enabled.then(|| identity::record(port.number()));
+    let identity = config.ha_enabled.then(|| identity::record(port.number));
     let mut replica = Replica::new(host, port, identity);
 
     // HTTP answers while the node waits for NATS, and while the router restarts.

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The certificate that a server presents to clients.
 pub struct Certificate {
     section: &'static str,
-    files: TlsFiles,
+    pub files: TlsFiles,
     watcher: Mutex<FileWatcher>,
     current: RwLock<Arc<CertifiedKey>>,
 }
@@ -35,11 +35,6 @@ impl Certificate {
         watcher.watch([files.cert.clone(), files.key.clone()].into_iter());
         let current = RwLock::new(Arc::new(read(section, files)?));
         Ok(Arc::new(Self { section, files: files.clone(), watcher: Mutex::new(watcher), current }))
-    }
-
-    /// Where it is read from.
-    pub fn files(&self) -> &TlsFiles {
-        &self.files
     }
 
     /// An acceptor that presents the current certificate in each handshake.

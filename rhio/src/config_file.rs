@@ -6,9 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use blake3::Hash;
+use rhio_process::signals::{ControlEvent, Signals};
 
 /// How long changed files must stay the same before they count: one may be half written, or the first of several.
 const SETTLE: Duration = Duration::from_millis(500);
+/// The reason for a reload that no signal asked for.
+pub const FILE_CHANGED: &str = "the file changed";
 
 /// The hash of each file; `None` for one that has never been readable.
 type Hashes = BTreeMap<PathBuf, Option<Hash>>;
@@ -76,6 +79,14 @@ impl FileWatcher {
             }
             self.unsettled = Some(found);
             self.interval.reset_after(SETTLE);
+        }
+    }
+
+    /// Waits for a signal, or for a change of a watched file. Cancel-safe.
+    pub async fn next_event(&mut self, signals: &mut Signals) -> ControlEvent {
+        tokio::select! {
+            event = signals.next() => event,
+            () = self.changed() => ControlEvent::Reload(FILE_CHANGED),
         }
     }
 

@@ -1,9 +1,9 @@
-//! Reads chains of errors.
+//! Finds the most specific message in a chain of errors.
 
 use std::error::Error;
 
 /// The message of the innermost source. The errors around it only say that a request failed.
-pub fn cause(error: &dyn Error) -> String {
+pub fn root_cause(error: &dyn Error) -> String {
     let mut last = error;
     while let Some(next) = last.source() {
         last = next;

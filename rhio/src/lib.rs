@@ -2,16 +2,15 @@
 
 #![forbid(unsafe_code)]
 
-pub mod app;
+mod app;
 mod certificate;
 pub mod cli;
-pub mod config_file;
+mod config_file;
 mod error_chain;
-pub mod node_key;
-pub mod relay;
-pub mod server;
-pub mod shutdown;
-pub mod status;
+mod node_key;
+mod relay;
+mod server;
+mod status;
 pub mod telemetry;
-pub mod terminal;
-pub mod validation;
+mod terminal;
+mod validation;

@@ -80,9 +80,9 @@ impl fmt::Display for Source {
     }
 }
 
-/// A private key with its source.
+/// A private key with its source. It is not `Debug`, so that the key cannot be logged.
 pub struct NodeKey {
-    key: SigningKey,
+    pub key: SigningKey,
     /// Where it comes from.
     pub source: Source,
     /// Whether its file was just written.
@@ -94,11 +94,6 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// What signs this node's operations.
-    pub fn signing_key(&self) -> &SigningKey {
-        &self.key
-    }
-
     /// The node's identity.
     pub fn public_key(&self) -> PublicKey {
         self.key.verifying_key().into()
@@ -107,12 +102,6 @@ impl NodeKey {
     /// All of its warnings.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         self.permissions.iter().chain(&self.ignored)
-    }
-}
-
-impl fmt::Debug for NodeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeKey").field("public_key", &self.public_key()).field("source", &self.source).finish()
     }
 }
 

@@ -89,14 +89,8 @@ impl Instance {
         let router = Arc::new(Router::start(settings, resources, &collections::desired(config, me)));
         let peers = CollectionPeers::new(&router);
         let storage = config.nats.state.clone();
-        let collections = Collections::start(
-            host.key.clone(),
-            client.clone(),
-            storage,
-            lease,
-            Arc::<CollectionPeers>::clone(&peers),
-            stop.clone(),
-        );
+        let key = host.key.clone();
+        let collections = Collections::start(key, client.clone(), storage, lease, peers.clone(), stop.clone());
         let reconciler = Arc::new(Reconciler::new(Arc::clone(&collections), me, router.nodes()));
         reconciler.configure(config);
         peers.serve(&collections);

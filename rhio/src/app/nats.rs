@@ -118,13 +118,8 @@ struct Retry<'a> {
 
 impl<'a> Retry<'a> {
     fn new(checks: &'a Checks, subject: Subject) -> Self {
-        Self {
-            checks,
-            subject,
-            backoff: rhio_router::backoff(),
-            last_error: String::new(),
-            throttle: Throttle::new(REPEAT),
-        }
+        let throttle = Throttle::new(REPEAT);
+        Self { checks, subject, backoff: rhio_router::backoff(), last_error: String::new(), throttle }
     }
 
     async fn after(&mut self, diagnostic: Diagnostic, message: String) {

@@ -33,14 +33,14 @@ pub struct Endpoint {
 enum Owner {
     Endpoint(Endpoint),
     Forwarder(Forwarder),
-    Nobody,
+    Closed,
 }
 
 pub struct Port {
     key: SigningKey,
     network_id: String,
     transport: Transport,
-    number: u16,
+    pub number: u16,
     owner: Owner,
 }
 
@@ -55,7 +55,7 @@ impl Port {
             network_id: config.network_id.clone(),
             transport: relay::transport(config)?,
             number: config.bind_port,
-            owner: Owner::Nobody,
+            owner: Owner::Closed,
         };
         port.owner = if config.ha_enabled {
             Owner::Forwarder(Forwarder::bind(config.bind_address, port.number)?)
@@ -66,15 +66,11 @@ impl Port {
         Ok(port)
     }
 
-    pub fn number(&self) -> u16 {
-        self.number
-    }
-
     pub fn sockets(&self) -> Vec<SocketAddr> {
         match &self.owner {
             Owner::Endpoint(endpoint) => endpoint.network.sockets(),
             Owner::Forwarder(forwarder) => forwarder.sockets(),
-            Owner::Nobody => Vec::new(),
+            Owner::Closed => Vec::new(),
         }
     }
 
@@ -121,10 +117,10 @@ impl Port {
     }
 
     pub async fn close(&mut self) {
-        match std::mem::replace(&mut self.owner, Owner::Nobody) {
+        match std::mem::replace(&mut self.owner, Owner::Closed) {
             Owner::Endpoint(endpoint) => endpoint.network.close(CLOSE_TIMEOUT).await,
             Owner::Forwarder(forwarder) => forwarder.close().await,
-            Owner::Nobody => {}
+            Owner::Closed => {}
         }
     }
 

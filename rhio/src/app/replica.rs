@@ -64,7 +64,7 @@ impl Replica {
     /// # Errors
     /// When the UDP port cannot be bound again.
     pub async fn sync(&mut self, config: &Config, clients: &Clients) -> Result<()> {
-        let standing = match &self.identity {
+        let role = match &self.identity {
             None => ElectionRole::Leader(Lease::default()),
             Some(me) => {
                 let nats = &clients.nats;
@@ -72,17 +72,17 @@ impl Replica {
                 let start = || Election::start(&nats.client, Arc::clone(&nats.state), key, me.clone());
                 let election = self.election.get_or_insert_with(start);
                 let digest = identity::digest(config);
-                let standing = election.role.borrow_and_update().clone();
-                let differing = match &standing {
+                let role = election.role.borrow_and_update().clone();
+                let differing = match &role {
                     ElectionRole::Standby { leader: Some(leader), .. } if leader.differs_from(&digest) => Some(leader),
                     _ => None,
                 };
                 self.host.overview.reload.differs_from(differing.map(|leader| leader.replica.as_str()));
                 election.config_digest.send_replace(digest);
-                standing
+                role
             }
         };
-        let outcome = match standing {
+        let outcome = match role {
             ElectionRole::Leader(lease) => self.lead(lease, config, clients).await,
             ElectionRole::Standby { leader, term } => self.stand_by(leader, term, clients).await,
         };

@@ -114,10 +114,8 @@ pub fn streams(config: &Config) -> BTreeSet<String> {
 /// The local buckets that entries use.
 pub fn buckets(config: &Config) -> BTreeSet<String> {
     let published = config.publish.s3_buckets.iter().map(|entry| &entry.bucket);
-    published
-        .chain(config.subscribe.s3_buckets.iter().filter_map(|entry| entry.local_bucket.as_ref()))
-        .cloned()
-        .collect()
+    let subscribed = config.subscribe.s3_buckets.iter().filter_map(|entry| entry.local_bucket.as_ref());
+    published.chain(subscribed).cloned().collect()
 }
 
 fn creds_file(nats: &Nats) -> Option<&PathBuf> {

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rhio_config::{Config, ConfigError, Loaded, Overrides};
+use rhio_process::signals::{ControlEvent, Signals};
 use tokio::sync::watch;
 
 use super::reload_health::ReloadHealth;
 use super::revision::{Revision, Update};
-use crate::config_file::FileWatcher;
-use crate::shutdown::{ControlEvent, FILE_CHANGED, Signals, next_event};
+use crate::config_file::{FILE_CHANGED, FileWatcher};
 use crate::status::overview::Overview;
 use crate::telemetry::logging;
 
@@ -55,7 +55,7 @@ impl<'a> Source<'a> {
         let mut applied = self.started.clone();
         loop {
             let (why, is_retry) = tokio::select! {
-                event = next_event(&mut signals, &mut self.files) => match event {
+                event = self.files.next_event(&mut signals) => match event {
                     ControlEvent::Stop(signal) => return signal,
                     ControlEvent::Reload(why) => (why, false),
                 },

@@ -74,7 +74,7 @@ fn load_key(loaded: &Loaded, json: bool) -> Result<SigningKey, ExitCode> {
     } else {
         tracing::info!(target: TARGET, code = "key_loaded", source = %identity.source, "loaded the private key");
     }
-    Ok(identity.signing_key().clone())
+    Ok(identity.key)
 }
 
 /// Raises the soft limit on open files. It is often 1024, and object transfers alone may need more.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::cli::output;
-use crate::error_chain::cause;
+use crate::error_chain::root_cause;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -139,7 +139,7 @@ impl SecretApi {
 }
 
 async fn send(request: RequestBuilder) -> Result<(StatusCode, Response)> {
-    let unreachable = |error: reqwest::Error| anyhow!("cannot reach the Kubernetes API: {}", cause(&error));
+    let unreachable = |error: reqwest::Error| anyhow!("cannot reach the Kubernetes API: {}", root_cause(&error));
     let mut response = request.send().await.map_err(unreachable)?;
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(unreachable)? {

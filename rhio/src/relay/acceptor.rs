@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
-use rhio_core::throttle;
+use rhio_core::throttle::Throttle;
+use rhio_net::relay::login::signed_url;
 use rhio_process::connections::{Listener, Slot};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -36,30 +37,15 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The accept loop and its admission settings.
 pub(super) struct Acceptor {
-    pub(super) state: Arc<RelayState>,
-    pub(super) tls: Option<TlsAcceptor>,
+    state: Arc<RelayState>,
+    tls: Option<TlsAcceptor>,
     /// One permit per admitted connection.
-    pub(super) permits: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// This relay's URLs as nodes sign them.
-    pub(super) urls: Vec<String>,
-    pub(super) require_bound_login: bool,
-    pub(super) unlisted_log: Throttle,
-    pub(super) unbound_log: Throttle,
-}
-
-/// Limits a log message to one per [`LOG_INTERVAL`].
-pub(super) struct Throttle(Mutex<throttle::Throttle<Instant>>);
-
-impl Default for Throttle {
-    fn default() -> Self {
-        Self(Mutex::new(throttle::Throttle::new(LOG_INTERVAL)))
-    }
-}
-
-impl Throttle {
-    fn allows(&self) -> bool {
-        self.0.lock().allow(Instant::now())
-    }
+    urls: Vec<String>,
+    require_bound_login: bool,
+    unlisted_log: Mutex<Throttle<Instant>>,
+    unbound_log: Mutex<Throttle<Instant>>,
 }
 
 /// A client that awaits its login result. `login` is `None` if it signed the URL of another relay.
@@ -69,6 +55,19 @@ struct Client {
 }
 
 impl Acceptor {
+    pub(super) fn new(relay: &rhio_config::Relay, state: Arc<RelayState>, tls: Option<TlsAcceptor>) -> Result<Self> {
+        let parse = |url: &String| signed_url(url).with_context(|| format!("invalid URL {url} in relay.urls"));
+        Ok(Self {
+            state,
+            tls,
+            permits: Arc::new(Semaphore::new(relay.max_connections)),
+            urls: relay.urls.iter().map(parse).collect::<Result<_>>()?,
+            require_bound_login: relay.require_bound_login,
+            unlisted_log: Mutex::new(Throttle::new(LOG_INTERVAL)),
+            unbound_log: Mutex::new(Throttle::new(LOG_INTERVAL)),
+        })
+    }
+
     /// Accepts connections until stopped, and then closes them.
     pub(super) async fn run(self, listener: TcpListener, stop: CancellationToken) {
         let mut listener = Listener::new(listener, MAX_PENDING);
@@ -142,7 +141,7 @@ impl Acceptor {
         login: Option<(PublicKey, Binding)>,
     ) -> Result<(PublicKey, Binding, OwnedSemaphorePermit), (Refusal, &'static str)> {
         let Some((node, binding)) = login else {
-            if self.unbound_log.allows() {
+            if self.unbound_log.lock().allow(Instant::now()) {
                 warn!(
                     code = "relay_login_url_mismatch",
                     "refused a login that was not signed for this relay; check that relay.urls has every URL that nodes use"
@@ -151,7 +150,7 @@ impl Acceptor {
             return Err((Refusal::Unbound, "the login was not signed for a URL in the relay's 'urls'"));
         };
         if !self.state.admits(&node) {
-            if self.unlisted_log.allows() {
+            if self.unlisted_log.lock().allow(Instant::now()) {
                 warn!(
                     code = "relay_node_unlisted",
                     %node,
@@ -161,7 +160,7 @@ impl Acceptor {
             return Err((Refusal::Unlisted, "the node's public key is not in the relay's 'nodes'"));
         }
         if binding == Binding::Unbound && self.require_bound_login {
-            if self.unbound_log.allows() {
+            if self.unbound_log.lock().allow(Instant::now()) {
                 warn!(
                     code = "relay_login_unbound",
                     %node,

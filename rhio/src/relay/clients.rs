@@ -24,34 +24,34 @@ pub(super) type Key = [u8; 32];
 
 /// The sending side of one connection's queue.
 #[derive(Clone, Debug)]
-pub(super) struct Outbox {
+pub(super) struct SendQueue {
     queue: mpsc::Sender<Bytes>,
     bytes: Arc<AtomicUsize>,
 }
 
-/// A connection's handle to its own [`Outbox`]. It does not keep the queue open once the slot is removed.
+/// A connection's handle to its own [`SendQueue`]. It does not keep the queue open once the slot is removed.
 #[derive(Debug)]
-pub(super) struct WeakOutbox {
+pub(super) struct WeakSendQueue {
     queue: mpsc::WeakSender<Bytes>,
     bytes: Arc<AtomicUsize>,
 }
 
 /// The receiving side of the queue, which the connection's write loop drains.
 #[derive(Debug)]
-pub(super) struct OutboxReceiver {
+pub(super) struct SendQueueReceiver {
     queue: mpsc::Receiver<Bytes>,
     bytes: Arc<AtomicUsize>,
 }
 
-impl Outbox {
-    pub(super) fn new() -> (Self, OutboxReceiver) {
+impl SendQueue {
+    pub(super) fn new() -> (Self, SendQueueReceiver) {
         let (sender, receiver) = mpsc::channel(MAX_QUEUED);
         let bytes = Arc::new(AtomicUsize::new(0));
-        (Self { queue: sender, bytes: Arc::clone(&bytes) }, OutboxReceiver { queue: receiver, bytes })
+        (Self { queue: sender, bytes: Arc::clone(&bytes) }, SendQueueReceiver { queue: receiver, bytes })
     }
 
-    pub(super) fn downgrade(&self) -> WeakOutbox {
-        WeakOutbox { queue: self.queue.downgrade(), bytes: Arc::clone(&self.bytes) }
+    pub(super) fn downgrade(&self) -> WeakSendQueue {
+        WeakSendQueue { queue: self.queue.downgrade(), bytes: Arc::clone(&self.bytes) }
     }
 
     /// Queues a message. Returns `false` if the queue is full or closed.
@@ -67,14 +67,14 @@ impl Outbox {
     }
 }
 
-impl WeakOutbox {
+impl WeakSendQueue {
     /// Returns `None` once the connection has lost its slot, as by eviction or shutdown.
-    pub(super) fn upgrade(&self) -> Option<Outbox> {
-        Some(Outbox { queue: self.queue.upgrade()?, bytes: Arc::clone(&self.bytes) })
+    pub(super) fn upgrade(&self) -> Option<SendQueue> {
+        Some(SendQueue { queue: self.queue.upgrade()?, bytes: Arc::clone(&self.bytes) })
     }
 }
 
-impl OutboxReceiver {
+impl SendQueueReceiver {
     /// The next message, or `None` once the queue is closed and empty.
     pub(super) async fn next(&mut self) -> Option<Bytes> {
         let message = self.queue.recv().await?;
@@ -89,7 +89,7 @@ impl OutboxReceiver {
 
 struct ClientSlot {
     id: u64,
-    outbox: Outbox,
+    queue: SendQueue,
     is_bound: bool,
 }
 
@@ -117,12 +117,12 @@ impl Clients {
     ///
     /// Connections with a bound login rank above the others, so a relayed login neither gets their packets nor evicts
     /// them.
-    pub(super) fn register(&self, node: Key, outbox: Outbox, is_bound: bool) -> u64 {
+    pub(super) fn register(&self, node: Key, queue: SendQueue, is_bound: bool) -> u64 {
         let mut slots = self.slots.write();
         slots.last_id += 1;
         let id = slots.last_id;
         let node_slots = slots.by_node.entry(node).or_default();
-        node_slots.push(ClientSlot { id, outbox, is_bound });
+        node_slots.push(ClientSlot { id, queue, is_bound });
         node_slots.sort_by_key(|slot| (slot.is_bound, slot.id));
         if node_slots.len() > MAX_PER_NODE {
             node_slots.remove(0);
@@ -141,7 +141,7 @@ impl Clients {
             slots.by_node.remove(node);
             for other in sent_to.iter().filter_map(|other| slots.by_node.get(other)?.last()) {
                 // Best effort: a full queue drops the notice.
-                other.outbox.try_send(gone(node));
+                other.queue.try_send(gone(node));
             }
         }
         self.update_gauge(&slots);
@@ -157,7 +157,7 @@ impl Clients {
         let slots = self.slots.read();
         let (counter, is_queued) = match slots.by_node.get(to).and_then(|node_slots| node_slots.last()) {
             None => (&self.metrics.dropped_absent, false),
-            Some(slot) if slot.outbox.try_send(message) => (&self.metrics.forwarded, true),
+            Some(slot) if slot.queue.try_send(message) => (&self.metrics.forwarded, true),
             Some(_) => (&self.metrics.dropped_full, false),
         };
         counter.inc_by(length);
@@ -186,7 +186,7 @@ mod tests {
     #[tokio::test]
     async fn packets_go_to_the_newest_open_connection() {
         let clients = clients();
-        let ((old, mut at_old), (new, mut at_new)) = (Outbox::new(), Outbox::new());
+        let ((old, mut at_old), (new, mut at_new)) = (SendQueue::new(), SendQueue::new());
         clients.register(A, old, true);
         let id = clients.register(A, new, true);
         clients.forward(&A, Bytes::from_static(b"one"));
@@ -202,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn recipients_are_notified_when_a_sender_disconnects() {
         let clients = clients();
-        let ((a, _at_a), (b, mut at_b)) = (Outbox::new(), Outbox::new());
+        let ((a, _at_a), (b, mut at_b)) = (SendQueue::new(), SendQueue::new());
         let id = clients.register(A, a, true);
         clients.register(B, b, true);
         clients.unregister(&A, id, &HashSet::from([B]));
@@ -212,13 +212,13 @@ mod tests {
 
     #[tokio::test]
     async fn the_queue_is_bounded_in_messages_and_bytes() {
-        let (outbox, mut receiver) = Outbox::new();
+        let (queue, mut receiver) = SendQueue::new();
         let large = Bytes::from(vec![0; MAX_QUEUED_BYTES / 2]);
-        assert!(outbox.try_send(large.clone()) && outbox.try_send(large.clone()));
-        assert!(!outbox.try_send(Bytes::from_static(b"x")));
+        assert!(queue.try_send(large.clone()) && queue.try_send(large.clone()));
+        assert!(!queue.try_send(Bytes::from_static(b"x")));
         receiver.next().await.unwrap();
-        assert!(outbox.try_send(Bytes::from_static(b"x")), "receiving frees capacity");
-        let (outbox, _receiver) = Outbox::new();
-        assert_eq!((0..2 * MAX_QUEUED).filter(|_| outbox.try_send(Bytes::from_static(b"x"))).count(), MAX_QUEUED);
+        assert!(queue.try_send(Bytes::from_static(b"x")), "receiving frees capacity");
+        let (queue, _receiver) = SendQueue::new();
+        assert_eq!((0..2 * MAX_QUEUED).filter(|_| queue.try_send(Bytes::from_static(b"x"))).count(), MAX_QUEUED);
     }
 }

@@ -11,7 +11,7 @@ use rhio_core::wire::relay::{RelayFrame, ping, read};
 use tokio::time::timeout;
 use tokio_websockets::Message;
 
-use super::clients::{Key, Outbox, OutboxReceiver, WeakOutbox};
+use super::clients::{Key, SendQueue, SendQueueReceiver, WeakSendQueue};
 use super::handshake::Socket;
 use super::login::Binding;
 use super::rate_limiter::RateLimiter;
@@ -28,15 +28,15 @@ const MAX_RECIPIENTS: usize = 4096;
 
 /// Forwards packets from and to `node` until the connection ends.
 pub(super) async fn serve(socket: Socket, node: Key, binding: Binding, state: &RelayState) -> Result<()> {
-    let (outbox, receiver) = Outbox::new();
-    let weak_outbox = outbox.downgrade();
-    let Some(slot_id) = state.register(node, outbox, binding != Binding::Unbound) else {
+    let (queue, receiver) = SendQueue::new();
+    let weak_queue = queue.downgrade();
+    let Some(slot_id) = state.register(node, queue, binding != Binding::Unbound) else {
         bail!("the node is no longer allowed");
     };
     let (sink, stream) = socket.split();
     let mut sent_to = HashSet::new();
     let ended = tokio::select! {
-        ended = read_loop(stream, &node, state, &weak_outbox, &mut sent_to) => ended,
+        ended = read_loop(stream, &node, state, &weak_queue, &mut sent_to) => ended,
         ended = write_loop(sink, receiver) => ended,
     };
     state.clients.unregister(&node, slot_id, &sent_to);
@@ -47,7 +47,7 @@ async fn read_loop(
     mut stream: SplitStream<Socket>,
     node: &Key,
     state: &RelayState,
-    weak_outbox: &WeakOutbox,
+    weak_queue: &WeakSendQueue,
     sent_to: &mut HashSet<Key>,
 ) -> Result<()> {
     let mut limiter = RateLimiter::default();
@@ -55,12 +55,12 @@ async fn read_loop(
     loop {
         let Ok(message) = timeout(PING_INTERVAL, stream.next()).await else {
             // The client has lost its slot, so the write loop ends the connection.
-            let Some(outbox) = weak_outbox.upgrade() else { continue };
+            let Some(queue) = weak_queue.upgrade() else { continue };
             if unanswered_pings == MAX_UNANSWERED_PINGS {
                 bail!("keep-alive timeout");
             }
             unanswered_pings += 1;
-            outbox.try_send(ping());
+            queue.try_send(ping());
             continue;
         };
         unanswered_pings = 0;
@@ -79,14 +79,14 @@ async fn read_loop(
                     sent_to.insert(to);
                 }
             }
-            RelayFrame::Ping(pong) => drop(weak_outbox.upgrade().map(|outbox| outbox.try_send(pong))),
+            RelayFrame::Ping(pong) => drop(weak_queue.upgrade().map(|queue| queue.try_send(pong))),
             RelayFrame::Pong => {}
         }
     }
 }
 
-/// Writes queued messages, and closes the WebSocket once the last [`Outbox`] is dropped.
-async fn write_loop(mut sink: SplitSink<Socket, Message>, mut receiver: OutboxReceiver) -> Result<()> {
+/// Writes queued messages, and closes the WebSocket once the last [`SendQueue`] is dropped.
+async fn write_loop(mut sink: SplitSink<Socket, Message>, mut receiver: SendQueueReceiver) -> Result<()> {
     let timed_out = "write timeout";
     while let Some(message) = receiver.next().await {
         timeout(WRITE_TIMEOUT, sink.feed(Message::binary(message))).await.context(timed_out)??;

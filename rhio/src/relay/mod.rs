@@ -10,7 +10,6 @@ mod login;
 mod metrics;
 mod rate_limiter;
 mod state;
-mod transport;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -21,9 +20,11 @@ use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use rhio_config::{Config, Loaded, Overrides};
 use rhio_net::relay::address_discovery::AddressDiscovery;
-use rhio_net::relay::login::signed_url;
-use tokio::sync::Semaphore;
+use rhio_net::relay::certificates;
+use rhio_net::settings::Transport;
+use rhio_process::signals::{ControlEvent, Signals};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
@@ -31,12 +32,9 @@ use tracing::{error, info, warn};
 use crate::certificate::Certificate;
 use crate::config_file::FileWatcher;
 use crate::server::http::{self, BindError};
-use crate::shutdown::{ControlEvent, Signals, next_event};
-use acceptor::{Acceptor, Throttle};
+use acceptor::Acceptor;
 use metrics::Metrics;
-use rhio_config::{Config, Loaded, Overrides};
 use state::RelayState;
-pub use transport::transport;
 
 /// How often the configuration file is polled.
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -58,7 +56,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> 
     info!(code = "relay_running", nodes = config.nodes.len(), "the relay is running");
     let mut file = FileWatcher::since(file, digest, CONFIG_POLL_INTERVAL);
     loop {
-        match next_event(&mut signals, &mut file).await {
+        match file.next_event(&mut signals).await {
             ControlEvent::Stop(name) => {
                 info!(code = "stopping", signal = name, "shutting down");
                 break;
@@ -91,8 +89,8 @@ fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Resu
         let certificate = Certificate::load("relay.tls", files)?;
         tls = Some(certificate.acceptor()?);
         if relay.address_port != 0 {
-            let observer = observe(config.bind_address, relay.address_port, &certificate)?;
-            tasks.spawn(observer.run(stop.clone()));
+            let discovery = bind_address_discovery(config.bind_address, relay.address_port, &certificate)?;
+            tasks.spawn(discovery.run(stop.clone()));
         }
         tasks.spawn(reload_certificate(certificate, stop.clone()));
     }
@@ -104,17 +102,7 @@ fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Resu
         require_bound_login = relay.require_bound_login,
         "listening for nodes on TCP"
     );
-    let permits = Arc::new(Semaphore::new(relay.max_connections));
-    let urls = relay.urls.iter().map(|url| signed_url(url).with_context(|| format!("invalid URL {url} in relay.urls")));
-    let acceptor = Acceptor {
-        state: Arc::clone(&state),
-        tls,
-        permits,
-        urls: urls.collect::<Result<_>>()?,
-        require_bound_login: relay.require_bound_login,
-        unlisted_log: Throttle::default(),
-        unbound_log: Throttle::default(),
-    };
+    let acceptor = Acceptor::new(relay, Arc::clone(&state), tls)?;
     tasks.spawn(acceptor.run(listener, stop.clone()));
     if config.http_bind_port != 0 {
         let listener = http::bind(config.http_bind_address, config.http_bind_port)?;
@@ -134,7 +122,7 @@ async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationTok
         match outcome {
             Ok(()) => info!(
                 code = "relay_certificate_reloaded",
-                certificate = %certificate.files().cert.display(),
+                certificate = %certificate.files.cert.display(),
                 "reloaded the TLS certificate"
             ),
             Err(error) => warn!(
@@ -146,8 +134,12 @@ async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationTok
     }
 }
 
-/// Listens on `address`, or on IPv6 and IPv4 where the system has both.
-fn observe(address: Option<IpAddr>, port: u16, certificate: &Arc<Certificate>) -> Result<AddressDiscovery> {
+/// Opens the UDP port that reports their public addresses to nodes. Listens on `address`, or on IPv6 and IPv4 where the system has both.
+fn bind_address_discovery(
+    address: Option<IpAddr>,
+    port: u16,
+    certificate: &Arc<Certificate>,
+) -> Result<AddressDiscovery> {
     let bind = |ip: IpAddr| AddressDiscovery::bind(SocketAddr::new(ip, port), Arc::<Certificate>::clone(certificate));
     let opened = match address {
         Some(address) => bind(address),
@@ -195,4 +187,19 @@ fn reload(config: &mut Config, overrides: &Overrides, state: &RelayState) {
     state.reload(&new);
     (config.nodes, config.relay.max_rate) = (new.nodes, new.relay.max_rate);
     info!(code = "config_reloaded", nodes = config.nodes.len(), "configuration reloaded");
+}
+
+/// A node's transport settings, including its relays. Loads the certificates in `network.relay_ca`.
+///
+/// # Errors
+/// If that file cannot be read.
+pub fn transport(config: &Config) -> Result<Transport> {
+    let network = &config.network;
+    let relay_roots = network.relay_ca.as_deref().map(certificates).transpose()?.unwrap_or_default();
+    Ok(Transport {
+        bind_address: config.bind_address,
+        compression: network.compression,
+        relays: network.relays.clone(),
+        relay_roots,
+    })
 }

@@ -6,7 +6,7 @@ use parking_lot::RwLock;
 use rhio_config::Config;
 use rhio_core::id::PublicKey;
 
-use super::clients::{Clients, Key, Outbox};
+use super::clients::{Clients, Key, SendQueue};
 use super::metrics::Metrics;
 
 /// The reloadable settings.
@@ -36,10 +36,8 @@ impl RelayState {
 
     /// Applies a new configuration, and disconnects the nodes that it no longer lists.
     pub(super) fn reload(&self, config: &Config) {
-        let rules = Rules::of(config);
-        let nodes = rules.nodes.clone();
-        *self.rules.write() = rules;
-        self.clients.retain(|node| nodes.iter().any(|listed| listed.as_bytes() == node));
+        *self.rules.write() = Rules::of(config);
+        self.clients.retain(|node| config.nodes.iter().any(|listed| listed.public_key.as_bytes() == node));
     }
 
     pub(super) fn admits(&self, node: &PublicKey) -> bool {
@@ -47,11 +45,11 @@ impl RelayState {
     }
 
     /// Adds a connection and returns its slot id. `None` if a reload has removed the node since its login.
-    pub(super) fn register(&self, node: Key, outbox: Outbox, is_bound: bool) -> Option<u64> {
+    pub(super) fn register(&self, node: Key, queue: SendQueue, is_bound: bool) -> Option<u64> {
         // Held throughout, so that a reload either finds the connection or precedes the check.
         let rules = self.rules.read();
         let is_listed = rules.nodes.iter().any(|listed| *listed.as_bytes() == node);
-        is_listed.then(|| self.clients.register(node, outbox, is_bound))
+        is_listed.then(|| self.clients.register(node, queue, is_bound))
     }
 
     /// Bytes per second that each node may send.
@@ -69,8 +67,8 @@ mod tests {
         let node = PublicKey::from(p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key());
         let rules = RwLock::new(Rules { nodes: BTreeSet::from([node]), max_rate: None });
         let state = RelayState { rules, clients: Clients::new(Metrics::new().unwrap()) };
-        assert!(state.register(*node.as_bytes(), Outbox::new().0, true).is_some());
+        assert!(state.register(*node.as_bytes(), SendQueue::new().0, true).is_some());
         state.rules.write().nodes.clear();
-        assert_eq!(state.register(*node.as_bytes(), Outbox::new().0, true), None);
+        assert_eq!(state.register(*node.as_bytes(), SendQueue::new().0, true), None);
     }
 }

@@ -65,12 +65,8 @@ pub async fn execute(overview: &Overview, request: &Request, via: &'static str) 
     let name = target(&command).to_owned();
     let task = tokio::spawn(async move {
         let _permit = permit;
-        let timed_out = |_| {
-            Err(CommandError::new(
-                ErrorKind::Timeout,
-                "the command timed out; `rhio status` shows whether it took effect",
-            ))
-        };
+        let reason = "the command timed out; `rhio status` shows whether it took effect";
+        let timed_out = |_| Err(CommandError::new(ErrorKind::Timeout, reason));
         match tokio::time::timeout(TIMEOUT, router.command(command)).await.unwrap_or_else(timed_out) {
             Ok(reply) => {
                 info!(code = "command_completed", command = verb, name, via, "ran an operator's command");

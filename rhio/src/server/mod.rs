@@ -8,13 +8,13 @@
 //! | [`command`], `collections`, [`votes`] | decode and run requests, for every transport |
 //! | `access`, `class` | the token check and the request classes, which HTTP and the tunnel share |
 
-pub(crate) mod access;
+pub mod access;
 pub mod class;
 mod collections;
 pub mod command;
 pub mod http;
 pub mod nats;
-pub(crate) mod options;
+pub mod options;
 pub mod request;
-pub(crate) mod tunnel;
+pub mod tunnel;
 pub mod votes;

@@ -82,7 +82,7 @@ impl Request {
             Verb::InheritPeers => text
                 .parse()
                 .map(Command::InheritPeers)
-                .map_err(|_| invalid("expected this node's previous public key, 64 hex digits".into())),
+                .map_err(|_| CommandError::invalid("expected this node's previous public key, 64 hex digits")),
             Verb::Invite => invite(text),
             Verb::Join => {
                 let JoinRequest { token, name } = body(&text, r#"{"token": …, "name": …}"#)?;
@@ -109,16 +109,13 @@ pub(super) fn target(command: &Command) -> &str {
     }
 }
 
-fn invalid(reason: String) -> CommandError {
-    CommandError::invalid(reason)
-}
-
 fn body<T: serde::de::DeserializeOwned>(text: &str, expected: &str) -> Result<T, CommandError> {
-    serde_json::from_str(text).map_err(|_| invalid(format!("invalid request; expected the JSON object {expected}")))
+    serde_json::from_str(text)
+        .map_err(|_| CommandError::invalid(format!("invalid request; expected the JSON object {expected}")))
 }
 
 fn peer_name(name: String) -> Result<String, CommandError> {
-    check_name(&name).map_err(|problem| invalid(format!("the peer's name {problem}")))?;
+    check_name(&name).map_err(|problem| CommandError::invalid(format!("the peer's name {problem}")))?;
     Ok(name)
 }
 
@@ -129,11 +126,12 @@ fn invite(text: String) -> Result<Command, CommandError> {
     };
     let ttl = ttl.map(|ttl| match ttl {
         Ttl::Seconds(seconds) => Ok(Duration::from_secs(seconds)),
-        Ttl::Text(text) => {
-            duration::parse_positive(&text).map_err(|problem| invalid(format!("invalid 'ttl': {problem}")))
-        }
+        Ttl::Text(text) => duration::parse_positive(&text)
+            .map_err(|problem| CommandError::invalid(format!("invalid 'ttl': {problem}"))),
     });
-    let endpoint = |text: &String| parse_endpoint(text).map_err(|why| invalid(format!("invalid 'endpoints': {why}")));
+    let endpoint = |text: &String| {
+        parse_endpoint(text).map_err(|why| CommandError::invalid(format!("invalid 'endpoints': {why}")))
+    };
     let endpoints = endpoints.iter().map(endpoint).collect::<Result<_, _>>()?;
     Ok(Command::Invite { name: peer_name(name)?, ttl: ttl.transpose()?, endpoints })
 }

@@ -53,10 +53,8 @@ pub async fn get_over_nats(overview: &Overview, payload: &[u8]) -> Result<model:
 
 fn text(payload: &[u8]) -> Result<Cow<'_, str>, CommandError> {
     if payload.len() > MAX_REQUEST_LEN {
-        return Err(CommandError::new(
-            ErrorKind::TooLarge,
-            format!("the request is longer than {MAX_REQUEST_LEN} bytes"),
-        ));
+        let reason = format!("the request is longer than {MAX_REQUEST_LEN} bytes");
+        return Err(CommandError::new(ErrorKind::TooLarge, reason));
     }
     Ok(String::from_utf8_lossy(payload))
 }

@@ -87,14 +87,10 @@ struct Exporter {
     headers: HeaderMap,
     resource: Resource,
     metrics: Arc<Metrics>,
-    logged: LogState,
-}
-
-/// What has been logged about failures and dropped spans.
-struct LogState {
     /// A failure was logged, and no request has succeeded since.
-    failing: bool,
-    dropped: u64,
+    is_failing: bool,
+    /// The count of dropped spans at the last log line about them.
+    logged_drops: u64,
     drop_log: Throttle<Instant>,
 }
 
@@ -136,8 +132,8 @@ impl Exporter {
             ],
             ..Resource::default()
         };
-        let logged = LogState { failing: false, dropped: 0, drop_log: Throttle::new(DROP_LOG_INTERVAL) };
-        Ok(Self { client, url, headers, resource, metrics, logged })
+        let drop_log = Throttle::new(DROP_LOG_INTERVAL);
+        Ok(Self { client, url, headers, resource, metrics, is_failing: false, logged_drops: 0, drop_log })
     }
 
     /// Exports batches until stopped, and then flushes the queue without retries.
@@ -149,7 +145,6 @@ impl Exporter {
                 break;
             }
         }
-        let mut batch = Vec::new();
         loop {
             if let Some((body, count)) = unsent.take() {
                 if let Err(failure) = self.send(body).await {
@@ -158,15 +153,11 @@ impl Exporter {
                 }
                 self.metrics.spans.with_label_values(&["exported"]).inc_by(count);
             }
-            while batch.len() < MAX_BATCH
-                && let Ok(span) = spans.try_recv()
-            {
-                batch.push(span);
-            }
+            let batch: Vec<_> = std::iter::from_fn(|| spans.try_recv().ok()).take(MAX_BATCH).collect();
             if batch.is_empty() {
                 return;
             }
-            unsent = Some(self.encode(std::mem::take(&mut batch)));
+            unsent = Some(self.encode(batch));
         }
     }
 
@@ -240,7 +231,7 @@ impl Exporter {
     }
 
     fn log_failure(&mut self, reason: &str) {
-        if !std::mem::replace(&mut self.logged.failing, true) {
+        if !std::mem::replace(&mut self.is_failing, true) {
             self.mark_drops_logged();
             warn!(
                 code = "otlp_export_failed",
@@ -252,11 +243,11 @@ impl Exporter {
     }
 
     fn log_success(&mut self) {
-        let dropped = self.metrics.spans.with_label_values(&["dropped"]).get() - self.logged.dropped;
-        if std::mem::take(&mut self.logged.failing) {
+        let dropped = self.metrics.spans.with_label_values(&["dropped"]).get() - self.logged_drops;
+        if std::mem::take(&mut self.is_failing) {
             info!(code = "otlp_export_recovered", endpoint = %self.url, dropped, "span export recovered");
             self.mark_drops_logged();
-        } else if dropped > 0 && self.logged.drop_log.allow(Instant::now()) {
+        } else if dropped > 0 && self.drop_log.allow(Instant::now()) {
             warn!(
                 code = "otlp_spans_dropped",
                 endpoint = %self.url,
@@ -268,18 +259,17 @@ impl Exporter {
     }
 
     fn mark_drops_logged(&mut self) {
-        self.logged.dropped = self.metrics.spans.with_label_values(&["dropped"]).get();
+        self.logged_drops = self.metrics.spans.with_label_values(&["dropped"]).get();
     }
 }
 
 /// The next batch, once it is full or [`LINGER`] has passed. `None` if stopped while waiting for the first span.
 async fn next_batch(spans: &mut mpsc::Receiver<Span>, stop: &CancellationToken) -> Option<Vec<Span>> {
-    let mut batch = Vec::new();
     let first = tokio::select! {
         () = stop.cancelled() => return None,
         first = spans.recv() => first?,
     };
-    batch.push(first);
+    let mut batch = vec![first];
     let until = tokio::time::sleep(LINGER);
     tokio::pin!(until);
     while batch.len() < MAX_BATCH {
@@ -299,5 +289,5 @@ fn error_message(error: &reqwest::Error) -> String {
     if error.is_timeout() {
         return "request timed out".to_owned();
     }
-    crate::error_chain::cause(error)
+    crate::error_chain::root_cause(error)
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
-use crate::error_chain::cause;
+use crate::error_chain::root_cause;
 
 /// How long a relay may take to respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ async fn probe(world: &World, relay: &str) -> Result<CheckResult> {
 }
 
 async fn send(request: RequestBuilder) -> Result<Response> {
-    request.send().await.map_err(|error| anyhow::anyhow!(cause(&error)))
+    request.send().await.map_err(|error| anyhow::anyhow!(root_cause(&error)))
 }
 
 fn client(world: &World, url: &Url) -> Result<Client> {

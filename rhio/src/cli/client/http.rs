@@ -12,7 +12,7 @@ use rhio_config::{Config, Secret};
 use rhio_key::redact::{self, REDACTED};
 
 use super::reply::{COMMAND_TIMEOUT, MAX_RESPONSE_LEN, STATUS_TIMEOUT, StatusError, StatusReply, decode_outcome};
-use crate::error_chain::cause;
+use crate::error_chain::root_cause;
 use crate::server::request::Request;
 
 const PATH: &str = HttpOp::Status.path();
@@ -51,7 +51,7 @@ impl Http {
         let name = url.port().map_or(name.clone(), |port| format!("{name}:{port}"));
         let trust = pinned_certificate(&url, config)?;
         let client = client(&url, trust.as_ref(), Policy::default())
-            .map_err(|error| StatusError::NoResponse { from: name.clone(), reason: cause(&error) })?;
+            .map_err(|error| StatusError::NoResponse { from: name.clone(), reason: root_cause(&error) })?;
         Ok(Self { client, url, name, token: config.api_token.clone(), trust })
     }
 
@@ -96,7 +96,7 @@ impl Http {
         let response = sent.map_err(|error| {
             // A connection was made, so a server is listening.
             if error.is_request() && !error.is_connect() && !error.is_timeout() {
-                unexpected(cause(&error))
+                unexpected(root_cause(&error))
             } else {
                 self.no_response(&error)
             }
@@ -129,7 +129,7 @@ impl Http {
         let reason = if error.is_timeout() {
             format!("timed out after {} s", STATUS_TIMEOUT.as_secs())
         } else {
-            explain_tls_error(cause(error))
+            explain_tls_error(root_cause(error))
         };
         StatusError::NoResponse { from: self.name.clone(), reason }
     }
@@ -148,7 +148,7 @@ impl Http {
         let mut headers = bearer(token).ok_or("the API token has a character that HTTP does not allow")?;
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let method = route.method.as_str().parse::<Method>().map_err(|error| error.to_string())?;
-        let no_response = |error: reqwest::Error| format!("no response from {}: {}", self.name, cause(&error));
+        let no_response = |error: reqwest::Error| format!("no response from {}: {}", self.name, root_cause(&error));
         let sending = client(&url, self.trust.as_ref(), Policy::none()).map_err(no_response)?.request(method, url);
         let response =
             sending.headers(headers).body(body).timeout(COMMAND_TIMEOUT).send().await.map_err(no_response)?;

@@ -140,7 +140,7 @@ impl Transport for Tunnel {
 fn signing_key(config: &Config) -> Result<SigningKey, String> {
     let identity = node_key::load(config);
     let identity = identity.map_err(|error| format!("{error}; pass the node's key with --private-key-path"))?;
-    Ok(identity.signing_key().clone())
+    Ok(identity.key)
 }
 
 /// Sends a small request, and buffers its response.

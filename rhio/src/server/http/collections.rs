@@ -14,8 +14,7 @@ use rhio_collections::Error;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::body::{BODY_TIMEOUT, read_body_within};
-use super::limits::BodyRead;
+use super::limits::{BODY_TIMEOUT, BodyRead, read_body_within};
 use super::preconditions::{self, Selection};
 use crate::server::collections::{
     ErrorBody, Executor, Fields, MAX_COMPACT_LEN, Output, Request, check_len, check_names, decode_fields,

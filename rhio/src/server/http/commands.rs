@@ -11,8 +11,8 @@ use rhio_api::CommandError;
 use rhio_api::operations::Verb;
 use serde_json::{Map, Value};
 
-use super::body::read_body;
 use super::error::refusal;
+use super::limits::read_body;
 use crate::server::command;
 use crate::server::options::Options;
 use crate::server::request::Request;

@@ -27,11 +27,8 @@ const SCRIPT: &str = concat!(
 );
 
 static PAGE: LazyLock<String> = LazyLock::new(|| {
-    include_str!("dashboard.html").replacen("<style></style>", &format!("<style>{STYLE}</style>"), 1).replacen(
-        "<script></script>",
-        &format!("<script>{SCRIPT}</script>"),
-        1,
-    )
+    let page = include_str!("dashboard/index.html").replacen("<style></style>", &format!("<style>{STYLE}</style>"), 1);
+    page.replacen("<script></script>", &format!("<script>{SCRIPT}</script>"), 1)
 });
 
 /// Serves the page.

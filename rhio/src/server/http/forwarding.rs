@@ -19,10 +19,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
-use super::body::read_body_up_to;
 use super::collections::IDEMPOTENCY_KEY;
 use super::error::refusal;
-use super::limits::BodyRead;
+use super::limits::{BODY_TIMEOUT, BodyRead, read_body_within};
 use super::objects::HASH_HEADER;
 use super::status;
 use crate::server::access::Access;
@@ -190,7 +189,7 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
         Class::Collection if parts.method == Method::POST && parts.uri.path().ends_with("/batch") => {
             Payload::Streamed(body)
         }
-        _ => match read_body_up_to(body, max_len).await {
+        _ => match read_body_within(body, max_len, BODY_TIMEOUT).await {
             Ok(body) => Payload::Buffered(body),
             Err(error) => return refusal(error),
         },
@@ -319,28 +318,20 @@ impl Forwarding {
 
     fn explain(&self, failure: Failure, class: Class, is_command: bool) -> CommandError {
         let effect = if is_command { "the command has not run; " } else { "" };
-        let (kind, reason) = match failure {
-            Failure::NotRun => (ErrorKind::Unavailable, format!("{}; {effect}try again shortly", self.no_leader())),
-            Failure::Lost if !is_command => {
-                (ErrorKind::Unavailable, "no response from the leader; try again".to_owned())
+        let lost = |kind, advice: &str| CommandError::new(kind, format!("no response from the leader; {advice}"));
+        match failure {
+            Failure::NotRun => CommandError::unavailable(format!("{}; {effect}try again shortly", self.no_leader())),
+            Failure::Lost if !is_command => lost(ErrorKind::Unavailable, "try again"),
+            Failure::Lost if class == Class::Collection => lost(ErrorKind::Timeout, collections::UNKNOWN_OUTCOME),
+            Failure::Lost if class == Class::Transfer => {
+                lost(ErrorKind::Timeout, "`rhio ls` shows whether the object was stored")
             }
-            Failure::Lost if class == Class::Collection => {
-                (ErrorKind::Timeout, format!("no response from the leader; {}", collections::UNKNOWN_OUTCOME))
-            }
-            Failure::Lost if class == Class::Transfer => (
-                ErrorKind::Timeout,
-                "no response from the leader; `rhio ls` shows whether the object was stored".to_owned(),
-            ),
-            Failure::Lost => (
-                ErrorKind::Timeout,
-                "no response from the leader; `rhio status` shows whether the command took effect".to_owned(),
-            ),
-            Failure::TooLarge => (
+            Failure::Lost => lost(ErrorKind::Timeout, "`rhio status` shows whether the command took effect"),
+            Failure::TooLarge => CommandError::new(
                 ErrorKind::BadUpstream,
                 format!("the response exceeds {MAX_RESPONSE_LEN} bytes; request less, or use the leader's HTTP port"),
             ),
-        };
-        CommandError::new(kind, reason)
+        }
     }
 }
 

@@ -1,22 +1,23 @@
-//! The layer that bounds each request's time, and the number of requests of each class.
+//! Bounds the time of each HTTP request, the size of its body, and the number of requests of each class (reads, commands,
+//! long polls, transfers and requests to collections), so that no class can starve another.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt;
-use rhio_api::CommandError;
+use rhio_api::{CommandError, ErrorKind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::body::BODY_TIMEOUT;
 use super::error::refusal;
 use crate::server::class::{COLLECTION_TIMEOUT, Class, MAX_LONG_POLL};
 use crate::server::command;
+use crate::server::request::MAX_REQUEST_LEN;
 
 /// Open connections. A further one replaces the one that has been idle longest.
 pub const MAX_CONNECTIONS: usize = 2048;
@@ -28,6 +29,8 @@ const MAX_COLLECTION_REQUESTS: usize = 1024;
 const MAX_READS: usize = 256;
 /// How long a read may take.
 const DEADLINE: Duration = Duration::from_secs(10);
+/// How long a client may take to send a body.
+pub const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 // Health checks must still get a connection.
 const _: () = assert!(2 * MAX_TRANSFERS + MAX_LONG_POLLS + MAX_COLLECTION_REQUESTS + MAX_READS + 64 <= MAX_CONNECTIONS);
@@ -115,4 +118,18 @@ pub fn holding(body: Body, permit: impl Send + 'static) -> Body {
 fn busy(reason: &str) -> Response {
     let headers = [(header::RETRY_AFTER, "1"), (header::CONNECTION, "close")];
     (headers, refusal(CommandError::unavailable(format!("{reason}; try again later")))).into_response()
+}
+
+/// Reads the small body of a command.
+pub async fn read_body(body: Body) -> Result<Bytes, CommandError> {
+    read_body_within(body, MAX_REQUEST_LEN, BODY_TIMEOUT).await
+}
+
+pub async fn read_body_within(body: Body, max_len: usize, limit: Duration) -> Result<Bytes, CommandError> {
+    let (kind, reason) = match timeout(limit, axum::body::to_bytes(body, max_len)).await {
+        Ok(Ok(payload)) => return Ok(payload),
+        Ok(Err(_)) => (ErrorKind::TooLarge, format!("the body is incomplete or longer than {max_len} bytes")),
+        Err(_) => (ErrorKind::RequestTimeout, "timed out reading the request body".to_owned()),
+    };
+    Err(CommandError::new(kind, reason))
 }

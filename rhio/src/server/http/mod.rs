@@ -4,7 +4,6 @@
 //! handlers; `connection` and `limits` bound the resources of a client. `s3` is the S3 gateway, on a port of its own.
 
 mod authorized;
-mod body;
 mod collections;
 mod commands;
 mod connection;
@@ -14,11 +13,9 @@ mod forwarding;
 mod limits;
 mod objects;
 mod preconditions;
-mod proofs;
 mod receipts;
-mod redaction;
 mod routes;
-pub(crate) mod s3;
+pub mod s3;
 mod status;
 pub mod tunnelled;
 mod votes;
@@ -102,12 +99,12 @@ pub async fn run_s3_gateway(
 }
 
 /// Applies renewed certificates until stopped.
-pub(crate) async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationToken) {
+pub async fn reload_certificate(certificate: Arc<Certificate>, stop: CancellationToken) {
     while let Some(outcome) = stop.run_until_cancelled(certificate.reload_on_change()).await {
         match outcome {
             Ok(()) => info!(
                 code = "api_certificate_reloaded",
-                certificate = %certificate.files().cert.display(),
+                certificate = %certificate.files.cert.display(),
                 "reloaded the TLS certificate"
             ),
             Err(error) => warn!(

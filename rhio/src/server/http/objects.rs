@@ -23,7 +23,7 @@ use tracing::debug;
 use super::error::{ErrorResponse, refusal};
 use super::preconditions::{self, Selection};
 use super::status::limit;
-use crate::error_chain::cause;
+use crate::error_chain::root_cause;
 use crate::server::{command, votes};
 use crate::status::overview::Overview;
 
@@ -56,14 +56,9 @@ pub async fn catalog(
     let mut objects: Vec<_> = page.objects.into_iter().map(describe).collect();
     votes::add_verdicts(&overview, &mut objects).await;
     let catalogs = page.catalogs.into_iter();
-    Ok(Json(model::CatalogPage {
-        objects,
-        prefixes: page.prefixes,
-        catalogs: catalogs
-            .map(|one| model::Catalog { node: one.node, author: one.author.to_string(), bucket: one.bucket })
-            .collect(),
-        next: page.next,
-    }))
+    let catalogs =
+        catalogs.map(|one| model::Catalog { node: one.node, author: one.author.to_string(), bucket: one.bucket });
+    Ok(Json(model::CatalogPage { objects, prefixes: page.prefixes, catalogs: catalogs.collect(), next: page.next }))
 }
 
 fn describe(object: CatalogObject) -> model::CatalogObject {
@@ -136,8 +131,8 @@ async fn content(
         }
         Selection::BadRange(reason) => {
             let content_range = [(header::CONTENT_RANGE, format!("bytes */{size}"))];
-            return Ok((validators, content_range, refusal(CommandError::new(ErrorKind::InvalidRange, reason)))
-                .into_response());
+            let error = CommandError::new(ErrorKind::InvalidRange, reason);
+            return Ok((validators, content_range, refusal(error)).into_response());
         }
     };
     // The content is a peer's, and shares an origin with the dashboard's token: a browser must only ever save it.
@@ -217,7 +212,7 @@ async fn upload(
     let content_type = text(header::CONTENT_TYPE);
     let request = PutRequest { bucket: bucket.filter(|name| !name.is_empty()), key, size, content_type, hash };
     // The first read of the body sends `100 Continue`, so the router can refuse before the client sends anything.
-    let chunks = body.into_data_stream().map_err(|error| io::Error::other(cause(&error))).boxed();
+    let chunks = body.into_data_stream().map_err(|error| io::Error::other(root_cause(&error))).boxed();
     let stored = command::router(overview)?.put(request, chunks).await?;
     Ok(model::StoredObject { bucket: stored.bucket, key: stored.key, hash: stored.hash.to_string(), size: stored.size })
 }

@@ -1,4 +1,5 @@
-//! The handlers of receipts and waits.
+//! The HTTP handlers of receipts, which are subscribers' signed statements of what they store: listing them, waiting for
+//! them with a long poll, and exporting the proof that one object or message was published and received.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,13 +7,13 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
+use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use rhio_api::CommandError;
-use rhio_api::model::Wait;
-use rhio_router::WaitRequest;
+use rhio_api::model::{Kind, ReaderReceipt, Wait};
+use rhio_router::{ProofRequest, WaitRequest};
 use serde::Deserialize;
 
-use super::error::refusal;
+use super::error::ErrorResponse;
 use crate::server::command;
 use crate::status::overview::Overview;
 
@@ -21,11 +22,8 @@ const MAX_POLL: f64 = 30.0;
 /// The poll without the `wait` parameter.
 const DEFAULT_POLL: f64 = 1.0;
 
-pub async fn receipts(State(overview): State<Arc<Overview>>) -> Response {
-    match command::router(&overview) {
-        Ok(router) => Json(router.receipts().await).into_response(),
-        Err(error) => refusal(error),
-    }
+pub async fn receipts(State(overview): State<Arc<Overview>>) -> Result<Json<Vec<ReaderReceipt>>, ErrorResponse> {
+    Ok(Json(command::router(&overview)?.receipts().await))
 }
 
 #[derive(Deserialize)]
@@ -39,19 +37,41 @@ pub struct WaitQuery {
     wait: Option<f64>,
 }
 
-pub async fn wait(State(overview): State<Arc<Overview>>, query: Result<Query<WaitQuery>, QueryRejection>) -> Response {
-    let outcome = async {
-        let Query(query) = query.map_err(|rejection| CommandError::invalid(rejection.body_text()))?;
-        poll(&overview, query).await
-    };
-    outcome.await.map_or_else(refusal, |wait| Json(wait).into_response())
-}
-
-async fn poll(overview: &Overview, query: WaitQuery) -> Result<Wait, CommandError> {
-    let WaitQuery { target, nodes, copies, token, wait } = query;
+pub async fn wait(
+    State(overview): State<Arc<Overview>>,
+    query: Result<Query<WaitQuery>, QueryRejection>,
+) -> Result<Json<Wait>, ErrorResponse> {
+    let Query(WaitQuery { target, nodes, copies, token, wait }) = query?;
     let seconds = Some(wait.unwrap_or(DEFAULT_POLL)).filter(|seconds| (0.0..=MAX_POLL).contains(seconds));
-    let seconds = seconds.ok_or_else(|| CommandError::invalid(format!("wait must be 0 to {MAX_POLL} seconds")))?;
+    let seconds = seconds.ok_or_else(|| ErrorResponse::invalid(format!("wait must be 0 to {MAX_POLL} seconds")))?;
     let nodes = nodes.split(',').map(ToOwned::to_owned).collect();
     let request = WaitRequest { target, nodes, copies, token, timeout: Duration::from_secs_f64(seconds) };
-    command::router(overview)?.wait(request).await
+    Ok(Json(command::router(&overview)?.wait(request).await?))
+}
+
+#[derive(Deserialize)]
+pub struct ProofQuery {
+    item: String,
+    node: Option<String>,
+    kind: Option<ItemKind>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum ItemKind {
+    Object,
+    Message,
+}
+
+pub async fn proof(
+    State(overview): State<Arc<Overview>>,
+    query: Result<Query<ProofQuery>, QueryRejection>,
+) -> Result<Response, ErrorResponse> {
+    let Query(ProofQuery { item, node, kind }) = query?;
+    let kind = kind.map(|kind| match kind {
+        ItemKind::Object => Kind::Bucket,
+        ItemKind::Message => Kind::Subject,
+    });
+    let proof = command::router(&overview)?.proof(ProofRequest { item, node, kind }).await?;
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], proof.encode()).into_response())
 }

@@ -8,10 +8,7 @@ use axum::{Json, Router};
 use rhio_api::operations::{HttpOp, Method, Operation};
 
 use super::limits::{self, Limits};
-use super::{
-    authorized, collections, commands, dashboard, error, forwarding, objects, proofs, receipts, redaction, s3, status,
-    votes,
-};
+use super::{authorized, collections, commands, dashboard, error, forwarding, objects, receipts, s3, status, votes};
 use crate::server::collections::Executor;
 use crate::status::overview::Overview;
 
@@ -20,14 +17,14 @@ pub fn router(overview: Arc<Overview>) -> Router {
     let forwarding = forwarding::Forwarding::new(Arc::clone(&overview));
     routes(Arc::clone(&overview))
         .layer(from_fn_with_state(forwarding, forwarding::layer))
-        .layer(from_fn_with_state(overview, redaction::layer))
+        .layer(from_fn_with_state(overview, authorized::redact_probes))
         .layer(from_fn_with_state(Limits::new(), limits::layer))
 }
 
 /// The routes of the tunnel, always served by this replica. The S3 gateway has its own limits and errors.
 pub fn local_router(overview: Arc<Overview>) -> Router {
     let api = routes(Arc::clone(&overview))
-        .layer(from_fn_with_state(Arc::clone(&overview), redaction::layer))
+        .layer(from_fn_with_state(Arc::clone(&overview), authorized::redact_probes))
         .layer(from_fn_with_state(Limits::new(), limits::layer));
     s3::with_forwarded_route(api, overview)
 }
@@ -50,7 +47,7 @@ fn routes(overview: Arc<Overview>) -> Router {
             Operation::Collection(op) => collections::handler(method, op, Arc::clone(&executor)),
             Operation::Nats(_) => continue,
         };
-        let authorize = from_fn_with_state((Arc::clone(&overview), operation.access()), authorized::layer);
+        let authorize = from_fn_with_state((Arc::clone(&overview), operation.access()), authorized::authorize);
         router = router.route(route.path, handler.route_layer(authorize));
     }
     router.fallback(error::not_found).method_not_allowed_fallback(error::wrong_method).with_state(overview)
@@ -74,7 +71,7 @@ fn handler(method: MethodFilter, op: HttpOp) -> MethodRouter<Arc<Overview>> {
         HttpOp::Readiness => on(method, status::readyz),
         HttpOp::Health => on(method, status::health),
         HttpOp::Metrics => on(method, status::metrics),
-        HttpOp::OpenApi => on(method, openapi),
+        HttpOp::OpenApi => on(method, || async { Json(rhio_api::openapi::document()) }),
         HttpOp::Status => on(method, status::status),
         HttpOp::Peers => on(method, status::peers),
         HttpOp::PeerCount => on(method, status::peer_count),
@@ -95,12 +92,8 @@ fn handler(method: MethodFilter, op: HttpOp) -> MethodRouter<Arc<Overview>> {
         HttpOp::UploadByPath => on(method, objects::upload_by_path),
         HttpOp::Receipts => on(method, receipts::receipts),
         HttpOp::Wait => on(method, receipts::wait),
-        HttpOp::Proof => on(method, proofs::export),
+        HttpOp::Proof => on(method, receipts::proof),
         HttpOp::Votes => on(method, votes::read),
         HttpOp::Vote => on(method, votes::cast),
     }
-}
-
-async fn openapi() -> Json<serde_json::Value> {
-    Json(rhio_api::openapi::document())
 }

@@ -8,8 +8,8 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use rhio_api::model;
 
-use super::body::read_body;
 use super::error::ErrorResponse;
+use super::limits::read_body;
 use crate::server::votes;
 use crate::status::overview::Overview;
 

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::debug;
 
-use super::authorized;
+use super::{UNAUTHORIZED, denial};
 use crate::server::collections::{ErrorBody, Executor, Output, Request, check_len, decode_fields};
 use crate::status::overview::{Overview, Running};
 
@@ -93,8 +93,8 @@ pub async fn serve(
 impl Server {
     async fn accept(self: Arc<Self>, collection: Arc<str>, mut requests: Requests) {
         while let Some(request) = requests.next().await {
-            if let Some(reason) = authorized::denial(&self.overview, &request) {
-                refuse(&request, &Error::new(authorized::UNAUTHORIZED, reason)).await;
+            if let Some(reason) = denial(&self.overview, &request) {
+                refuse(&request, &Error::new(UNAUTHORIZED, reason)).await;
                 continue;
             }
             let len = request.payload().len();

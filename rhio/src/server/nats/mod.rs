@@ -3,7 +3,6 @@
 //! Any node of the account may get a request to `rhio.<command>`, and replies with text. Only one gets a request to
 //! `rhio.node.<public key>.<command>`, and replies with the JSON of the HTTP API.
 
-mod authorized;
 mod collections;
 mod endpoints;
 mod import;
@@ -27,6 +26,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use self::endpoints::{Endpoint, Handler};
+use crate::server::access::Access;
 use crate::server::{command, request, votes};
 use crate::status::overview::{Overview, Running};
 
@@ -38,6 +38,8 @@ const MAX_IMPORTS: usize = 4;
 const MAX_REQUESTS: usize = 64;
 /// Delay before the service is registered again.
 const RETRY: Duration = Duration::from_secs(5);
+/// The `Nats-Service-Error-Code` of a request without a required token.
+const UNAUTHORIZED: u16 = 401;
 
 /// Serves requests until stopped.
 pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
@@ -88,10 +90,10 @@ async fn serve(
     let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
     while let Some((handler, request)) = requests.next().await {
         let found = handler.map_or_else(|| Handler::of_node_subject(request.subject()), Ok);
-        if let Some(reason) = authorized::denial(overview, &request) {
+        if let Some(reason) = denial(overview, &request) {
             if matches!(found, Ok(Handler::Op(NatsOp::Status))) {
                 reply_identity(&request, overview).await;
-            } else if let Err(error) = request.respond_error(authorized::UNAUTHORIZED, reason.to_owned()).await {
+            } else if let Err(error) = request.respond_error(UNAUTHORIZED, reason.to_owned()).await {
                 debug!(%error, "failed to reply to a NATS request");
             }
             continue;
@@ -120,15 +122,22 @@ async fn serve(
                 Ok(Handler::Op(NatsOp::Votes)) => {
                     reply_votes(&request, votes::get_over_nats(&overview, request.payload()).await).await;
                 }
-                Ok(Handler::Command(verb)) => {
-                    let as_json = handler.is_none();
-                    run_command(&request, &overview, verb, as_json).await;
-                }
+                // Only the node's own subjects, which have no fixed handler, reply with JSON.
+                Ok(Handler::Command(verb)) => run_command(&request, &overview, verb, handler.is_none()).await,
                 Err(unknown) => reply_text(&request, Err(unknown)).await,
             }
         });
     }
     Ok(())
+}
+
+/// Applies `api.require_token`: why the request is refused, if it is. The check precedes dispatch, so it covers every subject.
+fn denial(overview: &Overview, request: &Request) -> Option<&'static str> {
+    if !overview.requires_token() {
+        return None;
+    }
+    let access = Access::check_header(overview.api_token().as_ref(), request.header("Authorization"));
+    access.denial().map(|(_, reason)| reason)
 }
 
 fn log_denied(denied: &[String]) {

@@ -20,7 +20,7 @@ use super::flow::LinkError;
 use super::link::{Link, Outbound, pipe};
 use super::tickets::Ticket;
 use super::wire::{Cipher, Message, leader_subject, reply_subject};
-use crate::error_chain::cause;
+use crate::error_chain::root_cause;
 use crate::server::access::Access;
 use crate::server::class::Class;
 
@@ -125,7 +125,7 @@ impl Connection {
         let explain = {
             let broken = Arc::clone(&broken);
             move |error: hyper::Error| {
-                let reason = broken.get().map_or_else(|| cause(&error), ToString::to_string);
+                let reason = broken.get().map_or_else(|| root_cause(&error), ToString::to_string);
                 io::Error::other(format!("the request over NATS failed: {reason}"))
             }
         };
