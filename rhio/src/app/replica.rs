@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rhio_api::model::Role;
 use rhio_config::Config;
 use rhio_nats::lease::{Election, ElectionRole, Lease, Record};
 use tracing::warn;
@@ -11,7 +12,7 @@ use tracing::warn;
 use super::instance::{Clients, Host, Instance};
 use super::port::Port;
 use super::{collections, identity};
-use crate::status::role::{Leader, Role};
+use crate::status::role::Leader;
 
 /// How long a departing standby keeps forwarding, so that the leader's close reaches the peers behind it.
 const FORWARD_GRACE: Duration = Duration::from_millis(300);

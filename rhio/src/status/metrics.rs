@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use prometheus::core::Collector;
 use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
 use rhio_api::model::{
-    self, ActiveSite, CheckState, CollectionState, ConsumerRole, Direction, EntryState, Kind, Verdict,
+    self, ActiveSite, CheckState, CollectionState, ConsumerRole, Direction, EntryState, Kind, Role, Verdict,
 };
 use rhio_api::times::{epoch_millis, epoch_seconds};
 use rhio_router::{ErrorCode, Rejection, Status};
@@ -17,7 +17,7 @@ use rhio_router::{ErrorCode, Rejection, Status};
 use super::health::is_reached_via_replica;
 use super::original_metrics;
 use super::overview::Overview;
-use super::role::{Role, RoleState};
+use super::role::RoleState;
 use crate::telemetry::logging;
 
 /// The content type of the response.

@@ -28,7 +28,7 @@ use super::history::{INTERVAL, Recorder, Sample};
 use super::operations;
 use super::progress::Progress;
 use super::redundancy::Redundancy;
-use super::role::{Role, RoleStatus};
+use super::role::RoleStatus;
 use crate::validation::Validation;
 
 /// The timeout for reading the state stream.
@@ -213,7 +213,7 @@ impl Overview {
 
     /// Whether this replica may act for the node: it holds the lease, or `ha` is off.
     pub fn is_active(&self) -> bool {
-        self.role.get().role == Role::Active
+        self.role.get().role == model::Role::Active
     }
 
     /// Whether it is active and has a router.
@@ -309,7 +309,7 @@ impl Overview {
         let role = self.role.get();
         let ha = model::Ha { replica: role.replica, leader: role.leader.map(|leader| leader.replica), term: role.term };
         model::NodeStatus {
-            role: if role.role == Role::Active { model::Role::Active } else { model::Role::Standby },
+            role: role.role,
             ha: role.enabled.then_some(ha),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             name: configured.name.clone(),

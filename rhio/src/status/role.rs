@@ -1,17 +1,8 @@
 //! This process's role among the replicas of its node.
 
+use rhio_api::model::Role;
 use rhio_nats::lease::Lease;
 use tokio::sync::watch;
-
-/// What a replica does.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
-    /// It replicates: it holds the lease, or `ha` is off.
-    #[default]
-    Active,
-    /// It waits for the lease.
-    Standby,
-}
 
 /// The replica that holds the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures_util::future::OptionFuture;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use rhio_api::model::NodeStatus;
+use rhio_api::model::{NodeStatus, Role};
 use rhio_api::operations::HttpOp;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_config::HealthFormat;
@@ -30,7 +30,6 @@ use crate::server::request::MAX_REQUEST_LEN;
 use crate::server::tunnel::call::{Call, Connection};
 use crate::server::{collections, command};
 use crate::status::overview::{MAX_COMMANDS, Overview};
-use crate::status::role::Role;
 use crate::status::{original_health, standby};
 
 const STATUS: &str = HttpOp::Status.path();
