@@ -13,7 +13,6 @@ use rhio_nats::read::{ReadError, Scanned};
 use rhio_nats::sender::Sender;
 use thiserror::Error;
 
-/// The timeout for the stream's info.
 const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A stream cannot be read.
@@ -51,9 +50,6 @@ pub enum Reader {
 
 impl Reader {
     /// Starts at the sequence `from`. With `headers_only`, payloads may be omitted.
-    ///
-    /// # Errors
-    /// If the stream does not exist, or a NATS request fails.
     pub async fn open(
         client: &Client,
         settings: &Nats,
@@ -73,9 +69,6 @@ impl Reader {
     }
 
     /// The next message; `None` at the end.
-    ///
-    /// # Errors
-    /// If a NATS request fails.
     pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
         match self {
             Self::Scan(scan) => scan.next().await,

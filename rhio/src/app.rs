@@ -55,10 +55,7 @@ use replica::Replica;
 use revision::Update;
 use source::Source;
 
-/// Runs the daemon until a signal stops it.
-///
-/// # Errors
-/// When it cannot start, or cannot bind its UDP port again after a change of role.
+/// Runs the daemon until a signal stops it. Fails if it cannot start, or cannot bind its UDP port after a change of role.
 pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals: Signals) -> Result<()> {
     let config = &loaded.config;
     let me = PublicKey::from(key.verifying_key());

@@ -19,7 +19,6 @@ use crate::config_file::FileWatcher;
 /// How often the files are polled. The CLI pins the file's certificate, so a renewal must take effect soon.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The certificate that a server presents to clients.
 pub struct Certificate {
     section: &'static str,
     pub files: TlsFiles,

@@ -16,7 +16,6 @@ pub const FILE_CHANGED: &str = "the file changed";
 /// The hash of each file; `None` for one that has never been readable.
 type Hashes = BTreeMap<PathBuf, Option<Hash>>;
 
-/// Polls files for changes.
 pub struct FileWatcher {
     seen: Hashes,
     /// What the last poll found, if that was a change.

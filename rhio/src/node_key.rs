@@ -12,7 +12,6 @@ use thiserror::Error;
 /// Why there is no key. Never shows one.
 #[derive(Debug, Error)]
 pub enum KeyError {
-    /// The key file cannot be used.
     #[error(transparent)]
     File(#[from] IdentityError),
     /// The variable applies and is malformed.
@@ -31,25 +30,16 @@ pub enum KeyError {
         .path.display(),
         .beside.display()
     )]
-    BesideConfig {
-        /// The configured path.
-        path: PathBuf,
-        /// The file that was probably meant.
-        beside: PathBuf,
-    },
+    BesideConfig { path: PathBuf, beside: PathBuf },
 }
 
-/// Where a key comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// This file.
     File(PathBuf),
-    /// `PRIVATE_KEY`.
     Variable,
 }
 
 impl Source {
-    /// The one that this configuration selects.
     pub fn of(config: &Config) -> Self {
         match config.key_variable {
             KeyVariable::Applies(_) => Self::Variable,
@@ -83,7 +73,6 @@ impl fmt::Display for Source {
 /// A private key with its source. It is not `Debug`, so that the key cannot be logged.
 pub struct NodeKey {
     pub key: SigningKey,
-    /// Where it comes from.
     pub source: Source,
     /// Whether its file was just written.
     pub generated: bool,
@@ -94,12 +83,10 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// The node's identity.
     pub fn public_key(&self) -> PublicKey {
         self.key.verifying_key().into()
     }
 
-    /// All of its warnings.
     pub fn warnings(&self) -> impl Iterator<Item = &String> {
         self.permissions.iter().chain(&self.ignored)
     }
@@ -113,26 +100,16 @@ impl From<Identity> for NodeKey {
     }
 }
 
-/// Reads the node's key.
-///
-/// # Errors
-/// When it is missing, unreadable or malformed.
 pub fn load(config: &Config) -> Result<NodeKey, KeyError> {
     open(config, rhio_key::load)
 }
 
 /// Reads the node's key, or generates its file if there is no key.
-///
-/// # Errors
-/// When it is unreadable or malformed, or cannot be written.
 pub fn load_or_generate(config: &Config) -> Result<NodeKey, KeyError> {
     open(config, rhio_key::load_or_generate)
 }
 
 /// Generates the key file of a node that has no key.
-///
-/// # Errors
-/// When it has one, or the file cannot be written.
 pub fn generate(config: &Config) -> Result<NodeKey, KeyError> {
     match Source::of(config) {
         Source::Variable => Err(KeyError::WouldReplace(config.private_key_path.clone())),

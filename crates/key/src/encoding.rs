@@ -1,9 +1,7 @@
 //! Decodes text files as editors and shells save them.
 
 /// Decodes UTF-8 or UTF-16, and drops a byte order mark. Windows PowerShell writes UTF-16 by default.
-///
-/// # Errors
-/// The number of the first line that is neither, counted from 1.
+/// The error is the number of the first line that is neither, counted from 1.
 pub fn decode(bytes: &[u8]) -> Result<String, usize> {
     // Without a byte order mark, the first character is taken to be ASCII, as in YAML.
     let text = match bytes {

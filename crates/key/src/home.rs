@@ -4,19 +4,13 @@ use std::path::{Component, Path, PathBuf};
 
 use crate::redact::check_path;
 
-/// A path from the command line, with the process's `HOME` in place of a `~` at its beginning.
-///
-/// # Errors
-/// Why there is no such folder, or that it is a key and not a path.
+/// Expands a leading `~` in a path from the command line. Refuses a key that is given in place of a path.
 pub fn expand(path: PathBuf) -> Result<PathBuf, &'static str> {
     check_path(&path)?;
     expand_with(path, std::env::var_os("HOME").map(PathBuf::from).as_deref())
 }
 
-/// The path with a given home in place of a `~` at its beginning.
-///
-/// # Errors
-/// Why there is no such folder.
+/// Replaces a leading `~` with `home`.
 pub fn expand_with(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, &'static str> {
     let Some(Component::Normal(first)) = path.components().next() else { return Ok(path) };
     if !first.as_encoded_bytes().starts_with(b"~") {

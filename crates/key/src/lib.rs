@@ -18,7 +18,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::shell::operand;
 use thiserror::Error;
 
-/// Most bytes of a key file that are read: the digits and some white space.
+/// The most bytes of a key file that are read: the digits and some white space.
 const MAX_FILE: u64 = 1024;
 
 /// A private key that cannot be used. Never shows the key.
@@ -27,7 +27,7 @@ pub enum IdentityError {
     /// No such file.
     #[error("no private key file at {}", .0.display())]
     Missing(PathBuf),
-    /// Something is there already, and a key is never overwritten.
+    /// The path exists already, and a key is never overwritten.
     #[error(
         "refusing to overwrite {}: the file already exists, and a lost private key cannot be recovered; choose \
          another path",
@@ -47,7 +47,7 @@ pub enum IdentityError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The system's error.
         source: io::Error,
     },
     /// The file cannot be written.
@@ -55,7 +55,7 @@ pub enum IdentityError {
     Write {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The system's error.
         source: io::Error,
     },
 }
@@ -66,19 +66,19 @@ pub struct Identity {
     key: SigningKey,
     /// Where it was read from or written to.
     pub path: PathBuf,
-    /// It did not exist before.
+    /// Whether the file was just generated.
     pub generated: bool,
-    /// Something that the operator should change, for the log.
+    /// A warning for the log, if other users can access the file.
     pub warning: Option<String>,
 }
 
 impl Identity {
-    /// What signs this node's operations.
+    /// The private key.
     pub fn signing_key(&self) -> &SigningKey {
         &self.key
     }
 
-    /// The node's name.
+    /// The public key, which identifies the node or application.
     pub fn public_key(&self) -> PublicKey {
         self.key.verifying_key().into()
     }
@@ -91,9 +91,6 @@ impl std::fmt::Debug for Identity {
 }
 
 /// Reads a key file.
-///
-/// # Errors
-/// When it is missing, cannot be read or holds no key.
 pub fn load(path: &Path) -> Result<Identity, IdentityError> {
     check_path(path).map_err(|source| IdentityError::Read { path: redact::REDACTED.into(), source })?;
     let read = |source: io::Error| match source.kind() {
@@ -108,10 +105,7 @@ pub fn load(path: &Path) -> Result<Identity, IdentityError> {
     Ok(Identity { key, path: path.into(), generated: false, warning })
 }
 
-/// Reads a key file, or makes one where there is none.
-///
-/// # Errors
-/// When it cannot be read or written, or holds no key.
+/// Reads a key file, or generates it if it does not exist.
 pub fn load_or_generate(path: &Path) -> Result<Identity, IdentityError> {
     match load(path) {
         Err(IdentityError::Missing(_)) => match generate(path) {
@@ -123,11 +117,7 @@ pub fn load_or_generate(path: &Path) -> Result<Identity, IdentityError> {
     }
 }
 
-/// Makes a new key and writes it to a file that does not exist yet, readable by its owner only. The file appears with
-/// its whole content or not at all.
-///
-/// # Errors
-/// When something is there already, or it cannot be written.
+/// Generates a key and writes it to a new file that only its owner can read. The file appears atomically.
 pub fn generate(path: &Path) -> Result<Identity, IdentityError> {
     check_path(path).map_err(|source| IdentityError::Write { path: redact::REDACTED.into(), source })?;
     let key = SigningKey::generate();

@@ -11,29 +11,29 @@ use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
 use thiserror::Error;
 
-/// Subjects whose ends are known without a folder.
+/// The most subjects whose heads are kept in memory, if there is no folder.
 const MAX_SUBJECTS: usize = 100_000;
-/// Most bytes of a file that are read: two numbers and hashes.
+/// The most bytes of a file that are read: two numbers and hashes.
 const MAX_FILE: u64 = 256;
 
 /// The end of a log can't be remembered, so nothing is signed: the next message could get a number that was given already.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MemoryError {
-    /// The folder or a file in it.
+    /// The folder or a file in it is unusable.
     #[error("cannot use publisher state {}: {reason}", .path.display())]
     File {
-        /// Which.
+        /// The folder or file.
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
     },
-    /// Another program has it now. It takes no longer than sending a message.
+    /// Another process has locked this file. It holds the lock only while it sends a batch.
     #[error(
         "another process is publishing to this subject with the same key ({} is locked); stop it or use another key",
         .0.display()
     )]
     Busy(PathBuf),
-    /// There are too many subjects to know without a folder.
+    /// There are too many subjects to keep in memory.
     #[error("a publisher without a state directory is limited to {MAX_SUBJECTS} subjects; configure a state directory")]
     Subjects,
 }
@@ -44,14 +44,14 @@ impl MemoryError {
     }
 }
 
-/// The ends of all logs of one key.
+/// The heads of all logs of one key.
 #[derive(Debug)]
 pub struct Memory {
     folder: Option<PathBuf>,
     ends: HashMap<String, Ends>,
 }
 
-/// Where a log ends.
+/// The signed head of a log and its acknowledged head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
     /// The last message that was signed, if there is any.
@@ -62,30 +62,26 @@ pub struct Ends {
 }
 
 impl Ends {
-    /// Everything that was signed was taken.
+    /// The state in which every signed message is acknowledged.
     pub fn settled(head: Option<Head>) -> Self {
         Self { head, taken: head }
     }
 
-    /// Whether it is known what became of every message.
+    /// Whether no message has an unknown outcome.
     pub fn is_settled(&self) -> bool {
         self.head == self.taken
     }
 }
 
-/// The head of one log, held exclusively.
+/// The heads of one log. Its file stays locked until this is dropped.
 #[derive(Debug)]
 pub struct Page {
-    /// Where the log ends.
     pub ends: Ends,
     file: Option<(PathBuf, File)>,
 }
 
 impl Memory {
-    /// Opens the folder, making it if need be.
-    ///
-    /// # Errors
-    /// When it can't be made.
+    /// Creates the folder if it is missing.
     pub fn open(folder: Option<PathBuf>) -> Result<Self, MemoryError> {
         if let Some(folder) = &folder {
             fs::create_dir_all(folder).map_err(|error| MemoryError::of(folder, &error))?;
@@ -93,10 +89,7 @@ impl Memory {
         Ok(Self { folder, ends: HashMap::new() })
     }
 
-    /// The head of a subject's log.
-    ///
-    /// # Errors
-    /// When the file is unusable or locked.
+    /// Locks a subject's file without waiting, and reads its heads.
     pub fn page(&self, subject: &str) -> Result<Page, MemoryError> {
         let Some(folder) = &self.folder else {
             return Ok(Page { ends: self.ends.get(subject).copied().unwrap_or_default(), file: None });
@@ -120,10 +113,7 @@ impl Memory {
         Ok(Page { ends, file: Some((path, file)) })
     }
 
-    /// Remembers where a log ends now.
-    ///
-    /// # Errors
-    /// When it can't be written.
+    /// Stores the page's heads.
     pub fn write(&mut self, subject: &str, page: &mut Page) -> Result<(), MemoryError> {
         let Some((path, file)) = &mut page.file else {
             if self.ends.len() >= MAX_SUBJECTS && !self.ends.contains_key(subject) {
@@ -148,9 +138,9 @@ impl Memory {
     }
 }
 
-/// Stands for each character of a link that is not there.
+/// Pads the field of an absent head.
 const NONE: &str = "-";
-/// Characters of a link.
+/// The length of a formatted head: its number, a colon and its hash.
 const LINK: usize = 20 + 1 + 64;
 
 fn link(Head { seq, hash }: Head) -> String {

@@ -49,12 +49,8 @@ fn has_pair(text: &str) -> bool {
     text.match_indices([':', '=', ' ', '\t', '\n']).any(is_labelled) || !text.split(':').skip(1).all(is_port)
 }
 
-/// Refuses a key, a seed, a token or the content of a key file that is given in place of a path.
-///
+/// Refuses a key, a seed, a token or the content of a key file that is given in place of a path, without quoting it.
 /// A file with such a name can be named as `./name`.
-///
-/// # Errors
-/// Says so without showing it.
 pub fn check_path(path: &Path) -> Result<(), &'static str> {
     let text = path.to_string_lossy();
     let text = text.trim_matches(|c: char| c.is_whitespace() || "\"',;\u{feff}".contains(c));

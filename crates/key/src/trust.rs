@@ -19,9 +19,6 @@ pub struct TrustError(String);
 ///
 /// A server that presents one of them is accepted under any name and at any date: the certificate is pinned. Any other
 /// server needs a valid certificate that one of them has issued.
-///
-/// # Errors
-/// When the file has no certificate, or is malformed.
 pub fn client_config(pem: &[u8]) -> Result<ClientConfig, TrustError> {
     let pinned = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     // The parser's errors quote the input, which may hold a private key.

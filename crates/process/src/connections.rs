@@ -21,7 +21,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// The idle connections by the time since which they are idle, and by id.
 type Idle = Mutex<BTreeMap<(Instant, u64), CancellationToken>>;
 
-/// A TCP listener with a connection limit.
 pub struct Listener {
     socket: TcpListener,
     permits: Arc<Semaphore>,

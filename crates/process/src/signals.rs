@@ -43,9 +43,6 @@ pub struct Signals {
 
 impl Signals {
     /// Installs the handlers, and then receives the signals that [`block`] kept pending. Needs a Tokio runtime.
-    ///
-    /// # Errors
-    /// When a handler cannot be installed.
     pub fn new() -> io::Result<Self> {
         let signals = Self {
             terminate: signal(SignalKind::terminate())?,

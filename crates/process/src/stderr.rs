@@ -36,9 +36,6 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 /// Starts queueing. Call it once, and call [`flush`] before the process exits.
 ///
 /// A regular file has no reader to wait for. It is still written directly, so that a crash loses no line.
-///
-/// # Errors
-/// When the thread cannot start.
 pub fn start() -> io::Result<()> {
     if !fstat(io::stderr()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile) {
         thread::Builder::new().name("stderr".to_owned()).spawn(write_queued)?;

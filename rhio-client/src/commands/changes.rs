@@ -29,7 +29,6 @@ pub struct Input {
     set: Vec<Assignment>,
 }
 
-/// What to write.
 pub struct Changes {
     /// The id in the document.
     pub id: Option<String>,

@@ -35,7 +35,6 @@ impl Listeners {
         Ok(Self { api, gateway, certificate, tls })
     }
 
-    /// Serves the ports until stopped.
     pub fn spawn(self, tasks: &TaskTracker, overview: &Arc<Overview>, stop: &CancellationToken) {
         if let Some(listener) = self.api {
             tasks.spawn(http::run(listener, self.tls.clone(), Arc::clone(overview), stop.clone()));

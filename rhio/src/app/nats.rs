@@ -33,9 +33,7 @@ pub struct Connection {
 
 impl Connection {
     /// Retries until it succeeds. A wrong password is retried too: it may be corrected on the server.
-    ///
-    /// # Errors
-    /// With `fail_fast`, when the first attempt cannot use a file that the settings name.
+    /// With `fail_fast`, it fails if the first attempt cannot use a file that the settings name.
     pub async fn wait_for(
         config: &rhio_config::Nats,
         me: PublicKey,
@@ -68,9 +66,6 @@ impl Connection {
     }
 
     /// Makes one attempt. Nothing is created on a server that lacks one of the `required` streams.
-    ///
-    /// # Errors
-    /// Why the settings do not work.
     pub async fn test(config: &rhio_config::Nats, me: PublicKey, required: &BTreeSet<String>) -> Result<Self, String> {
         let attempt = async {
             let client = open_client(config).await.map_err(|error| error.to_string())?;

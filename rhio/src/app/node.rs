@@ -61,9 +61,7 @@ struct Plan {
 
 impl Node {
     /// Waits for NATS, always with the latest settings. The router does not run yet.
-    ///
-    /// # Errors
-    /// When the configuration that the process started with names a file that cannot be used.
+    /// Fails if the configuration that the process started with names a file that cannot be used.
     pub async fn connect(replica: &Replica, updates: &mut watch::Receiver<Update>) -> Result<Self> {
         let overview = Arc::clone(&replica.host.overview);
         let mut applied = updates.borrow().revision.clone();
@@ -95,9 +93,6 @@ impl Node {
     }
 
     /// Starts the replica, and follows every further revision and change of role.
-    ///
-    /// # Errors
-    /// As [`Replica::sync`].
     pub async fn follow(
         &mut self,
         replica: &mut Replica,
@@ -144,7 +139,6 @@ impl Node {
         }
     }
 
-    /// Sends what is still buffered.
     pub async fn close(self) {
         tokio::join!(self.export.shutdown(), flush(&self.clients.nats));
     }

@@ -22,7 +22,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 const REBIND_TIMEOUT: Duration = Duration::from_secs(30);
 const REBIND_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The QUIC endpoint.
 #[derive(Clone)]
 pub struct Endpoint {
     pub network: Network,
@@ -46,9 +45,6 @@ pub struct Port {
 
 impl Port {
     /// Binds the configured port: with `ha.enabled`, as a standby.
-    ///
-    /// # Errors
-    /// When it is taken, or the relay settings cannot be used.
     pub async fn bind(config: &Config, key: &SigningKey) -> Result<Self> {
         let mut port = Self {
             key: key.clone(),
@@ -75,9 +71,6 @@ impl Port {
     }
 
     /// The endpoint, which replaces a forwarder.
-    ///
-    /// # Errors
-    /// When the port cannot be bound again.
     pub async fn endpoint(&mut self) -> Result<Endpoint, NetworkError> {
         if let Owner::Endpoint(endpoint) = &self.owner {
             return Ok(endpoint.clone());
@@ -89,9 +82,6 @@ impl Port {
     }
 
     /// Forwards peers' packets to the leader's addresses, or drops them if there are none.
-    ///
-    /// # Errors
-    /// When the port cannot be bound again.
     pub async fn forward_to(&mut self, leader: Vec<SocketAddr>) -> Result<(), NetworkError> {
         if !matches!(self.owner, Owner::Forwarder(_)) {
             self.close().await;
@@ -109,7 +99,7 @@ impl Port {
         if let Owner::Forwarder(forwarder) = &self.owner { forwarder.drain() } else { Vec::new() }
     }
 
-    /// Has the peers reconnect that a departing standby forwards.
+    /// Closes the connections that a departing standby forwards, so that those peers reconnect.
     pub fn close_from(&self, upstreams: &[SocketAddr]) {
         if let Owner::Endpoint(endpoint) = &self.owner {
             endpoint.network.close_from(upstreams);

@@ -61,9 +61,6 @@ impl Replica {
     }
 
     /// Starts, updates or stops the router, as the election and the configuration require.
-    ///
-    /// # Errors
-    /// When the UDP port cannot be bound again.
     pub async fn sync(&mut self, config: &Config, clients: &Clients) -> Result<()> {
         let role = match &self.identity {
             None => ElectionRole::Leader(Lease::default()),

@@ -28,9 +28,9 @@ pub struct Update {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     None,
-    /// Only in what the running client can take over.
+    /// Only the credentials differ, which the running client can replace.
     Credentials,
-    /// It takes a new client.
+    /// The change needs a new client.
     Server,
 }
 
@@ -91,14 +91,12 @@ impl Revision {
         fixed(&self.config) != fixed(&new.config) || self.config.tracing != new.config.tracing
     }
 
-    /// Takes the `nats` section from another revision.
     pub fn take_nats(&mut self, from: &Self) {
         self.config.nats = from.config.nats.clone();
         self.creds_file = from.creds_file;
         self.nats_tls_files = from.nats_tls_files.clone();
     }
 
-    /// Takes the `s3` section from another revision.
     pub fn take_s3(&mut self, from: &Self) {
         self.config.s3 = from.config.s3.clone();
         self.s3_ca = from.s3_ca;

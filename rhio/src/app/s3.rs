@@ -9,13 +9,10 @@ use rhio_router::{Buckets, Diagnostic};
 
 /// Timeout for all buckets together.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Requests in flight.
+/// The most buckets that are tested at once.
 const MAX_IN_FLIGHT: usize = 32;
 
 /// Settings work if they reach every entry's prefix in a `required` bucket, and at least one entry's.
-///
-/// # Errors
-/// Why they do not.
 pub async fn test(buckets: &Buckets, config: &Config, required: &BTreeSet<String>) -> Result<(), String> {
     let published = config.publish.s3_buckets.iter().map(|entry| (entry.bucket.clone(), entry.filter.prefix.clone()));
     let subscribed = config.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);

@@ -13,9 +13,8 @@ use crate::config_file::{FILE_CHANGED, FileWatcher};
 use crate::status::overview::Overview;
 use crate::telemetry::logging;
 
-/// How often the files are polled.
 const POLL: Duration = Duration::from_secs(2);
-/// Loads in a row, while each names other files than the one before.
+/// The most loads in a row, if each names other files than the one before.
 const MAX_LOADS: usize = 3;
 
 /// Publishes each valid revision.

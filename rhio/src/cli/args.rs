@@ -26,17 +26,14 @@ pub struct SubscriptionArgs {
 }
 
 impl SubscriptionArgs {
-    /// The request and where it goes.
     pub fn request(self, verb: Verb) -> (Target, Request) {
         (self.target, Request::named(verb, &self.name))
     }
 
-    /// The request of `rhio verify`, and where it goes.
     pub fn verify(self, deep: bool) -> (Target, Request) {
         (self.target, jobs::request(Verb::Verify, json!({ "name": self.name, "deep": deep })))
     }
 
-    /// The request of `rhio resync --prune`, and where it goes.
     pub fn prune(self) -> (Target, Request) {
         (self.target, jobs::request(Verb::Resync, json!({ "name": self.name, "prune": true })))
     }
@@ -62,12 +59,10 @@ pub struct MoveArgs {
 }
 
 impl MoveArgs {
-    /// The request of `rhio promote`, and where it goes.
     pub fn promote(self, dry_run: bool, force: bool, timeout: Duration) -> (Target, Request) {
         self.request(Verb::Promote, json!({ "dry_run": dry_run, "force": force, "timeout": timeout.as_secs() }))
     }
 
-    /// The request of `rhio demote`, and where it goes.
     pub fn demote(self) -> (Target, Request) {
         self.request(Verb::Demote, json!({}))
     }
@@ -95,7 +90,6 @@ pub struct PinArgs {
 }
 
 impl PinArgs {
-    /// The request and where it goes.
     pub fn request(self, verb: Verb) -> (Target, Request) {
         (self.target, Request::named(verb, &self.path))
     }
@@ -148,7 +142,6 @@ pub struct InviteArgs {
 }
 
 impl InviteArgs {
-    /// The request and where it goes.
     pub fn request(self) -> (Target, Request) {
         let ttl = self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs()));
         let endpoints = self.endpoint.iter().map(ToString::to_string);
@@ -198,9 +191,6 @@ fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 /// Reads `--timeout`: a duration, milliseconds, or zero for a single check.
-///
-/// # Errors
-/// When it is none of these.
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     match text.strip_suffix("ms").and_then(|millis| millis.parse::<u32>().ok()) {
         Some(millis) => Ok(Duration::from_millis(millis.into())),

@@ -15,7 +15,6 @@ use super::render::{self, View};
 use crate::server::request::{MAX_REQUEST_LEN, Request};
 use crate::terminal;
 
-/// Sends a command and prints its result.
 pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResult {
     let outcome = node.command(&request).await?;
     if json {
@@ -56,7 +55,6 @@ pub async fn join(node: NodeClient, mut token: String, name: String, json: bool)
     run(node, Request::json(Verb::Join, &JoinRequest { token, name }), json).await
 }
 
-/// `rhio peers`.
 pub async fn list_peers(node: NodeClient, json: bool) -> CommandResult {
     let status = node.status().await?;
     let view = View { width: output::size().0, colour: output::colour(), before: None };
@@ -68,7 +66,6 @@ pub async fn list_peers(node: NodeClient, json: bool) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `rhio peers export`.
 pub async fn export_peers(node: NodeClient, json: bool) -> CommandResult {
     let listed = node.node_config().map(|config| config.nodes.as_slice()).unwrap_or_default();
     let nodes = nodes(&node.status().await?.peers, listed);

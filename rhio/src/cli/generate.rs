@@ -9,7 +9,6 @@ use serde_json::json;
 
 use crate::cli::output::{failed, print, print_json};
 
-/// Prints a shell's completion script.
 pub fn completions(mut definition: Command, shell: Shell, json: bool) -> ExitCode {
     // Buffered, because clap_complete panics if standard output is closed.
     let mut script = Vec::new();
@@ -23,7 +22,6 @@ pub fn completions(mut definition: Command, shell: Shell, json: bool) -> ExitCod
     ExitCode::SUCCESS
 }
 
-/// Writes one man page per command into `dir`.
 pub fn man_pages(definition: Command, dir: &Path, json: bool) -> ExitCode {
     if let Err(error) = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(definition, dir)) {
         return failed(&format!("cannot write man pages to {}: {error}", dir.display()), json);

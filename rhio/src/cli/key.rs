@@ -11,12 +11,10 @@ use super::output::{self, failed};
 use crate::node_key::{KeyError, NodeKey};
 use crate::terminal;
 
-/// Generates a key file, and prints its public key.
 pub fn generate_at(path: &Path, json: bool) -> ExitCode {
     print(rhio_key::generate(path).map(NodeKey::from).map_err(KeyError::from), json)
 }
 
-/// Prints the public key, or why there is none.
 pub fn print(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
     let identity = match identity {
         Ok(identity) => identity,

@@ -124,7 +124,7 @@ fn without_program(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, clap::
 }
 
 impl Options {
-    /// The same for the configuration.
+    /// The options that override keys of the configuration.
     pub fn overrides(&self) -> Overrides {
         let Self { config, bind_port, private_key_path, blobs_dir, http_bind_port, log_level, json: _ } = self.clone();
         Overrides { config, bind_port, http_bind_port, private_key_path, blobs_dir, log_level }

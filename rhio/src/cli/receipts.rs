@@ -28,7 +28,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const FINAL_GRACE: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// `rhio receipts`.
 pub async fn list(node: NodeClient, json: bool) -> CommandResult {
     let client = Client::new(node.transport().await?);
     let receipts: Vec<ReaderReceipt> =
@@ -55,12 +54,12 @@ fn row(of: &ReaderReceipt) -> Row {
     let state = match of.state {
         ReceiptState::Synced => Cell::toned(Tone::Good, &of.detail),
         ReceiptState::Unknown => {
-            notes.push((Tone::Odd, of.detail.clone()));
-            Cell::toned(Tone::Odd, "unknown")
+            notes.push((Tone::Warning, of.detail.clone()));
+            Cell::toned(Tone::Warning, "unknown")
         }
-        _ => Cell::toned(Tone::Odd, &of.detail),
+        _ => Cell::toned(Tone::Warning, &of.detail),
     };
-    notes.extend(of.notice.clone().map(|notice| (Tone::Odd, notice)));
+    notes.extend(of.notice.clone().map(|notice| (Tone::Warning, notice)));
     let signed = Cell::new(of.signed_at.as_deref().unwrap_or("-"));
     Row { cells: vec![Cell::new(publication), Cell::new(&of.node), state, signed], notes }
 }
@@ -80,7 +79,6 @@ fn describe(Missing { node, reason, unit, count, examples }: &Missing) -> String
     if examples.is_empty() { text } else { format!("{text}: {}{more}", examples.join(", ")) }
 }
 
-/// `rhio wait`.
 pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandResult {
     let deadline = Instant::now() + options.timeout;
     let mut last = None;

@@ -35,7 +35,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How long connections may take to close at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The accept loop and its admission settings.
 pub(super) struct Acceptor {
     state: Arc<RelayState>,
     tls: Option<TlsAcceptor>,

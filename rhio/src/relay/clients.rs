@@ -19,7 +19,6 @@ const MAX_QUEUED_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum connections per node. A restart or a lost path briefly leaves stale ones behind.
 const MAX_PER_NODE: usize = 4;
 
-/// A node's key.
 pub(super) type Key = [u8; 32];
 
 /// The sending side of one connection's queue.
@@ -93,7 +92,6 @@ struct ClientSlot {
     is_bound: bool,
 }
 
-/// The slots of all connections.
 #[derive(Default)]
 struct Slots {
     /// A node's last slot receives its packets.

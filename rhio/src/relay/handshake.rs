@@ -21,7 +21,6 @@ use tokio_websockets::{Limits, Message, ServerBuilder, WebSocketStream};
 
 /// Maximum size of a request's headers, in bytes.
 const MAX_HEADER: usize = 16 * 1024;
-/// The WebSocket endpoint.
 const RELAY_PATH: &str = "/relay";
 /// The endpoint for latency probes.
 const PING_PATH: &str = "/ping";

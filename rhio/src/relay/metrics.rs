@@ -5,15 +5,11 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncode
 
 use crate::telemetry::logging;
 
-/// Counters and gauges of one relay.
 #[derive(Clone, Debug)]
 pub(super) struct Metrics {
     registry: Registry,
-    /// Connected nodes.
     pub(super) nodes: IntGauge,
-    /// Node connections accepted.
     pub(super) admitted: IntCounter,
-    /// Refused connections, by reason.
     refused: IntCounterVec,
     /// Packet bytes queued for their recipient.
     pub(super) forwarded: IntCounter,
@@ -25,14 +21,12 @@ pub(super) struct Metrics {
     pub(super) dropped_rate: IntCounter,
 }
 
-/// Why a connection was refused.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Refusal {
     /// The node is not listed.
     Unlisted,
     /// Its login is not bound to this relay.
     Unbound,
-    /// The relay is at its connection limit.
     Full,
     /// The handshake was invalid or timed out.
     Protocol,
@@ -84,7 +78,6 @@ impl Metrics {
         self.refusals(reason).inc();
     }
 
-    /// Renders all metrics in the Prometheus text format.
     pub(super) fn render(&self) -> prometheus::Result<String> {
         let mut families = logging::dropped_lines_metric()?.collect();
         families.extend(self.registry.gather());

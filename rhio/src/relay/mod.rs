@@ -36,15 +36,10 @@ use acceptor::Acceptor;
 use metrics::Metrics;
 use state::RelayState;
 
-/// How often the configuration file is polled.
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long tasks may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs a relay until it receives a stop signal.
-///
-/// # Errors
-/// If it cannot start. Later errors do not end it.
+/// Runs a relay until it receives a stop signal. Only an error at startup ends it.
 pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> Result<()> {
     let Loaded { mut config, file, digest, .. } = loaded;
     let stop = CancellationToken::new();
@@ -190,9 +185,6 @@ fn reload(config: &mut Config, overrides: &Overrides, state: &RelayState) {
 }
 
 /// A node's transport settings, including its relays. Loads the certificates in `network.relay_ca`.
-///
-/// # Errors
-/// If that file cannot be read.
 pub fn transport(config: &Config) -> Result<Transport> {
     let network = &config.network;
     let relay_roots = network.relay_ca.as_deref().map(certificates).transpose()?.unwrap_or_default();

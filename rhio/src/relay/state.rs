@@ -23,7 +23,6 @@ impl Rules {
     }
 }
 
-/// The allow list, the rate limit and the connected clients.
 pub(super) struct RelayState {
     rules: RwLock<Rules>,
     pub(super) clients: Clients,

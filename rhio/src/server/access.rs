@@ -7,18 +7,14 @@ use serde::{Deserialize, Serialize};
 /// The result of the check. A standby forwards it in place of the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Access {
-    /// The token is correct.
     Granted,
     /// No token is configured.
     Disabled,
-    /// The request has no token.
     Missing,
-    /// The token is wrong.
     Invalid,
 }
 
 impl Access {
-    /// Compares a request's token with the configured one.
     pub fn check(expected: Option<&Secret>, headers: &HeaderMap) -> Self {
         Self::check_header(expected, headers.get(header::AUTHORIZATION).map(header::HeaderValue::as_bytes))
     }

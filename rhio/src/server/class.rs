@@ -10,7 +10,6 @@ pub const MAX_LONG_POLL: Duration = Duration::from_secs(60);
 /// How long a request to a collection may queue and run. A query has a shorter timeout of its own.
 pub const COLLECTION_TIMEOUT: Duration = Duration::from_secs(26);
 
-/// A kind of request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Class {
     /// A prompt read with a JSON or text response.
@@ -26,7 +25,6 @@ pub enum Class {
 }
 
 impl Class {
-    /// The class of a request.
     pub fn of(method: &Method, uri: &Uri) -> Self {
         let resource = uri.path().strip_prefix("/api/v1/").and_then(|path| path.split('/').next());
         let waits = || uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some("wait"));

@@ -22,25 +22,16 @@ pub const GRACE: Duration = Duration::from_millis(500);
 pub const NOT_LEADER: &str = "this replica is not the leader; try again";
 
 /// Refuses what reaches a former leader, such as requests that queued up while it was frozen.
-///
-/// # Errors
-/// When this replica is a standby.
 pub fn require_leader(overview: &Overview) -> Result<(), CommandError> {
     if overview.is_active() { Ok(()) } else { Err(CommandError::unavailable(NOT_LEADER)) }
 }
 
-/// The router that serves requests.
-///
-/// # Errors
-/// When this replica is starting or a standby.
+/// The router that serves requests. Fails while this replica is starting or a standby.
 pub fn router(overview: &Overview) -> Result<Arc<Router>, CommandError> {
     Ok(running(overview)?.router)
 }
 
 /// The parts of the node that serve requests.
-///
-/// # Errors
-/// As [`router`].
 pub fn running(overview: &Overview) -> Result<Running, CommandError> {
     require_leader(overview)?;
     let starting =
@@ -49,9 +40,6 @@ pub fn running(overview: &Overview) -> Result<Running, CommandError> {
 }
 
 /// Runs a command in a task of its own, so that it completes even if the requester disconnects. `via` names the transport.
-///
-/// # Errors
-/// When the request is invalid, the replica is starting, busy or a standby, or the command fails.
 pub async fn execute(overview: &Overview, request: &Request, via: &'static str) -> Result<Outcome, CommandError> {
     let command = request.decode()?;
     let router = router(overview)?;

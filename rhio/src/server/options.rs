@@ -17,7 +17,6 @@ const MAX_DURATION: Duration = Duration::from_secs(86_400);
 pub struct Options(pub Map<String, Value>);
 
 impl Options {
-    /// A name without options.
     pub fn named(name: String) -> Self {
         Self(Map::from_iter([("name".to_owned(), Value::String(name))]))
     }

@@ -21,7 +21,6 @@ const MAX_NAME_LEN: usize = 4096;
 /// A command as every transport carries it. It is not `Debug`, because it can hold a token.
 #[derive(Clone)]
 pub struct Request {
-    /// Its kind.
     pub verb: Verb,
     /// A name, or JSON.
     pub payload: Bytes,
@@ -49,20 +48,15 @@ impl Request {
         if self.verb.options().is_empty() { None } else { serde_json::from_slice(&self.payload).ok().map(Options) }
     }
 
-    /// A command that takes a name.
     pub fn named(verb: Verb, name: &str) -> Self {
         Self { verb, payload: Bytes::from(name.to_owned()) }
     }
 
-    /// A command that takes JSON.
     pub fn json(verb: Verb, body: &impl serde::Serialize) -> Self {
         Self { verb, payload: serde_json::to_vec(body).unwrap_or_default().into() }
     }
 
-    /// The router's command.
-    ///
-    /// # Errors
-    /// When the payload is invalid. The error does not quote it, because a token may be in the wrong place.
+    /// The router's command. An error does not quote the payload, because a token may be in the wrong place.
     pub fn decode(&self) -> Result<Command, CommandError> {
         let max = if self.verb.takes_name() { MAX_NAME_LEN } else { MAX_REQUEST_LEN };
         if self.payload.len() > max {
@@ -137,9 +131,6 @@ fn invite(text: String) -> Result<Command, CommandError> {
 }
 
 /// Reads `host` or `host:port`.
-///
-/// # Errors
-/// Says what is expected.
 pub fn parse_endpoint(text: &str) -> Result<NodeEndpoint, &'static str> {
     parse_node_endpoint(text).map_err(|_| "expected host or host:port, without a URL scheme")
 }

@@ -29,9 +29,6 @@ struct NatsRequest {
 }
 
 /// Casts this node's vote from the payload of a NATS request, and returns all votes.
-///
-/// # Errors
-/// When the payload is invalid, and as [`get`].
 pub async fn put_over_nats(overview: &Overview, payload: &[u8]) -> Result<model::Votes, CommandError> {
     let Ok(NatsRequest { hash, verdict: Some(verdict), reason }) = serde_json::from_str(&text(payload)?) else {
         return Err(invalid_request(&format!(r#""hash" and {VOTE_FIELDS}"#)));
@@ -40,9 +37,6 @@ pub async fn put_over_nats(overview: &Overview, payload: &[u8]) -> Result<model:
 }
 
 /// The votes on the hash in the payload of a NATS request, which is plain or JSON.
-///
-/// # Errors
-/// When the payload is too long, and as [`get`].
 pub async fn get_over_nats(overview: &Overview, payload: &[u8]) -> Result<model::Votes, CommandError> {
     let text = text(payload)?;
     match serde_json::from_str(&text) {
@@ -60,18 +54,12 @@ fn text(payload: &[u8]) -> Result<Cow<'_, str>, CommandError> {
 }
 
 /// The votes on a hash.
-///
-/// # Errors
-/// When the hash is invalid, or the votes are not configured or not available.
 pub async fn get(overview: &Overview, hash: &str) -> Result<model::Votes, CommandError> {
     let hash = parse_hash(hash)?;
     Ok(describe(hash, votes(overview)?.tally(hash).await.map_err(refusal)?))
 }
 
 /// Casts this node's vote from the body of an HTTP request, and returns all votes.
-///
-/// # Errors
-/// When the body is invalid, and as [`get`].
 pub async fn put(overview: &Overview, hash: &str, body: &[u8]) -> Result<model::Votes, CommandError> {
     let hash = parse_hash(hash)?;
     cast(overview, hash, serde_json::from_slice(body).map_err(|_| invalid_request(VOTE_FIELDS))?, "http").await

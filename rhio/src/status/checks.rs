@@ -21,27 +21,20 @@ use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode, LastError};
 
 use super::s3_retries::RetryTracker;
 
-/// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// The timeout of one check.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// An older result is reported as unknown, because the checking task must be stuck.
 const MAX_AGE: Duration = Duration::from_secs(20);
-/// The maximum number of checks in flight.
 const MAX_IN_FLIGHT: usize = 32;
 
 /// A dependency that is checked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
-    /// The NATS server and its JetStream.
     Nats,
-    /// The state stream.
     State,
     /// The UDP port.
     Network,
-    /// A stream that the configuration names.
     Stream(String),
-    /// A bucket that the configuration names.
     Bucket(String),
 }
 
@@ -123,7 +116,6 @@ impl Checks {
         self.names.write().insert(subject, name);
     }
 
-    /// Records the result of a check.
     pub fn record(&self, subject: &Subject, result: Result<(), Diagnostic>) {
         let mut probes = self.probes.write();
         // A reload may have removed it while it was checked.
@@ -137,7 +129,6 @@ impl Checks {
         }
     }
 
-    /// All results.
     pub fn list(&self) -> Vec<(Subject, Check)> {
         let probes = self.probes.read();
         let names = self.names.read();
@@ -182,13 +173,9 @@ impl Checks {
 
 /// The clients through which a leader and a standby alike run the checks.
 pub struct Dependencies {
-    /// The local NATS.
     pub client: Client,
-    /// The state stream.
     pub state: Arc<StateStore>,
-    /// The local buckets.
     pub buckets: Buckets,
-    /// `s3.poll_interval`.
     pub poll_interval: Option<Duration>,
 }
 

@@ -16,18 +16,12 @@ const UNKNOWN_CODE: &str = "not-known-yet";
 /// Addresses that are listed for an unreachable peer.
 const MAX_ADDRESSES: usize = 4;
 
-/// The inputs of [`evaluate`].
 #[derive(Debug)]
 pub struct Inputs<'a> {
-    /// The latest result of each health check.
     pub checks: &'a [(Subject, Check)],
-    /// The publications.
     pub publications: &'a [Publication],
-    /// The subscriptions.
     pub subscriptions: &'a [Subscription],
-    /// The known and the connected peers.
     pub peers: &'a [Peer],
-    /// Recently detected log forks.
     pub forks: &'a [Arc<Fork>],
     /// Further errors that need an operator or report lost data, each with the name of what it affects.
     pub conditions: &'a [(String, Diagnostic)],

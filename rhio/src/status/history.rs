@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 use rhio_api::model::{History, Series};
 use rhio_api::times::epoch_seconds;
 
-/// Time between two samples.
 pub const INTERVAL: Duration = Duration::from_secs(2);
 /// Samples that are kept: five minutes.
 const LENGTH: usize = 150;
@@ -30,7 +29,6 @@ pub struct Sample {
     pub backlog: Option<u64>,
 }
 
-/// A ring of samples for each entry.
 #[derive(Debug, Default)]
 pub struct Recorder {
     inner: Mutex<Inner>,

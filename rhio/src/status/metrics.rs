@@ -20,7 +20,6 @@ use super::overview::Overview;
 use super::role::RoleState;
 use crate::telemetry::logging;
 
-/// The content type of the response.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The names of the labels that identify a publication, and a subscription.
@@ -58,10 +57,6 @@ impl Page {
     }
 }
 
-/// Renders the current value of every metric.
-///
-/// # Errors
-/// When two metrics have the same name.
 pub fn render(overview: &Overview) -> prometheus::Result<String> {
     let page = Page { registry: Registry::new() };
     let status = overview.snapshot();
@@ -274,7 +269,6 @@ fn with<'a>(labels: &[&'a str], last: &'a str) -> Vec<&'a str> {
     [labels, &[last]].concat()
 }
 
-/// The state and lag of subscriptions.
 fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let states = page.gauge(
         "rhio_subscription_state",
@@ -326,7 +320,6 @@ fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> pr
     Ok(())
 }
 
-/// The progress and error counters of subscriptions.
 fn subscription_counters(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
     let counter = |name: &str, help: &str| page.counter(name, help, SUBSCRIPTION);
     let verified = counter("rhio_verified_messages_total", "Messages or catalog entries verified")?;

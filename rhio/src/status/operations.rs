@@ -8,7 +8,6 @@ use rhio_core::log::descriptor;
 use rhio_core::log::fork::{Contradiction, Fork};
 use rhio_core::log::operation::Operation;
 
-/// Two operations that contradict each other.
 pub fn fork(fork: &Fork) -> model::Fork {
     let evidence = |operation: &Operation| model::SignedOperation {
         operation: operation.seq().0,
@@ -27,7 +26,6 @@ pub fn fork(fork: &Fork) -> model::Fork {
     }
 }
 
-/// A signed operation.
 pub fn operation(operation: &Operation) -> model::Operation {
     let (describes, count) = match operation.kind() {
         descriptor::Kind::Messages => (model::OperationKind::Messages, operation.records().len()),

@@ -31,7 +31,6 @@ use super::redundancy::Redundancy;
 use super::role::RoleStatus;
 use crate::validation::Validation;
 
-/// The timeout for reading the state stream.
 const STATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the count of operations is cached. Counting costs two requests for each log.
 const COUNT_MAX_AGE: Duration = Duration::from_secs(2);
@@ -44,15 +43,10 @@ pub struct Overview {
     network_id: String,
     listens: Vec<String>,
     pub started: SystemTime,
-    /// The health checks of the node's dependencies.
     pub checks: Checks,
-    /// The outcome of the last reload.
     pub reload: ReloadStatus,
-    /// Whether this replica leads.
     pub role: RoleStatus,
-    /// The recent history of each entry.
     pub recorder: Recorder,
-    /// Counters.
     pub metrics: Arc<Metrics>,
     /// A permit for each command that may run.
     pub commands: Arc<Semaphore>,
@@ -109,7 +103,6 @@ impl Configured {
 }
 
 impl Overview {
-    /// The state of a node that has not started.
     pub fn new(me: PublicKey, network_id: String, listens: Vec<String>, metrics: Arc<Metrics>) -> Self {
         Self {
             me,
@@ -151,7 +144,6 @@ impl Overview {
         Arc::clone(&self.configured.read())
     }
 
-    /// The node's configured name.
     pub fn name(&self) -> Option<String> {
         self.configured().name.clone()
     }
@@ -221,7 +213,6 @@ impl Overview {
         self.is_active() && self.running().is_some()
     }
 
-    /// The node's public key.
     pub fn public_key(&self) -> PublicKey {
         self.me
     }
@@ -262,7 +253,6 @@ impl Overview {
         self.leading()?.validation.status()
     }
 
-    /// The node's current health.
     pub fn health(&self) -> model::Health {
         self.health_of(&self.router_status())
     }
@@ -336,7 +326,6 @@ impl Overview {
         }
     }
 
-    /// How many operations the node holds.
     pub async fn operation_count(&self) -> model::OperationCount {
         // Concurrent callers wait for the same count.
         let mut cached_count = self.cached_count.lock().await;

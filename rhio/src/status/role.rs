@@ -18,7 +18,6 @@ pub struct Leader {
 pub struct RoleState {
     /// Whether `ha.enabled` is set.
     pub enabled: bool,
-    /// This process's role.
     pub role: Role,
     /// This process's host name.
     pub replica: String,
@@ -26,13 +25,11 @@ pub struct RoleState {
     pub replica_id: String,
     /// The leader, which may be this process. `None` while the lease is free or expired, and without `ha`.
     pub leader: Option<Leader>,
-    /// The latest known term.
     pub term: u64,
     /// How often this process has become the leader.
     pub takeovers: u64,
 }
 
-/// Holds the current [`RoleState`].
 #[derive(Debug, Default)]
 pub struct RoleStatus(watch::Sender<(RoleState, Lease)>);
 

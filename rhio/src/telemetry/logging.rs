@@ -24,9 +24,6 @@ use rate_limit::RateLimitLayer;
 use spans::SpanFields;
 
 /// Sends this process's log lines to standard error from now on. Each call site is rate-limited.
-///
-/// # Errors
-/// When that was done before.
 pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     let rate_limit = RateLimitLayer::default();
     let filter = filter::Reloadable::install(&directives(filter));
@@ -46,10 +43,7 @@ pub fn set_level(level: &str) {
     }
 }
 
-/// A snapshot of the lines that standard error has not taken.
-///
-/// # Errors
-/// Never, since the metric's name is valid.
+/// The number of log lines that could not be written to standard error.
 pub fn dropped_lines_metric() -> prometheus::Result<IntCounter> {
     let counter =
         IntCounter::new("rhio_log_lines_dropped_total", "Log lines lost to a blocked or failing standard error")?;

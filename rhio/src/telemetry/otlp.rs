@@ -29,19 +29,15 @@ use tracing::{debug, info, warn};
 const QUEUE_LEN: usize = 4096;
 /// How long the last spans may take to be sent when the process ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of spans in a request.
 const MAX_BATCH: usize = 512;
 /// How long a span may wait for its batch to fill.
 const LINGER: Duration = Duration::from_millis(500);
-/// The timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff while the collector is unavailable.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// The maximum size of a response that is read, in bytes.
 const MAX_RESPONSE_LEN: usize = 64 * 1024;
-/// The minimum interval between warnings about dropped spans.
 const DROP_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The export of one process's spans.
@@ -49,10 +45,7 @@ const DROP_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Export(Option<(JoinHandle<()>, CancellationToken)>);
 
 impl Export {
-    /// Starts the exporter, if tracing is configured.
-    ///
-    /// # Errors
-    /// When the configuration is unusable.
+    /// Starts the exporter, if tracing is configured. Fails if no HTTP client can be built, as without system CAs.
     pub fn start(config: Option<&Tracing>, me: PublicKey, metrics: &Arc<Metrics>) -> Result<(Traces, Self), String> {
         let Some(config) = config else { return Ok(Default::default()) };
         let exporter = Exporter::new(config, me, Arc::clone(metrics))?;
@@ -73,14 +66,11 @@ impl Export {
     }
 }
 
-/// A failed request.
 struct SendFailure {
     reason: String,
-    /// Whether a retry may succeed.
     is_transient: bool,
 }
 
-/// The task that sends.
 struct Exporter {
     client: Client,
     url: Url,
@@ -95,10 +85,6 @@ struct Exporter {
 }
 
 impl Exporter {
-    /// Builds the HTTP client.
-    ///
-    /// # Errors
-    /// When that fails, for example without system CAs.
     fn new(config: &Tracing, me: PublicKey, metrics: Arc<Metrics>) -> Result<Self, String> {
         let path = if config.otlp_endpoint.ends_with("/v1/traces") { "" } else { "/v1/traces" };
         let url = format!("{}{path}", config.otlp_endpoint).parse::<Url>().map_err(|error| error.to_string())?;

@@ -23,7 +23,6 @@ const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(4);
 /// When failed objects that did not fit are tried again.
 const OVERFLOW_BACKOFF: Duration = Duration::from_secs(300);
 
-/// How an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The validator's vote is stored.
@@ -57,7 +56,7 @@ impl RetryState {
 pub struct Queue {
     waiting: VecDeque<BlobHash>,
     is_waiting: HashSet<BlobHash>,
-    /// With whether the hash was offered again meanwhile.
+    /// The value is whether the hash was offered again since its attempt started.
     in_flight: HashMap<BlobHash, bool>,
     failed: BTreeMap<BlobHash, RetryState>,
     outage: Option<RetryState>,

@@ -19,7 +19,6 @@ use super::queue::{Outcome, Queue};
 const SCAN_PAGE: usize = 256;
 /// The least time between two scans, and before a failed one is retried.
 const SCAN_PAUSE: Duration = Duration::from_secs(1);
-/// The least time between two warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Default)]

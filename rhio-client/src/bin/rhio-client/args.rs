@@ -205,13 +205,11 @@ pub enum Command {
 }
 
 impl Options {
-    /// The path of the private key file.
     pub fn key_path(&self) -> PathBuf {
         let given = self.private_key_path.clone();
         given.or_else(|| Some(config_home()?.join("rhio/client-key.txt"))).unwrap_or_else(|| "client-key.txt".into())
     }
 
-    /// The directory of the key's signing state.
     pub fn state_path(&self) -> PathBuf {
         self.state.clone().unwrap_or_else(|| {
             let mut path = self.key_path().into_os_string();
@@ -220,7 +218,6 @@ impl Options {
         })
     }
 
-    /// The NATS connection settings.
     pub fn nats(&self) -> Result<Nats, String> {
         let given = self.endpoint.clone().or_else(|| variable("RHIO_NATS__ENDPOINT"));
         let address = given.unwrap_or_else(|| "localhost:4222".to_owned());

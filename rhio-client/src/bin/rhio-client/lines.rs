@@ -16,27 +16,20 @@ const MAX_LINE_LEN: u64 = 64 * 1024 * 1024;
 const MAX_LINES: usize = 256;
 /// A batch ends with the line that reaches this many bytes.
 const MAX_BYTES: usize = 1024 * 1024;
-/// The number of lines in the history.
 const HISTORY_LEN: usize = 1000;
 
 /// A parsed line of the interactive client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Input {
-    /// An empty line.
     Empty,
-    /// `/help`.
     Help,
-    /// `/id`.
     Id,
-    /// `/quit`.
     Quit,
     /// An invalid command, with the error message.
     Invalid(String),
-    /// A message to publish.
     Message(Message),
 }
 
-/// The text of `/help`.
 pub const HELP: &str = "  <text>         publish a message; use //text if it starts with a slash
   blob <hash>    announce a blob (64 hex digits)
   /id            print your public key

@@ -182,7 +182,6 @@ async fn publish_lines(options: &Options) -> Outcome {
     Ok(status)
 }
 
-/// Runs the interactive client.
 async fn interactive(publisher: &Publisher, subject: &str, options: &Options) -> Outcome {
     let api = api(options)?;
     show::line(&format!("publishing to {subject}, signing as {}; type /help for commands", publisher.public_key()))?;

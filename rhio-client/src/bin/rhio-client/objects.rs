@@ -43,7 +43,6 @@ impl Command {
         })
     }
 
-    /// Runs the command and prints its result.
     pub async fn run(self, client: &Client, json: bool) -> ExitCode {
         match self {
             Self::Ls(ls) => ls.run(client, json).await,

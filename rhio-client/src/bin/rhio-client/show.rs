@@ -15,9 +15,6 @@ use crate::signers::Signers;
 const MAX_SHOWN_LEN: usize = 16 * 1024;
 
 /// Prints and flushes one line, with control characters escaped. Returns `false` if the pipe is closed, as by `head`.
-///
-/// # Errors
-/// If the write fails for another reason.
 pub fn line(text: &str) -> io::Result<bool> {
     unescaped(&visible(text.as_bytes()))
 }
@@ -29,9 +26,6 @@ pub fn note(text: &str) {
 }
 
 /// Like [`line`] without escaping, for lines that contain no untrusted text.
-///
-/// # Errors
-/// As [`line`].
 pub fn unescaped(text: &str) -> io::Result<bool> {
     let mut out = io::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
@@ -121,7 +115,6 @@ fn json_of(message: &Received, number: Option<u64>, mappings: &[SubjectMapping])
     visible_json(&Value::from(all).to_string())
 }
 
-/// Formats the summary of `verify`.
 pub fn report(report: &Report, signers: &Signers, as_json: bool) -> String {
     let Report { messages, unsigned, verified, invalid, missing, late, repeated, forked, unfollowed } = *report;
     if as_json {
@@ -150,7 +143,6 @@ pub fn report(report: &Report, signers: &Signers, as_json: bool) -> String {
     text
 }
 
-/// Formats the result of a publish.
 pub fn published(result: &Result<Receipt, PublishError>, as_json: bool) -> String {
     match (result, as_json) {
         (Ok(receipt), true) => {

@@ -20,7 +20,6 @@ use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::counted;
 
-/// How long a server may take to list a bucket's first objects.
 const LIST_TIMEOUT: Duration = Duration::from_secs(8);
 /// The storage classes of AWS S3 and Google Cloud Storage. Other servers may define their own.
 const STORAGE_CLASSES: &[&str] = &[
@@ -42,7 +41,6 @@ const STORAGE_CLASSES: &[&str] = &[
     "ARCHIVE",
 ];
 
-/// How an entry uses a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     Publish,

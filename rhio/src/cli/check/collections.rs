@@ -105,7 +105,7 @@ fn reported(collection: &CollectionStatus) -> CheckResult {
     }
 }
 
-/// A member that has not been compared is no evidence.
+/// Reports which members are in sync. One that has not been compared yet does not count as in sync.
 fn compared(collection: &CollectionStatus) -> CheckResult {
     let mut detail = format!("{}, {}", collection.state.name(), counted(collection.deltas, "delta"));
     let members = &collection.members;

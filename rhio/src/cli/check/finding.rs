@@ -11,11 +11,9 @@ use crate::cli::render::text::{Tone, padded, paint, plain, width};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// The check passed.
     Ok,
     /// It may work, or the check was skipped.
     Warn,
-    /// It does not work.
     Fail,
 }
 
@@ -42,19 +40,15 @@ impl Item {
     }
 }
 
-/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckResult {
-    /// Its severity.
     pub outcome: Outcome,
     /// What was found, as a sentence whose subject is the item.
     pub detail: String,
-    /// The suggested fix.
     pub remedy: Option<String>,
 }
 
 impl CheckResult {
-    /// A passing result.
     pub fn ok(detail: impl Into<String>) -> Self {
         Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None }
     }
@@ -64,12 +58,10 @@ impl CheckResult {
         Self { outcome: Outcome::Ok, detail: detail.into(), remedy: Some(remedy.into()) }
     }
 
-    /// A warning.
     pub fn warn(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { outcome: Outcome::Warn, detail: detail.into(), remedy: Some(remedy.into()) }
     }
 
-    /// It does not work.
     pub fn fail(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { outcome: Outcome::Fail, detail: detail.into(), remedy: Some(remedy.into()) }
     }
@@ -117,7 +109,7 @@ impl Finding {
     pub fn line(&self, column: usize, colour: bool) -> String {
         let (word, tone) = match self.result {
             Outcome::Ok => ("ok  ", Tone::Good),
-            Outcome::Warn => ("warn", Tone::Odd),
+            Outcome::Warn => ("warn", Tone::Warning),
             Outcome::Fail => ("FAIL", Tone::Bad),
         };
         let label = padded(&plain(&self.label), column, false);

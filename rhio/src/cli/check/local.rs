@@ -86,7 +86,6 @@ fn key(world: &World) -> CheckResult {
     }
 }
 
-/// Folders that rhio works with.
 pub(super) fn plan_folders(plan: &mut Plan, world: &'static World) {
     let path = &world.config.blobs_dir;
     let item = Item::single("blobs_dir", "blobs_dir", path.display().to_string());

@@ -38,7 +38,6 @@ use world::World;
 /// The timeout for all probes together.
 const TIMEOUT: Duration = Duration::from_secs(18);
 
-/// One check.
 type Probe = Pin<Box<dyn Future<Output = CheckResult> + Send>>;
 
 /// The checks to run, in the order in which they are printed.

@@ -20,7 +20,6 @@ use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::{bytes, count, counted};
 use crate::status::redundancy::collection_streams;
 
-/// The timeout of one JetStream request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout for finding the stream that captures a subject. Many users lack the permission, which shows as a
 /// timeout.

@@ -19,15 +19,13 @@ use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
 use crate::status::health::is_reached_via_replica;
 
-/// The timeout for dialling a peer.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The timeout for resolving host names.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer that refuses this node closes the connection at once. If it stays open for this long, or for three round
 /// trips, the peer has accepted it.
 const REFUSAL_WINDOW: Duration = Duration::from_millis(700);
 
-/// A peer to check.
+/// A peer whose public key the configuration gives.
 struct Known {
     key: PublicKey,
     endpoints: Vec<NodeEndpoint>,
@@ -216,7 +214,6 @@ fn startup_blocker(status: &NodeStatus) -> Option<&'static str> {
     }
 }
 
-/// Checks a peer in the running daemon's status.
 fn from_status(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
     if let Some(reason) = startup_blocker(status) {
         return CheckResult::skipped(reason);

@@ -13,7 +13,6 @@ use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
 use crate::error_chain::root_cause;
 
-/// How long a relay may take to respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn plan(plan: &mut Plan, world: &'static World) {

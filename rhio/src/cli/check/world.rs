@@ -18,27 +18,18 @@ use crate::cli::client::reply::{StatusError, StatusReply};
 use crate::node_key::{self, KeyError, NodeKey};
 use crate::relay;
 
-/// How long connecting to NATS may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long a daemon may take to report its status.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the sockets may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why there is no connection to NATS.
 #[derive(Debug)]
 pub enum NoNats {
-    /// The server or the configuration caused an error.
     Error(ConnectError),
-    /// Connecting timed out.
     TimedOut,
 }
 
-/// What probes share.
 pub struct World {
-    /// The configuration under test.
     pub config: Config,
-    /// This node's key.
     pub identity: Result<NodeKey, KeyError>,
     http: OnceCell<Result<StatusReply, StatusError>>,
     nats: OnceCell<Result<Client, NoNats>>,
@@ -86,7 +77,6 @@ impl World {
         self.http.get_or_init(|| request).await
     }
 
-    /// A connection to NATS.
     pub async fn nats(&self) -> Result<&Client, &NoNats> {
         let connecting = async {
             match timeout(CONNECT_TIMEOUT, connect(&self.config.nats, "check", ConnectSettings::default())).await {
@@ -125,7 +115,6 @@ impl World {
         self.network.get_or_init(|| bind).await.as_ref().map_err(Clone::clone)
     }
 
-    /// Closes what was opened.
     pub async fn close(&self) {
         if let Some(Ok(network)) = self.network.get() {
             network.close(CLOSE_TIMEOUT).await;

@@ -32,9 +32,6 @@ pub struct Http {
 impl Http {
     /// Prepares for requests to `http://host:port` or `https://host:port`; `host:port` means the former. A path is
     /// the node's prefix at a reverse proxy.
-    ///
-    /// # Errors
-    /// When it is no such address, or the certificate to pin is unreadable.
     pub fn new(base: &str, config: &Config) -> Result<Self, StatusError> {
         let bad = || StatusError::Address(redact::quotable(base).unwrap_or_else(|| REDACTED.into()));
         let full = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
@@ -56,9 +53,6 @@ impl Http {
     }
 
     /// The node of this configuration, on this machine.
-    ///
-    /// # Errors
-    /// When HTTP can't be used here.
     pub fn local(config: &Config) -> Result<Self, StatusError> {
         let address = match config.http_bind_address {
             // A node that listens on all addresses is reached on loopback.
@@ -72,9 +66,6 @@ impl Http {
     }
 
     /// Requests the status. The token is sent only if the node asks for it, because it displaces a proxy's credentials.
-    ///
-    /// # Errors
-    /// When there is no response, or it is not a status.
     pub async fn status(&self) -> Result<StatusReply, StatusError> {
         match (self.status_with(HeaderMap::new()).await, self.token.as_ref().and_then(bearer)) {
             (Err(StatusError::Unauthorized(_)), Some(headers)) => self.status_with(headers).await,
@@ -135,9 +126,6 @@ impl Http {
     }
 
     /// Sends a command. Redirects are not followed, so that tokens go nowhere else.
-    ///
-    /// # Errors
-    /// With the reason, when there is no response or the command fails.
     pub async fn command(&self, request: &Request, token: &Secret) -> Result<Outcome, String> {
         let route = request.verb.spec().route;
         let (path, body) = request.path_and_body();

@@ -58,17 +58,11 @@ impl NodeClient {
     }
 
     /// Sends a command at most once, and returns its result.
-    ///
-    /// # Errors
-    /// When the node cannot be reached or the command fails.
     pub async fn command(&self, request: &Request) -> Result<Outcome, String> {
         self.try_in_order(order::COMMANDS, |channel| self.command_on(channel, request)).await.map_err(SendError::reason)
     }
 
     /// The node's status, and never another node's.
-    ///
-    /// # Errors
-    /// When the node or its leader cannot be reached.
     pub async fn status(&self) -> Result<NodeStatus, String> {
         let status = self.try_in_order(order::STATUS, |channel| self.status_on(channel)).await;
         let status = status.map_err(SendError::reason)?;
@@ -76,18 +70,12 @@ impl NodeClient {
     }
 
     /// Polls the first allowed transport, without fallback, so that `rhio status` shows its failure.
-    ///
-    /// # Errors
-    /// When the HTTP address is invalid.
     pub fn status_poller(&self) -> Result<StatusPoller<'_>, String> {
         let first = order::steps(order::STATUS, &self.target, &self.config).first().copied();
         StatusPoller::new(first.unwrap_or(Step::Nats), &self.config).map_err(invalid_url)
     }
 
     /// A transport for any HTTP route.
-    ///
-    /// # Errors
-    /// When none works, with the reason and what to set.
     pub async fn transport(&self) -> Result<Arc<dyn Transport>, String> {
         let reason = match self.try_in_order(order::ROUTES, |channel| self.transport_on(channel)).await {
             Err(SendError::Undelivered(reason)) if !self.target.nats => reason,

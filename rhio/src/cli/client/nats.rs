@@ -35,9 +35,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
 const IS_IT_RUNNING: &str = "check that the daemon is running with this configuration";
 
 /// The status of the node `wanted` if it replies, else that of any node of the account.
-///
-/// # Errors
-/// When no node replies in time, or the reply is not a status.
 pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<StatusReply, StatusError> {
     let subject = shared_subject(NatsOp::Status.name());
     let from = "rhio.status on NATS";
@@ -82,9 +79,6 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
 }
 
 /// Like [`status`]. With `ha.enabled`, it retries during a handover, when no replica serves the subject.
-///
-/// # Errors
-/// As [`status`].
 pub async fn leader_status(
     client: &Client,
     wanted: Option<PublicKey>,

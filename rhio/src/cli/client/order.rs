@@ -15,16 +15,14 @@ pub struct Target {
     pub nats: bool,
 }
 
-/// An entry of a transport order.
 #[derive(Clone, Copy)]
 pub enum Via {
-    /// The configured NATS.
     Nats,
     /// The configured HTTP port on this machine.
     Http,
-    /// That port, if a token is configured.
+    /// The same port, only if a token is configured.
     HttpWithToken,
-    /// That port, if none is.
+    /// The same port, only if no token is configured.
     HttpWithoutToken,
 }
 
@@ -35,7 +33,6 @@ pub const STATUS: &[Via] = &[Via::Http, Via::Nats];
 /// Other HTTP routes, which NATS carries through the tunnel. Without a token, the local port still serves the public ones.
 pub const ROUTES: &[Via] = &[Via::HttpWithToken, Via::Nats, Via::HttpWithoutToken];
 
-/// A transport to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
     Url(&'a str),

@@ -36,9 +36,6 @@ impl<'a> StatusPoller<'a> {
     }
 
     /// The status of whichever node responds. Over NATS it prefers the node `wanted`.
-    ///
-    /// # Errors
-    /// When there is no response, or it is not a status.
     pub async fn poll(&mut self, wanted: Option<PublicKey>) -> Result<StatusReply, String> {
         let reply = match &mut self.source {
             Source::Url(http) | Source::Local(http) => http.status().await,

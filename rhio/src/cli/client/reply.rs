@@ -10,13 +10,10 @@ use thiserror::Error;
 
 use crate::server::command;
 
-/// How long a request for the status may take.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the reply to a command may take.
 pub(super) const COMMAND_TIMEOUT: Duration = command::TIMEOUT.saturating_add(Duration::from_secs(5));
 /// How often a request is retried while no leader responds.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
-/// Longest response that is read.
 pub(super) const MAX_RESPONSE_LEN: usize = 64 << 20;
 
 pub(super) const TOKEN_REMEDY: &str =
@@ -45,10 +42,8 @@ impl From<String> for SendError {
     }
 }
 
-/// Why there is no status.
 #[derive(Debug, Error)]
 pub enum StatusError {
-    /// The address is invalid.
     #[error("{0} is not a valid HTTP address")]
     Address(String),
     /// The certificate that the local node must present is unusable.
@@ -57,25 +52,12 @@ pub enum StatusError {
     /// The node at this address requires a token, and there is none or another.
     #[error("{0} requires a valid API token")]
     Unauthorized(String),
-    /// The request failed or timed out.
     #[error("no response from {from}: {reason}")]
-    NoResponse {
-        /// The address or subject.
-        from: String,
-        /// The underlying error.
-        reason: String,
-    },
-    /// The response is not a status.
+    NoResponse { from: String, reason: String },
     #[error("unexpected response from {from}: {reason}")]
-    Unexpected {
-        /// The address or subject.
-        from: String,
-        /// What is wrong with it.
-        reason: String,
-    },
+    Unexpected { from: String, reason: String },
 }
 
-/// A node's status.
 #[derive(Clone, Debug)]
 pub struct StatusReply {
     /// The JSON as received.

@@ -38,7 +38,6 @@ pub struct Args {
     kind: Option<String>,
 }
 
-/// Gets the proof from the daemon, writes it, and prints what it shows.
 pub async fn run(node: NodeClient, args: Args, json: bool) -> CommandResult {
     let fetched = tokio::time::timeout(TIMEOUT, fetch(&node, &args)).await;
     let proof = fetched.map_err(|_| "timed out waiting for the proof")?.map_err(|error| error.to_string())?;

@@ -36,7 +36,6 @@ pub struct Args {
     content: Option<PathBuf>,
 }
 
-/// Verifies the proof and the requirements, and prints the result.
 pub fn run(args: &Args, json: bool) -> ExitCode {
     match verify(args) {
         Ok(proof) => {

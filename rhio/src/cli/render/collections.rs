@@ -44,31 +44,31 @@ fn row(status: &NodeStatus, collection: &CollectionStatus) -> Row {
     let tone = match collection.state {
         CollectionState::Ready => Tone::Good,
         CollectionState::Failed => Tone::Bad,
-        CollectionState::Starting | CollectionState::Rebuilding | CollectionState::Recovering => Tone::Odd,
+        CollectionState::Starting | CollectionState::Rebuilding | CollectionState::Recovering => Tone::Warning,
     };
     let unsynced: Vec<_> = collection.members.iter().filter(|member| member.state != "synced").collect();
     let members = match collection.members.len() {
         0 => Cell::toned(Tone::Dim, "none"),
         all => {
-            let tone = if unsynced.is_empty() { Tone::Good } else { Tone::Odd };
+            let tone = if unsynced.is_empty() { Tone::Good } else { Tone::Warning };
             Cell::toned(tone, format!("{} of {all} synced", all - unsynced.len()))
         }
     };
     let is_listed = |error: &&String| status.health.problems.iter().any(|problem| problem.problem == **error);
     let mut notes: Vec<_> =
-        collection.error.iter().filter(|error| !is_listed(error)).map(|error| (Tone::Odd, error.clone())).collect();
+        collection.error.iter().filter(|error| !is_listed(error)).map(|error| (Tone::Warning, error.clone())).collect();
     for member in unsynced {
         let differs = (!member.differs.is_empty()).then(|| format!("differs in {}", member.differs.join(", ")));
         let missing = (member.missing > 0).then(|| format!("{} to fetch", counted(member.missing, "delta")));
         let facts: Vec<_> = [Some(member.state.clone()), differs, missing].into_iter().flatten().collect();
-        notes.push((Tone::Odd, format!("{}: {}", member.title(), facts.join("; "))));
+        notes.push((Tone::Warning, format!("{}: {}", member.title(), facts.join("; "))));
     }
     if collection.hidden > 0 {
-        notes.push((Tone::Odd, hidden_entities(collection)));
+        notes.push((Tone::Warning, hidden_entities(collection)));
     }
     if collection.rejected > 0 {
         let last = collection.last_rejection.as_ref().map(|reason| format!("; last: {reason}")).unwrap_or_default();
-        notes.push((Tone::Odd, format!("{} rejected{last}", counted(collection.rejected, "delta"))));
+        notes.push((Tone::Warning, format!("{} rejected{last}", counted(collection.rejected, "delta"))));
     }
     let cells = vec![
         Cell::new(&collection.name),

@@ -31,21 +31,21 @@ fn row(subscription: &Subscription, consumer: &FollowedConsumer) -> Row {
     let cells = vec![
         Cell::new(&consumer.name),
         Cell::new(subscription.label.as_ref().unwrap_or(&subscription.name)),
-        Cell::toned(if is_held { Tone::Odd } else { Tone::Good }, consumer.role.as_str()),
+        Cell::toned(if is_held { Tone::Warning } else { Tone::Good }, consumer.role.as_str()),
         Cell::toned(active_tone(consumer.active), consumer.active.as_str()),
         readiness(consumer.ready),
         known(consumer.next_sequence.map(count)),
         known(consumer.age_seconds.map(|age| duration(age as f64))),
     ];
     let needs_attention = is_held || consumer.ready == Some(false) || active_tone(consumer.active) != Tone::Good;
-    let tone = if needs_attention { Tone::Odd } else { Tone::Dim };
+    let tone = if needs_attention { Tone::Warning } else { Tone::Dim };
     Row { cells, notes: consumer.reason.iter().map(|reason| (tone, reason.clone())).collect() }
 }
 
 fn active_tone(active: ActiveSite) -> Tone {
     match active {
         ActiveSite::Here | ActiveSite::Source => Tone::Good,
-        ActiveSite::Neither | ActiveSite::Unknown => Tone::Odd,
+        ActiveSite::Neither | ActiveSite::Unknown => Tone::Warning,
         ActiveSite::Both => Tone::Bad,
     }
 }
@@ -53,7 +53,7 @@ fn active_tone(active: ActiveSite) -> Tone {
 fn readiness(ready: Option<bool>) -> Cell {
     match ready {
         Some(true) => Cell::toned(Tone::Good, "yes"),
-        Some(false) => Cell::toned(Tone::Odd, "no"),
+        Some(false) => Cell::toned(Tone::Warning, "no"),
         None => Cell::new("-"),
     }
 }

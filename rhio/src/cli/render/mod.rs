@@ -12,12 +12,9 @@ use rhio_api::model::{Check, CheckState, Health, NodeStatus, Problem, Verdict};
 use numbers::{bytes, count, counted, duration};
 use text::{Tone, paint, plain, wrapped};
 
-/// How a status is shown.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// Columns of the terminal.
     pub width: usize,
-    /// Whether it shows colours.
     pub colour: bool,
     /// The node's previous status. Counters that have grown since then are shown as rates.
     pub before: Option<&'a NodeStatus>,
@@ -64,8 +61,8 @@ fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let is_idle = status.publications.is_empty() && status.subscriptions.is_empty() && status.collections.is_empty();
     let (word, tone) = match (health.status, health.ready) {
         (Verdict::Running, true) => ("Running", Tone::Good),
-        (Verdict::Running, false) => ("Running", Tone::Odd),
-        (Verdict::Degraded, _) => ("Degraded", Tone::Odd),
+        (Verdict::Running, false) => ("Running", Tone::Warning),
+        (Verdict::Degraded, _) => ("Degraded", Tone::Warning),
         (Verdict::Error, _) => ("Error", Tone::Bad),
     };
     let ready = if health.ready { "ready" } else { "not ready" };
@@ -82,7 +79,7 @@ fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
 
 fn problem_lines(problem: &Problem, view: &View<'_>) -> Vec<String> {
     let what = plain(&format!("{}: {}", problem.what, problem.problem));
-    let tone = if problem.blocks_readiness { Tone::Bad } else { Tone::Odd };
+    let tone = if problem.blocks_readiness { Tone::Bad } else { Tone::Warning };
     let what = wrapped(&what, view.width, "  ", "    ");
     let mut lines: Vec<_> = what.iter().map(|line| paint(view.colour, tone, line)).collect();
     if !problem.remedy.is_empty() {

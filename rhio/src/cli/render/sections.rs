@@ -32,10 +32,10 @@ pub(super) fn section(heading: &str, columns: &[Column], rows: &[Row], view: &Vi
 
 fn state(state: EntryState) -> Cell {
     match state {
-        EntryState::Starting => Cell::toned(Tone::Odd, "starting"),
+        EntryState::Starting => Cell::toned(Tone::Warning, "starting"),
         EntryState::Active => Cell::toned(Tone::Good, "active"),
         EntryState::Waiting => Cell::toned(Tone::Bad, "waiting"),
-        EntryState::Paused => Cell::toned(Tone::Odd, "paused"),
+        EntryState::Paused => Cell::toned(Tone::Warning, "paused"),
     }
 }
 
@@ -47,7 +47,7 @@ fn lag(lag: &Lag) -> Cell {
     let number = lag.messages.map(|n| counted(n, "message")).or(lag.objects.map(|n| counted(n, "change")));
     let parts = [number, lag.bytes.map(bytes), lag.seconds.map(duration)];
     let parts: Vec<_> = parts.into_iter().flatten().collect();
-    if parts.is_empty() { Cell::toned(Tone::Odd, "unknown") } else { Cell::toned(Tone::Odd, parts.join(", ")) }
+    if parts.is_empty() { Cell::toned(Tone::Warning, "unknown") } else { Cell::toned(Tone::Warning, parts.join(", ")) }
 }
 
 fn noun(kind: Kind) -> &'static str {
@@ -90,7 +90,7 @@ fn error_notes(status: &NodeStatus, blocker: &Blocker, errors: &EntryErrors) -> 
         let remedy =
             blocker.remedy.as_ref().filter(|remedy| !problems.iter().any(|problem| problem.remedy == **remedy));
         let remedy = remedy.map(|remedy| (Tone::Plain, format!("→ {remedy}")));
-        return [(Tone::Odd, format!("waiting: {reason}"))].into_iter().chain(remedy).collect();
+        return [(Tone::Warning, format!("waiting: {reason}"))].into_iter().chain(remedy).collect();
     }
     let age = errors.last_error_at.as_deref().and_then(|at| seconds_between(at, &status.time));
     let last = errors.last_error.as_deref().zip(age.filter(|age| *age < OLD_ERROR));
@@ -105,7 +105,7 @@ fn error_notes(status: &NodeStatus, blocker: &Blocker, errors: &EntryErrors) -> 
 /// The errors of the first failed objects, and how many more there are.
 fn failed_objects(errors: &EntryErrors, notes: &mut Vec<(Tone, String)>) {
     let EntryErrors { obstacle_count: count, obstacles: first, .. } = errors;
-    notes.extend(first.iter().take(MAX_FAILED_OBJECTS).map(|one| (Tone::Odd, one.problem.clone())));
+    notes.extend(first.iter().take(MAX_FAILED_OBJECTS).map(|one| (Tone::Warning, one.problem.clone())));
     let shown = first.len().min(MAX_FAILED_OBJECTS) as u64;
     if *count > shown {
         let place = if *count > first.len() as u64 { "/api/v1/obstacles" } else { "`rhio status --json`" };
@@ -115,7 +115,7 @@ fn failed_objects(errors: &EntryErrors, notes: &mut Vec<(Tone, String)>) {
 
 fn notices(notices: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
     for notice in notices {
-        notes.push((Tone::Odd, notice.problem.clone()));
+        notes.push((Tone::Warning, notice.problem.clone()));
         notes.push((Tone::Plain, format!("→ {}", notice.remedy)));
     }
 }
@@ -144,7 +144,7 @@ fn possible_losses(losses: Losses, whose: &str) -> Option<(Tone, String)> {
     (at_most > at_least).then(|| {
         let range = if at_least == 0 { "up to".to_owned() } else { format!("{} to", count(at_least)) };
         let what = counted(at_most, "message");
-        (Tone::Odd, format!("{range} {what} lost: {whose} messages whose subjects are unknown"))
+        (Tone::Warning, format!("{range} {what} lost: {whose} messages whose subjects are unknown"))
     })
 }
 
@@ -207,32 +207,33 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         notes.extend(selection(entry));
         notes.extend(progress(entry));
         if let (true, Some(bucket)) = (entry.held_deletes, entry.bucket_path()) {
-            notes.push((Tone::Odd, "mass delete is held until you confirm it".to_owned()));
+            notes.push((Tone::Warning, "mass delete is held until you confirm it".to_owned()));
             notes.push((Tone::Plain, format!("→ rhio confirm-deletes {}", rhio_core::shell::operand(bucket))));
         }
         if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
             let undecided = count(held.undecided);
             let invalid = count(held.invalid);
-            notes.push((Tone::Odd, format!("objects held back: {undecided} undecided, {invalid} invalid")));
+            notes.push((Tone::Warning, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
         failed_objects(&entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
-            notes.push((Tone::Odd, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
+            notes.push((Tone::Warning, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
             notes.push((Tone::Plain, format!("→ {}", reason.remedy)));
         }
         let known = |count: Option<u64>| count.unwrap_or_default();
-        let odd = [
+        let anomalies = [
             (known(entry.losses.gone_before_signing), "lost at the source before signing"),
             (known(entry.losses.gone_before_fetching), "lost at the source before replication"),
             (known(entry.unreplicable), "not replicable"),
             (entry.refused, "rejected by verification"),
             (entry.restarts, "restarts after a stall"),
         ];
-        let odd: Vec<_> = odd.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{} {what}", count(*n))).collect();
+        let anomalies: Vec<_> =
+            anomalies.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{} {what}", count(*n))).collect();
         notes.extend(possible_losses(entry.losses, "the source stream discarded"));
-        if !odd.is_empty() {
-            notes.push((Tone::Dim, odd.join("; ")));
+        if !anomalies.is_empty() {
+            notes.push((Tone::Dim, anomalies.join("; ")));
         }
         notes.extend(forwarding(status, entry));
         let before = view.before.and_then(|before| before.subscriptions.iter().find(|other| other.id == entry.id));
@@ -275,11 +276,11 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         notes.extend((!readers.is_empty()).then(|| (Tone::Dim, format!("read by {}", readers.join(", ")))));
         if let Some(unreplicable) = entry.unreplicable.filter(|count| *count > 0) {
             let what = counted(unreplicable, noun(entry.kind));
-            notes.push((Tone::Odd, format!("{what} cannot be replicated; see the log")));
+            notes.push((Tone::Warning, format!("{what} cannot be replicated; see the log")));
         }
         if let Some(gone) = entry.losses.gone_before_signing.filter(|count| *count > 0) {
             let what = counted(gone, noun(entry.kind));
-            notes.push((Tone::Odd, format!("{what} discarded before signing; raise the stream's limits")));
+            notes.push((Tone::Warning, format!("{what} discarded before signing; raise the stream's limits")));
         }
         notes.extend(possible_losses(entry.losses, "the stream discarded"));
         failed_objects(&entry.errors, &mut notes);
@@ -390,7 +391,7 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         let saved = peer.saved_bytes.by_method().into_iter().filter(|(_, saved)| *saved > 0);
         let saved: Vec<_> = saved.map(|(method, saved)| format!("{} ({method})", bytes(saved))).collect();
         let saved = (!saved.is_empty()).then(|| (Tone::Dim, format!("saved {}", saved.join(", "))));
-        let error = error.map(|error| (Tone::Odd, error.clone()));
+        let error = error.map(|error| (Tone::Warning, error.clone()));
         Row { cells, notes: [key, error, path, saved].into_iter().flatten().collect() }
     };
     let rows: Vec<_> = status.peers.iter().map(row).collect();

@@ -2,20 +2,16 @@
 
 use super::text::{Tone, padded, paint, plain, shortened, width, wrapped};
 
-/// The gap between two columns.
 const GAP: usize = 2;
-/// The indent of each row.
 const INDENT: usize = 2;
 /// The minimum width to which a column shrinks.
 const NARROWEST: usize = 8;
 
-/// A column.
 #[derive(Clone, Copy, Debug)]
 pub struct Column {
     head: &'static str,
     /// It shrinks if the table is too wide.
     name: bool,
-    /// It is right-aligned.
     right: bool,
 }
 
@@ -30,13 +26,11 @@ impl Column {
         Self { head, name: true, right: false }
     }
 
-    /// A right-aligned column.
     pub const fn number(head: &'static str) -> Self {
         Self { head, name: false, right: true }
     }
 }
 
-/// One value of a row.
 #[derive(Clone, Debug)]
 pub struct Cell {
     text: String,
@@ -49,7 +43,6 @@ impl Cell {
         Self::toned(Tone::Plain, text)
     }
 
-    /// The same with a colour.
     pub fn toned(tone: Tone, text: impl AsRef<str>) -> Self {
         Self { text: plain(text.as_ref()), tone }
     }
@@ -64,7 +57,6 @@ pub struct Row {
     pub notes: Vec<(Tone, String)>,
 }
 
-/// The lines of a table.
 pub fn table(columns: &[Column], rows: &[Row], max: usize, colour: bool) -> Vec<String> {
     let widths = widths(columns, rows, max);
     let line = |cells: &mut dyn Iterator<Item = (String, Tone)>| {

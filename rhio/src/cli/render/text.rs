@@ -7,18 +7,12 @@ pub use rhio_core::text::plain;
 /// The style of a text on a colour terminal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tone {
-    /// The default style.
     #[default]
     Plain,
-    /// A heading.
     Bold,
-    /// Less important.
     Dim,
-    /// It works.
     Good,
-    /// A warning.
-    Odd,
-    /// It does not work.
+    Warning,
     Bad,
 }
 
@@ -28,7 +22,7 @@ pub fn paint(colour: bool, tone: Tone, text: &str) -> String {
         Tone::Bold => "1",
         Tone::Dim => "2",
         Tone::Good => "32",
-        Tone::Odd => "33",
+        Tone::Warning => "33",
         Tone::Bad => "1;31",
         Tone::Plain => "",
     };
@@ -54,7 +48,6 @@ pub fn shortened(text: &str, max: usize) -> String {
     text.chars().take(head).chain(['…']).chain(text.chars().skip(len - (kept - head))).take(max).collect()
 }
 
-/// Pads a text with spaces.
 pub fn padded(text: &str, to: usize, right: bool) -> String {
     let fill: String = repeat_n(' ', to.saturating_sub(width(text))).collect();
     if right { format!("{fill}{text}") } else { format!("{text}{fill}") }

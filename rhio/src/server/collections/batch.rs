@@ -11,7 +11,6 @@ const MAX_ERRORS: usize = 1000;
 /// An error may quote a property name of any length.
 const MAX_ERROR_CHARS: usize = 400;
 
-/// The outcome of a batch.
 #[derive(Debug, Default, Serialize)]
 pub struct BatchResult {
     written: u64,
@@ -24,7 +23,6 @@ pub struct BatchResult {
     collapsed: Vec<usize>,
 }
 
-/// A line that was refused.
 #[derive(Debug, Serialize)]
 pub struct BadLine {
     line: usize,
@@ -34,10 +32,7 @@ pub struct BadLine {
     path: Option<String>,
 }
 
-/// Puts the entity of each line, in order. A bad line does not stop the others.
-///
-/// # Errors
-/// When the collection is unavailable. Any part may be stored then.
+/// Puts the entity of each line, in order. A bad line does not stop the others. After an error, any part may be stored.
 pub async fn run(collection: &Collection, body: &[u8], keep_newest: bool) -> Result<BatchResult, Error> {
     let writes = lines::numbered(body)
         .map(|(number, line)| (number, decode_line(line).map(|write| Write { keep_newest, ..write })));

@@ -42,24 +42,17 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// With no requests in flight.
     pub fn new(overview: Arc<Overview>) -> Arc<Self> {
         let [budget, scans, batches] = [BUDGET, MAX_SCANS, MAX_BATCHES].map(Semaphore::new);
         Arc::new(Self { overview, budget, scans, batches, large_bodies: Semaphore::new(MAX_LARGE_BODIES) })
     }
 
     /// Waits until another large body may be read.
-    ///
-    /// # Errors
-    /// When that takes too long.
     pub async fn admit_large_body(&self) -> Result<SemaphorePermit<'_>, Error> {
         acquire(&self.large_bodies, 1, Instant::now()).await
     }
 
     /// Runs a batch. Its body is read only when its turn comes.
-    ///
-    /// # Errors
-    /// As [`execute`](Self::execute).
     pub async fn execute_batch(
         &self,
         collection: &str,
@@ -78,10 +71,7 @@ impl Executor {
     }
 
     /// Runs a request of `len` bytes. It is decoded only when its turn comes, because parsed JSON is much larger than its text.
-    ///
-    /// # Errors
-    /// When the request is invalid or fails, or this replica is busy, starting or a standby. Only 504 leaves open whether a
-    /// write was stored.
+    /// Only the error 504 leaves open whether a write was stored.
     pub async fn execute(
         &self,
         collection: &str,

@@ -19,40 +19,27 @@ const MAX_QUOTED: usize = 64;
 // rhio-api states the limit without depending on rhio-crdt.
 const _: () = assert!(MAX_ENTITY_ID_LEN == rhio_crdt::MAX_ID_BYTES);
 
-/// A request's fields by name.
 pub type Fields = serde_json::Map<String, Value>;
 
-/// A decoded request.
 pub enum Request {
     /// A write that names its entity.
     Write(Write),
     /// A create whose id is to be generated.
     CreateUnnamed(Write),
-    /// An erasure.
     Erase(Write),
     /// An entity's last erasure, by id.
     Erasure(String),
-    /// An entity, by id.
     Get(String, ReadOptions),
-    /// A page of ids.
     Ids(ListQuery, ReadOptions),
-    /// A page of entities.
     List(ListQuery, ReadOptions),
-    /// A page of deltas.
     Deltas(DeltaQuery),
-    /// The number of deltas.
     Count(DeltaQuery),
 }
 
-/// The longest body of an operation.
 pub fn max_len(operation: CollectionOp) -> usize {
     if operation == CollectionOp::Batch { MAX_BATCH_LEN } else { MAX_REQUEST_LEN }
 }
 
-/// Checks a body's length.
-///
-/// # Errors
-/// When it exceeds [`max_len`].
 pub fn check_len(operation: CollectionOp, len: usize) -> Result<(), Error> {
     if len <= max_len(operation) {
         return Ok(());
@@ -64,10 +51,7 @@ pub fn check_len(operation: CollectionOp, len: usize) -> Result<(), Error> {
     Err(Error::new(413, format!("the request exceeds the limit of {limits}")))
 }
 
-/// Parses a body. An empty one has no fields.
-///
-/// # Errors
-/// When it is too deep or not a JSON object, or a write has an integer that would be rounded.
+/// Parses a body. An empty one has no fields. A write must not have an integer that would be rounded.
 pub fn decode_fields(operation: CollectionOp, body: &[u8]) -> Result<Fields, Error> {
     if body.trim_ascii().is_empty() {
         return Ok(Fields::new());
@@ -96,9 +80,6 @@ pub fn invalid_field(name: &str, message: impl Into<String>) -> Error {
 
 impl Request {
     /// Checks the fields' names and types. A null field counts as absent.
-    ///
-    /// # Errors
-    /// When a field is unknown, missing or invalid.
     pub fn decode(operation: CollectionOp, fields: Fields) -> Result<Self, Error> {
         check_names(
             "field",
@@ -132,7 +113,6 @@ impl Request {
         })
     }
 
-    /// Whether it may change an entity.
     pub fn is_write(&self) -> bool {
         matches!(self, Self::Write(_) | Self::CreateUnnamed(_) | Self::Erase(_))
     }
@@ -148,17 +128,11 @@ impl Request {
 }
 
 /// Decodes the parameter `keep_newest` of a batch.
-///
-/// # Errors
-/// When it is no flag.
 pub fn decode_keep_newest(parameters: Fields) -> Result<bool, Error> {
     Reader(parameters).flag("keep_newest")
 }
 
 /// Decodes one line of a batch.
-///
-/// # Errors
-/// As a PUT of that line would.
 pub(super) fn decode_line(line: &[u8]) -> Result<Write, Error> {
     check_len(CollectionOp::Put, line.len())?;
     // The parser's line number would contradict the batch's.
@@ -170,9 +144,6 @@ pub(super) fn decode_line(line: &[u8]) -> Result<Write, Error> {
 }
 
 /// Refuses names that are in none of the lists. `kind` is what the transport calls them.
-///
-/// # Errors
-/// With the first unknown name.
 pub fn check_names(kind: &str, fields: &Fields, known: &[&[&str]]) -> Result<(), Error> {
     let Some(name) = fields.keys().find(|name| !known.iter().any(|names| names.contains(&name.as_str()))) else {
         return Ok(());

@@ -13,7 +13,6 @@ use super::batch::BatchResult;
 pub enum Output {
     /// An entity that was read or written.
     Entity {
-        /// Its id.
         id: String,
         /// In the requested view.
         properties: Properties,
@@ -26,7 +25,6 @@ pub enum Output {
     },
     /// A delete, or a retried write whose entity has been deleted since.
     Deleted {
-        /// The entity's id.
         id: String,
         /// Always true.
         deleted: bool,
@@ -35,28 +33,19 @@ pub enum Output {
     Erased {
         /// Always true.
         deleted: bool,
-        /// Its progress.
         #[serde(flatten)]
         erasure: Erasure,
     },
-    /// An entity's last erasure.
     Erasure(Erasure),
-    /// A batch.
     Batch(BatchResult),
-    /// A page of ids.
     Ids(IdPage),
-    /// A page of entities.
     Entities(EntityPage),
-    /// A page of deltas.
     Deltas(DeltaPage),
-    /// The number of deltas.
     Count {
-        /// That number.
         count: u64,
     },
 }
 
-/// The JSON of an error.
 #[derive(Serialize)]
 pub struct ErrorBody<'a> {
     error: &'a str,

@@ -31,7 +31,6 @@ static PAGE: LazyLock<String> = LazyLock::new(|| {
     page.replacen("<script></script>", &format!("<script>{SCRIPT}</script>"), 1)
 });
 
-/// Serves the page.
 pub async fn page() -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),

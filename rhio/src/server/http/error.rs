@@ -44,18 +44,15 @@ impl From<QueryRejection> for ErrorResponse {
     }
 }
 
-/// The response for an error.
 pub fn refusal(error: CommandError) -> Response {
     ErrorResponse::from(error).into_response()
 }
 
-/// No such path.
 pub async fn not_found(request: Request) -> ErrorResponse {
     let path = request.uri().path();
     ErrorResponse(StatusCode::NOT_FOUND, format!("{path} not found; /api/v1/openapi.json lists the routes"))
 }
 
-/// The path exists, but not with this method.
 pub async fn wrong_method(request: Request) -> ErrorResponse {
     let reason = format!("method {} is not allowed; /api/v1/openapi.json lists the routes", request.method());
     ErrorResponse(StatusCode::METHOD_NOT_ALLOWED, reason)

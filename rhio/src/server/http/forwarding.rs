@@ -78,7 +78,6 @@ const LONG_POLL_TIMEOUTS: Timeouts =
 /// A transfer ends when its link does.
 const TRANSFER_TIMEOUTS: Timeouts = Timeouts { leader: Duration::from_secs(3), response: Duration::MAX };
 
-/// The layer's state.
 pub struct Forwarding {
     overview: Arc<Overview>,
     reads: Semaphore,
@@ -135,7 +134,6 @@ enum Failure {
     TooLarge,
 }
 
-/// A request's body.
 enum Payload {
     Buffered(Bytes),
     Streamed(Body),
@@ -220,7 +218,6 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
 }
 
 impl Forwarding {
-    /// With no requests in flight.
     pub fn new(overview: Arc<Overview>) -> Arc<Self> {
         Arc::new(Self {
             overview,

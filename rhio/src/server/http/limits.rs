@@ -35,7 +35,6 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 // Health checks must still get a connection.
 const _: () = assert!(2 * MAX_TRANSFERS + MAX_LONG_POLLS + MAX_COLLECTION_REQUESTS + MAX_READS + 64 <= MAX_CONNECTIONS);
 
-/// The layer's state.
 pub struct Limits {
     transfers: Arc<Semaphore>,
     queued_transfers: Semaphore,
@@ -85,7 +84,6 @@ pub async fn layer(State(limits): State<Arc<Limits>>, request: Request, next: Ne
 }
 
 impl Limits {
-    /// With no requests in flight.
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
             transfers: Arc::new(Semaphore::new(MAX_TRANSFERS)),

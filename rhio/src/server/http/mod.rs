@@ -40,13 +40,10 @@ use crate::status::overview::Overview;
 /// Connections that wait to be accepted. The default of 128 drops the SYNs of a larger burst, and those clients stall for a second.
 const BACKLOG: u32 = 2048;
 
-/// The port can't be used.
 #[derive(Debug, Error)]
 #[error("failed to bind HTTP address {address}: {reason}; free the port or change --http-bind-port (0 disables HTTP)")]
 pub struct BindError {
-    /// What was to be bound.
     pub address: SocketAddr,
-    /// The OS error.
     pub reason: std::io::Error,
 }
 
@@ -85,7 +82,6 @@ pub async fn run(listener: TcpListener, tls: Option<TlsAcceptor>, overview: Arc<
     serve(listener, tls, routes::router(overview), stop).await;
 }
 
-/// Serves the S3 gateway until stopped.
 pub async fn run_s3_gateway(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,

@@ -9,13 +9,10 @@ use rhio_blobs::bucket::s3::gateway::parse_http_date;
 /// The response that a request calls for.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Selection {
-    /// 200.
     Whole,
     /// 206.
     Part(Range<u64>),
-    /// 304.
     NotModified,
-    /// 412.
     PreconditionFailed,
     /// 416, with the reason.
     BadRange(String),

@@ -97,7 +97,6 @@ pub async fn history(State(overview): Shared) -> Json<model::History> {
     Json(overview.recorder.history())
 }
 
-/// How many operations the node holds.
 pub async fn operation_count(State(overview): Shared) -> Json<model::OperationCount> {
     Json(overview.operation_count().await)
 }
@@ -187,7 +186,6 @@ pub async fn obstacles(
     Ok(paged(found, link))
 }
 
-/// The size of a page.
 pub fn limit(wanted: Option<usize>) -> Result<usize, ErrorResponse> {
     match wanted {
         None => Ok(DEFAULT_PAGE_LEN),

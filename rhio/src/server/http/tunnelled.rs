@@ -61,7 +61,6 @@ struct Server {
     abort: CancellationToken,
 }
 
-/// Serves the tunnel until stopped.
 pub async fn serve(overview: Arc<Overview>, client: Client, key: SigningKey, stop: CancellationToken) {
     let subject = leader_subject(client.inbox_prefix(), &key);
     let mut messages = match stop.run_until_cancelled(client.subscribe(&subject)).await {

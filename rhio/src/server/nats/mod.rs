@@ -30,7 +30,6 @@ use crate::server::access::Access;
 use crate::server::{command, request, votes};
 use crate::status::overview::{Overview, Running};
 
-/// The service's name.
 const NAME: &str = "rhio";
 /// Imports that run at once; more wait their turn.
 const MAX_IMPORTS: usize = 4;
@@ -41,7 +40,6 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The `Nats-Service-Error-Code` of a request without a required token.
 const UNAUTHORIZED: u16 = 401;
 
-/// Serves requests until stopped.
 pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
     let mut pending = JoinSet::new();
     let in_flight = TaskTracker::new();

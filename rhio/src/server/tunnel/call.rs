@@ -24,7 +24,6 @@ use crate::error_chain::root_cause;
 use crate::server::access::Access;
 use crate::server::class::Class;
 
-/// How often a probe is repeated.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether the called replica still leads.
@@ -32,15 +31,12 @@ pub type IsLeader = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// One attempt to reach the leader.
 pub struct Call<'a> {
-    /// The caller's NATS client.
     pub client: &'a Client,
-    /// The node's private key.
     pub key: &'a SigningKey,
     /// The leader's replica id; `None` accepts whichever replica leads.
     pub leader: Option<&'a str>,
     /// Ends the wait for a former leader early.
     pub is_leader: IsLeader,
-    /// The deadline for reaching the leader.
     pub reach_by: Instant,
 }
 
@@ -110,10 +106,7 @@ impl Connection {
     }
 
     /// Sends the request and returns once the response's head is there. Both bodies stream. Dropping the future or the
-    /// response's body cancels the request.
-    ///
-    /// # Errors
-    /// When the link breaks or the request's body fails. The request may have run.
+    /// response's body cancels the request. After an error, the request may have run.
     pub async fn send(self, mut request: Request<Body>) -> io::Result<Response<Body>> {
         let Self { outbound, from, replies, is_leader } = self;
         let (local, mut remote) = pipe();

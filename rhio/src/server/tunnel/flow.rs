@@ -13,16 +13,13 @@ pub const TICK: Duration = Duration::from_millis(500);
 /// Ticks without a frame after which the other end is gone. Counting ticks tolerates a pause of this process.
 const MAX_SILENT_TICKS: u32 = 20;
 
-/// What a frame does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// Carries the next bytes.
     Data,
     /// Only acknowledges. As a heartbeat, it also reveals the loss of the frames before it.
     Ack,
     /// The sender has sent everything, and reads no more.
     Close,
-    /// The sender has aborted.
     Reset,
 }
 
@@ -33,23 +30,18 @@ pub struct Frame {
     pub seq: u64,
     /// How many data frames the sender has consumed.
     pub consumed: u64,
-    /// What it does.
     pub kind: Kind,
 }
 
 /// Why a link ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum LinkError {
-    /// A frame is missing.
     #[error("NATS dropped a message")]
     Gap,
-    /// No frames arrive.
     #[error("the other end stopped responding")]
     Silent,
-    /// The other end aborted.
     #[error("the other end aborted the request")]
     Reset,
-    /// A frame could not be published.
     #[error("failed to publish to NATS")]
     Publish,
 }
@@ -82,9 +74,6 @@ impl Flow {
     }
 
     /// Takes a frame. `None` for a duplicate.
-    ///
-    /// # Errors
-    /// When it is a reset, or follows a gap.
     pub fn receive(&mut self, frame: Frame) -> Result<Option<Kind>, LinkError> {
         match frame.kind {
             _ if frame.seq < self.received => Ok(None),
@@ -104,9 +93,6 @@ impl Flow {
     }
 
     /// Counts a [`TICK`]. An end that is not `expected` to continue gets only one silent tick.
-    ///
-    /// # Errors
-    /// When the other end has been silent for too long.
     pub fn tick(&mut self, expected: bool) -> Result<(), LinkError> {
         self.silent_ticks += 1;
         if self.silent_ticks > if expected { MAX_SILENT_TICKS } else { 1 } { Err(LinkError::Silent) } else { Ok(()) }

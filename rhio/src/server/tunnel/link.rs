@@ -20,21 +20,15 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Publishes the messages of one request in one direction.
 pub struct Outbound {
-    /// The NATS client.
     pub client: Client,
-    /// The node's cipher.
     pub cipher: Arc<Cipher>,
     /// Where the other end listens.
     pub subject: String,
-    /// The request's id.
     pub id: u128,
 }
 
 impl Outbound {
     /// Publishes and flushes, so that other traffic does not queue behind a long body.
-    ///
-    /// # Errors
-    /// When NATS does not take it in time.
     pub async fn send(&self, message: Message, data: &[u8]) -> Result<(), LinkError> {
         let send = async {
             let payload = self.cipher.seal(&self.subject, &(self.id, message), data)?;
@@ -50,7 +44,6 @@ pub fn pipe() -> (DuplexStream, DuplexStream) {
     tokio::io::duplex(2 * MAX_DATA_LEN)
 }
 
-/// One end of a link.
 pub struct Link {
     outbound: Outbound,
     flow: Flow,
@@ -59,16 +52,12 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link on which nothing has been sent.
     pub fn new(outbound: Outbound) -> Self {
         Self { outbound, flow: Flow::default(), is_closed: false }
     }
 
     /// Copies between the pipe and the other end until either closes. `is_expected` says whether the other end should still be
     /// there.
-    ///
-    /// # Errors
-    /// When the link breaks.
     pub async fn run(
         &mut self,
         pipe: &mut DuplexStream,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::server::class::Class;
 
-/// How long a ticket is valid.
 const LIFETIME: Duration = Duration::from_secs(5);
 /// Requests admitted within one lifetime. Other reads have twice the limit of collections and commands three times, so that
 /// applications cannot lock out the status, nor reads the operators.
@@ -34,7 +33,6 @@ impl Tickets {
         Self { issuer, admitted: HashSet::new(), by_age: VecDeque::new() }
     }
 
-    /// A new ticket.
     pub fn issue(&self, now: Duration) -> Ticket {
         Ticket { issuer: self.issuer, issued: now }
     }

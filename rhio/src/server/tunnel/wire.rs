@@ -24,18 +24,15 @@ pub enum Message {
         /// The id of the replica that should reply; `None` for whichever leads.
         replica: Option<String>,
     },
-    /// The reply to a probe.
     Ticket(Ticket),
     /// The caller opens a link.
     Open {
-        /// From the reply to a probe.
         ticket: Ticket,
         /// A standby's check of the bearer token. The CLI grants itself access, because it holds the node's key.
         access: Access,
         /// The class of the request that will follow.
         class: Class,
     },
-    /// The link is open.
     Accepted,
     /// The replica is busy, or is not the leader.
     Refused,

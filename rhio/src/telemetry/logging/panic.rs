@@ -14,10 +14,8 @@ use std::time::Duration;
 pub(super) const TARGET: &str = "rhio::panic";
 /// The same status as Rust's own for a panic in the main thread.
 const EXIT_STATUS: i32 = 101;
-/// How long logging the event may take.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Replaces the process's panic hook.
 pub fn exit_on_panic() {
     std::panic::set_hook(Box::new(log_and_exit));
 }
