@@ -1,4 +1,4 @@
-//! Paths below `~`. A shell makes a folder of that, but sees neither configuration files nor what stands behind `--option=`.
+//! Expands `~` in paths. A shell does that too, but not in configuration files or after `--option=`.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -160,7 +160,7 @@ fn write_new(path: &Path, content: &[u8]) -> io::Result<()> {
     // After a rename it is gone already.
     let _ = fs::remove_file(&temporary);
     written?;
-    // The new name is safe only once the folder is on disk. Some file systems cannot do that for a folder.
+    // The new name is durable only once the folder is synced. Some file systems cannot sync a folder.
     let _ = File::open(folder).and_then(|folder| folder.sync_all());
     Ok(())
 }
@@ -177,8 +177,8 @@ fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// A link, unlike a rename, never takes the place of a file that another process has put there meanwhile. Where the
-/// file system has no links, a rename must do.
+/// A hard link, unlike a rename, never replaces a file that another process has created meanwhile. A rename is the
+/// fallback for file systems without links.
 fn publish(temporary: &Path, path: &Path) -> io::Result<()> {
     match fs::hard_link(temporary, path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => fs::rename(temporary, path),
@@ -197,12 +197,12 @@ fn others_can_read(file: &File, path: &Path) -> io::Result<Option<String>> {
         let path = path.display();
         format!("private key {path} is accessible to other users (mode {mode:04o}); run chmod 600 {}", operand(&path))
     };
-    Ok(is_loose(mode, own).then(warning))
+    Ok(is_too_permissive(mode, own).then(warning))
 }
 
-/// Whether others can use a file with this mode. In Kubernetes a mounted secret is root's, and the pod reads it by its
-/// group: that is as closed as it gets.
-fn is_loose(mode: u32, own: bool) -> bool {
+/// Whether other users can access a file with this mode. In Kubernetes, root owns a mounted Secret and the pod reads it
+/// through its group, so group read access is accepted for a file of another owner.
+fn is_too_permissive(mode: u32, own: bool) -> bool {
     let others = if own { 0o077 } else { 0o037 };
     mode & others != 0
 }
@@ -259,8 +259,13 @@ mod tests {
 
     #[test]
     fn a_secret_that_only_the_group_may_read_is_closed_when_it_is_somebody_elses() {
-        assert!(!is_loose(0o600, true) && !is_loose(0o400, true) && !is_loose(0o440, false) && !is_loose(0o640, false));
-        assert!(is_loose(0o640, true) && is_loose(0o444, false) && is_loose(0o660, false));
+        assert!(
+            !is_too_permissive(0o600, true)
+                && !is_too_permissive(0o400, true)
+                && !is_too_permissive(0o440, false)
+                && !is_too_permissive(0o640, false)
+        );
+        assert!(is_too_permissive(0o640, true) && is_too_permissive(0o444, false) && is_too_permissive(0o660, false));
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! The heads of a publisher's logs. Each subject has a small file that is locked while publishing, so programs with one
-//! key on one machine take turns and do not fork the log. Without a folder the heads are kept in memory, and recovered
-//! from streams.
+//! The signing state of a client's publisher. Its messages on one subject form a hash-linked log, and the next message needs
+//! that log's head: the number and hash of the last one. Each subject has a small file that is locked while publishing, so
+//! programs with one key on one machine take turns and do not sign one number twice. Without a folder the heads are kept in
+//! memory, and recovered from streams.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -16,7 +17,7 @@ const MAX_SUBJECTS: usize = 100_000;
 /// The most bytes of a file that are read: two numbers and hashes.
 const MAX_FILE: u64 = 256;
 
-/// The end of a log can't be remembered, so nothing is signed: the next message could get a number that was given already.
+/// The head of a log cannot be stored. Nothing is signed then, because the next message could reuse a number.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MemoryError {
     /// The folder or a file in it is unusable.
@@ -125,11 +126,11 @@ impl Memory {
             }
             return Ok(());
         };
-        // The line always has one length, and is written at once: a process that is killed leaves the old one or the new.
+        // The line has a fixed length and is written in one call, so a killed process leaves either the old one or the new.
         let written = match page.ends {
             Ends { head: Some(head), taken } => {
-                let taken = taken.map_or_else(|| NONE.repeat(LINK), link);
-                let text = format!("{} {taken}\n{}\n", link(head), subject.escape_default());
+                let taken = taken.map_or_else(|| PADDING.repeat(HEAD_LEN), format_head);
+                let text = format!("{} {taken}\n{}\n", format_head(head), subject.escape_default());
                 file.rewind().and_then(|()| file.write_all(text.as_bytes()))
             }
             Ends { head: None, .. } => file.set_len(0),
@@ -139,23 +140,23 @@ impl Memory {
 }
 
 /// Pads the field of an absent head.
-const NONE: &str = "-";
+const PADDING: &str = "-";
 /// The length of a formatted head: its number, a colon and its hash.
-const LINK: usize = 20 + 1 + 64;
+const HEAD_LEN: usize = 20 + 1 + 64;
 
-fn link(Head { seq, hash }: Head) -> String {
+fn format_head(Head { seq, hash }: Head) -> String {
     format!("{:020}:{hash}", seq.0)
 }
 
-/// Reads the first line: the last message, a space, and the last one that was taken.
+/// Reads the first line: the signed head, a space, and the acknowledged head.
 fn read(text: &str) -> Result<Ends, ()> {
     let Some(line) = text.lines().next() else { return Ok(Ends::default()) };
-    let read = |link: &str| {
-        let (seq, hash) = link.split_once(':').ok_or(())?;
+    let read = |field: &str| {
+        let (seq, hash) = field.split_once(':').ok_or(())?;
         Ok(Head { seq: OpSeq(seq.parse().map_err(drop)?), hash: hash.parse().map_err(drop)? })
     };
     let (head, taken) = line.split_once(' ').ok_or(())?;
-    let taken = if taken == NONE.repeat(LINK) { None } else { Some(read(taken)?) };
+    let taken = if taken == PADDING.repeat(HEAD_LEN) { None } else { Some(read(taken)?) };
     Ok(Ends { head: Some(read(head)?), taken })
 }
 

@@ -1,5 +1,6 @@
-//! The native part of the Python package `rhio_client`: keys, signatures, and where logs end. What speaks with NATS is in
-//! Python.
+//! The native part of the Python package `rhio_client`: keys, signatures, and the signing state. The NATS client is in Python.
+//!
+//! One key's messages on one subject form a hash-linked log. Its head is the number and hash of the last message.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -39,7 +40,7 @@ fn pairs(headers: &Headers) -> Vec<(&[u8], &[u8])> {
     headers.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect()
 }
 
-/// A private key: that in a file of 64 hex digits, or a new one where there is no file.
+/// A private key, loaded from a file of 64 hex digits. The file is generated if it does not exist.
 #[pyclass(frozen, module = "rhio_client")]
 struct Key(Identity);
 
@@ -50,13 +51,13 @@ impl Key {
         rhio_key::load_or_generate(&path).map(Self).map_err(|error| PyOSError::new_err(error.to_string()))
     }
 
-    /// What others know this key by: 64 hex digits.
+    /// The public key: 64 hex digits.
     #[getter]
     fn public_key(&self) -> String {
         self.0.public_key().to_string()
     }
 
-    /// Whether there was no file, so that the key has signed nothing yet.
+    /// Whether the file was just generated, so that the key has signed nothing yet.
     #[getter]
     fn is_new(&self) -> bool {
         self.0.generated
@@ -66,7 +67,7 @@ impl Key {
         format!("Key({})", self.0.public_key())
     }
 
-    /// Signs a message. `previous` is the number and hash of the one that this key has signed before it under this subject.
+    /// Signs a message. `previous` is the number and hash of this key's last message on this subject.
     #[pyo3(signature = (subject, payload, headers=None, previous=None, time=None))]
     fn sign(
         &self,
@@ -78,7 +79,7 @@ impl Key {
     ) -> PyResult<Signature> {
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as u64);
         let headers = headers.unwrap_or_default();
-        // Clients write what they take for a mistake in another way, and that is not what was signed.
+        // NATS clients rewrite invalid headers, which would break the signature.
         for (name, value) in &headers {
             headers::check(name, value).map_err(|error| PyValueError::new_err(error.to_string()))?;
         }
@@ -90,18 +91,18 @@ impl Key {
     }
 }
 
-/// What makes a message a signed one.
+/// A message's signature.
 #[pyclass(frozen, get_all, module = "rhio_client")]
 struct Signature {
     /// The value of the header P2panda-Header.
     value: String,
     /// The message's number among those of its key under its subject.
     number: u64,
-    /// What names it in the next one.
+    /// The message's hash, which the next one links to.
     hash: String,
 }
 
-/// What is known of a message's origin.
+/// The result of verifying a message.
 #[pyclass(frozen, get_all, module = "rhio_client")]
 struct Verdict {
     /// "verified", "unsigned" or "invalid".
@@ -110,16 +111,16 @@ struct Verdict {
     signer: Option<String>,
     /// The subject that was signed; None unless it is verified. It differs from the message's if a mapping applied.
     signed_subject: Option<String>,
-    /// What is wrong with an invalid one.
+    /// Why the message is invalid.
     reason: Option<String>,
-    /// The signer that an invalid one names, if that can be read.
+    /// The signer that an invalid message claims, if that can be read.
     claimed: Option<String>,
     /// Its number among those of its signer under its subject.
     number: Option<u64>,
     /// When it was signed, in microseconds since 1970, by the signer's clock.
     signed_at: Option<u64>,
-    /// Where it stands among those that came before it: "first", "next", "gap", "late", "repeated", "forked" or
-    /// "unfollowed". None where nobody follows them.
+    /// How it relates to the earlier messages of its log: "first", "next", "gap", "late", "repeated", "forked" or
+    /// "unfollowed". None unless a `Verifier` tracks the order.
     place: Option<&'static str>,
     /// Messages that are missing before it.
     missing: u64,
@@ -205,14 +206,14 @@ fn check(
     }
 }
 
-/// Verifies one message, alone. `mappings` are `(subject, local_subject)` pairs of rhio subscriptions.
+/// Verifies one message, without checking its order. `mappings` are `(subject, local_subject)` pairs of rhio subscriptions.
 #[pyfunction]
 #[pyo3(signature = (subject, payload, headers=None, *, mappings=None))]
 fn verify(subject: &str, payload: &[u8], headers: Option<Headers>, mappings: Pairs) -> PyResult<Verdict> {
     Ok(check(subject, payload, headers, &parse_mappings(mappings)?, None))
 }
 
-/// Verifies messages in the order in which they come, and tells which are missing, late, repeated or forked.
+/// Verifies messages in their order of arrival, and reports which are missing, late, repeated or forked.
 /// `mappings` are `(subject, local_subject)` pairs of rhio subscriptions.
 #[pyclass(frozen, module = "rhio_client")]
 struct Verifier {
@@ -236,7 +237,6 @@ impl Verifier {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing in here is left half done by a panic.
     mutex.lock()
 }
 
@@ -244,7 +244,7 @@ fn failed(error: MemoryError) -> PyErr {
     PyOSError::new_err(error.to_string())
 }
 
-/// A folder that remembers how far a key has signed.
+/// A folder that stores the heads of a key's logs.
 #[pyclass(frozen, module = "rhio_client")]
 struct State(Arc<Mutex<Memory>>);
 
@@ -255,7 +255,7 @@ impl State {
         Ok(Self(Arc::new(Mutex::new(Memory::open(Some(path)).map_err(failed)?))))
     }
 
-    /// The end of a subject's log, for as long as it is not closed; None while another program has it.
+    /// Locks a subject's log until it is closed; None while another process holds the lock.
     fn log(&self, subject: String) -> PyResult<Option<Log>> {
         match lock(&self.0).page(&subject) {
             Ok(page) => Ok(Some(Log { subject, memory: Arc::clone(&self.0), page: Some(page) })),
@@ -265,7 +265,7 @@ impl State {
     }
 }
 
-/// The end of one log, which nobody else changes meanwhile.
+/// The head of one log, locked against other processes.
 #[pyclass(module = "rhio_client")]
 struct Log {
     subject: String,
@@ -281,19 +281,19 @@ impl Log {
         self.page.as_ref().and_then(|page| page.ends.head).map(link)
     }
 
-    /// Whether it is known what became of every message.
+    /// Whether no message has an unknown outcome.
     #[getter]
     fn is_settled(&self) -> bool {
         self.page.as_ref().is_none_or(|page| page.ends.is_settled())
     }
 
-    /// Whether a signature is of this log.
+    /// Whether a signature belongs to this log.
     fn has(&self, key: PyRef<'_, Key>, signature: &str) -> bool {
         self.proof(&key, signature).is_some()
     }
 
-    /// Compares with the signature of the log's last message that a stream holds, "" for none, and goes on where that says.
-    /// Whoever has published there before knows all of its own: then something further is another program's.
+    /// Reconciles the head with the signature of the log's last message in the stream, or "" if there is none.
+    /// Unless `is_first`, this process has published there before, so a newer message must be another process's.
     fn go_on(&mut self, key: PyRef<'_, Key>, signature: &str, is_first: bool) -> PyResult<()> {
         let stored = self.proof(&key, signature);
         let Some(page) = &mut self.page else { return Ok(()) };
@@ -310,18 +310,18 @@ impl Log {
         Ok(())
     }
 
-    /// Remembers a message that is about to leave: its number may have been seen from now on.
+    /// Stores the head before its message is sent. From then on, its number may be in use.
     fn begin(&mut self, last: Link) -> PyResult<()> {
         let last = head(Some(last))?;
         self.change(|ends| ends.head = last)
     }
 
-    /// Remembers what became of it: it was taken, or it was not, and its number is free.
+    /// Stores the outcome: NATS accepted the message, or rejected it, which frees its number.
     fn end(&mut self, was_taken: bool) -> PyResult<()> {
         self.change(|ends| *ends = Ends::settled(if was_taken { ends.head } else { ends.taken }))
     }
 
-    /// Lets others have it.
+    /// Releases the lock.
     fn close(&mut self) {
         self.page = None;
     }

@@ -1,4 +1,6 @@
-//! Turns each configured collection into a spec for the engine, a publication, and a subscription for each other member.
+//! Starts and reconfigures the collections: sets of JSON documents that several member nodes write, as signed deltas in a
+//! stream. Each configured one becomes a spec for `rhio_collections` (the engine), a publication of this node's deltas, and a
+//! subscription to each other member's.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What distinguishes this process from the other replicas of its node.
+//! With `ha.enabled`, several processes (replicas) share one node's key, and elect a leader through a lease in NATS. This
+//! builds the record that identifies this process in that lease.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! One router, with the tasks that use it. A process runs one at a time.
+//! One router (the part that replicates), with the tasks that use it. It runs while this process leads, and is replaced when
+//! a reload changes settings that are fixed for its life.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
-//! Runs the router while this process leads, and the forwarder while it stands by. Without `ha.enabled` it always leads.
+//! With `ha.enabled`, several processes (replicas) share one node's key and elect a leader through a lease in NATS. This runs
+//! the router while the process leads, and forwards peers' UDP packets to the leader while it stands by. A term is one
+//! uninterrupted period of holding the lease. Without `ha.enabled` the process always leads.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! `rhio receipts` and `rhio wait`.
+//! `rhio receipts` and `rhio wait`. A receipt is a subscriber's signed statement of what it stores. `wait` polls the author's
+//! daemon until the named nodes have signed for a bucket, prefix or stream. For a wait, each connected node first checks that
+//! its destination still has the copies, which is called an audit.
 
 use std::process::ExitCode;
 use std::time::Duration;

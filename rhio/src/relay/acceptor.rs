@@ -1,4 +1,5 @@
-//! Accepts connections, authenticates them, and admits listed nodes.
+//! Accepts the relay's connections, authenticates them, and admits listed nodes. A login is bound if the node's signature
+//! covers this relay's TLS session or URL. Another relay could have obtained an unbound one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Reads and casts validation votes, for the NATS service and HTTP alike.
+//! Reads and casts validation votes, for the NATS service and HTTP alike. Each configured voter votes on whether some content,
+//! named by its hash, is valid. The verdict is what more than half of them say.
 
 use std::borrow::Cow;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Translates health and entries into the original rhio's `/health` response. No IO.
+//! Translates health and entries into the `/health` format of the original rhio, the project that this one replaces. No IO.
 
 use rhio_api::model::original::{
     OriginalEntryState, OriginalEntryStatus, OriginalHealth, OriginalPublishedStore, OriginalPublishedStream,

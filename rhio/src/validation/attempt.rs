@@ -1,4 +1,5 @@
-//! Asks the validator about one object, if that is still needed, and records the reply as this node's vote.
+//! Asks the validator about one object, if that is still needed, and records the reply as this node's vote on whether the
+//! content is valid. The validator is the user's own NATS service.
 
 use std::time::Duration;
 

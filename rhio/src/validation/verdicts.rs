@@ -1,4 +1,5 @@
-//! The router's source of verdicts. It outlasts the votes' collection, which a reload can add or remove.
+//! Gives the router the verdicts: whether a majority of the voters found some content valid. The votes are stored in a
+//! built-in collection, which a reload can add or remove, so this looks it up for each use.
 
 use std::future::pending;
 use std::sync::{Arc, Weak};

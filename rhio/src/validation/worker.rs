@@ -1,4 +1,5 @@
-//! Finds the objects that need this node's vote, and runs the attempts. Without events it holds no timer.
+//! Finds the objects that lack this node's vote, and asks the validator (the user's NATS service) about each. Three loops
+//! share one queue: one follows changes, one scans the catalogs, and one sends the requests. While idle it holds no timer.
 
 use std::future::pending;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The buckets, and where their server's notifications arrive.
+//! Checks that each published or subscribed bucket can be listed, on an S3 server or as a folder, and the `s3` settings.
 
 use std::fs;
 use std::io;
@@ -15,8 +15,8 @@ use rhio_router::ErrorCode;
 use tokio::task::JoinError;
 use tokio::time::timeout;
 
+use super::environment::Environment;
 use super::nats::NO_NATS;
-use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::counted;
 
@@ -67,8 +67,8 @@ impl Entry {
     }
 }
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    let config = &world.config;
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    let config = &env.config;
     let published = config.publish.s3_buckets.iter().map(|entry| Entry {
         used: Use::Publish,
         name: entry.name.clone(),
@@ -105,14 +105,14 @@ pub(super) fn plan(plan: &mut Plan, world: &'static World) {
                     let bug =
                         |error: JoinError| CheckResult::fail(error.to_string(), "this is a bug; please report it");
                     let unlimited = BucketCapabilities { max_put: u64::MAX, max_copy: u64::MAX, ..Default::default() };
-                    with_writes(checking.await.unwrap_or_else(bug), world, &entry, unlimited).await
+                    with_writes(checking.await.unwrap_or_else(bug), env, &entry, unlimited).await
                 });
             }
             (Some(s3), Some(Ok(server))) => {
                 let server = server.clone();
                 plan.add(item, async move {
                     let result = on_server(&server, s3, &entry).await;
-                    with_writes(result, world, &entry, BucketCapabilities::default()).await
+                    with_writes(result, env, &entry, BucketCapabilities::default()).await
                 });
             }
             (Some(_), Some(Err(reason))) => {
@@ -135,7 +135,7 @@ pub(super) fn plan(plan: &mut Plan, world: &'static World) {
     }
     if let Some(subject) = config.s3.as_ref().and_then(|s3| s3.events.clone()) {
         plan.add(Item::named("s3_events", "s3.events", subject.as_str()), async move {
-            if world.nats().await.is_err() {
+            if env.nats().await.is_err() {
                 return CheckResult::skipped(NO_NATS);
             }
             CheckResult::ok("valid subject; delivery of bucket notifications to it is not tested")
@@ -147,12 +147,12 @@ pub(super) fn plan(plan: &mut Plan, world: &'static World) {
 /// those of an `unprobed` bucket.
 async fn with_writes(
     mut result: CheckResult,
-    world: &World,
+    env: &Environment,
     entry: &Entry,
     unprobed: BucketCapabilities,
 ) -> CheckResult {
     if entry.used == Use::Subscribe && result.outcome == Outcome::Ok {
-        let mut running = world.daemon().await.into_iter().flat_map(|status| &status.subscriptions);
+        let mut running = env.daemon().await.into_iter().flat_map(|status| &status.subscriptions);
         let detected =
             running.find(|one| one.bucket.as_ref() == Some(&entry.bucket) && one.local_scope() == entry.keys.prefix);
         let writes = detected.and_then(|entry| entry.write_strategy.clone());

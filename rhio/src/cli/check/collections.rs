@@ -1,4 +1,5 @@
-//! The collections. A missing stream is no failure, because the daemon creates it.
+//! Checks each collection (JSON documents that several member nodes write): its streams, and what a running daemon reports
+//! about its members. A missing stream is no failure, because the daemon creates it.
 
 use futures_util::future::join_all;
 use rhio_api::model::{CollectionState, CollectionStatus};
@@ -7,16 +8,16 @@ use rhio_config::{Collection, Config};
 use rhio_nats::client::inspector::{AccountInspector, StreamError};
 use rhio_router::ErrorCode;
 
+use super::environment::Environment;
 use super::nats::{LOOKUP_TIMEOUT, NO_NATS, REQUEST_TIMEOUT, forbidden};
-use super::world::World;
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::collections::hidden_entities;
 use crate::cli::render::numbers::counted;
 use crate::status::collection_status;
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    for entry in world.config.all_collections() {
-        plan.add(item(&entry), async move { check(world, &entry.name).await });
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    for entry in env.config.all_collections() {
+        plan.add(item(&entry), async move { check(env, &entry.name).await });
     }
 }
 
@@ -35,11 +36,11 @@ fn item(entry: &Collection) -> Item {
     Item::named("collection", "collection", &entry.name)
 }
 
-async fn check(world: &World, name: &str) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+async fn check(env: &Environment, name: &str) -> CheckResult {
+    let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
     let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
     let found = join_all(streams(name).map(|(name, prefix)| stream(&inspector, name, prefix)));
-    let (found, daemon) = tokio::join!(found, world.daemon());
+    let (found, daemon) = tokio::join!(found, env.daemon());
     let running = daemon.and_then(|status| status.collections.iter().find(|collection| collection.name == name));
     match (found.into_iter().collect::<Result<Vec<bool>, _>>(), running) {
         (Err(failure), _) => failure,

@@ -4,22 +4,22 @@
 use rhio_api::model::{Blocker, NodeStatus, Problem, Verdict};
 use rhio_router::ErrorCode;
 
+use super::environment::Environment;
 use super::nats::NO_NATS;
-use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::status::collection_status::is_delta_stream;
 
 /// With `ha.enabled`: the role of the running instance, and which one leads.
-pub(super) fn plan_role(plan: &mut Plan, world: &'static World) {
-    if world.config.ha_enabled {
-        plan.add(Item::single("ha", "role", ""), role(world));
+pub(super) fn plan_role(plan: &mut Plan, env: &'static Environment) {
+    if env.config.ha_enabled {
+        plan.add(Item::single("ha", "role", ""), role(env));
     }
 }
 
-async fn role(world: &World) -> CheckResult {
-    let Some(status) = world.daemon().await else {
+async fn role(env: &Environment) -> CheckResult {
+    let Some(status) = env.daemon().await else {
         // Replicas on other hosts respond only over NATS.
-        return match world.nats().await {
+        return match env.nats().await {
             Ok(_) => CheckResult::ok("no replica is running"),
             Err(_) => CheckResult::skipped(NO_NATS),
         };

@@ -1,4 +1,4 @@
-//! The order and duplicate guarantees of a destination stream, and how to get stronger ones. No IO.
+//! For `rhio check`: the order and duplicate guarantees of a destination stream, and how to get stronger ones. No IO.
 
 use rhio_config::WriteOptions;
 use rhio_nats::jetstream::facts::{Retention, StreamFacts};

@@ -9,17 +9,17 @@ use rhio_core::shell::operand;
 use rhio_key::IdentityError;
 use rustix::fs::{Access, access};
 
-use super::world::World;
+use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::node_key::{KeyError, Source};
 
-pub(super) fn plan(plan: &mut Plan, world: &World, file: Option<&Path>, warnings: &[String]) {
-    for (item, result) in configuration(&world.config, file, warnings) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment, file: Option<&Path>, warnings: &[String]) {
+    for (item, result) in configuration(&env.config, file, warnings) {
         plan.known(item, result);
     }
-    let item = Item::single("private_key", "private key", Source::of(&world.config).to_string());
-    plan.known(item.clone(), key(world));
-    for warning in world.identity.iter().flat_map(|key| &key.ignored) {
+    let item = Item::single("private_key", "private key", Source::of(&env.config).to_string());
+    plan.known(item.clone(), key(env));
+    for warning in env.identity.iter().flat_map(|key| &key.ignored) {
         plan.known(item.clone(), CheckResult::warn(warning, "remove the key that this node must not use"));
     }
 }
@@ -60,9 +60,9 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
     results.map(|result| (item.clone(), result)).collect()
 }
 
-fn key(world: &World) -> CheckResult {
-    let path = Source::of(&world.config);
-    match &world.identity {
+fn key(env: &Environment) -> CheckResult {
+    let path = Source::of(&env.config);
+    match &env.identity {
         Ok(identity) => match &identity.permissions {
             None => CheckResult::ok(format!("{path}: the public key is {}", identity.public_key())),
             Some(_) => CheckResult::warn(
@@ -86,11 +86,11 @@ fn key(world: &World) -> CheckResult {
     }
 }
 
-pub(super) fn plan_folders(plan: &mut Plan, world: &'static World) {
-    let path = &world.config.blobs_dir;
+pub(super) fn plan_folders(plan: &mut Plan, env: &'static Environment) {
+    let path = &env.config.blobs_dir;
     let item = Item::single("blobs_dir", "blobs_dir", path.display().to_string());
     plan.add(item, blocking(move || working_folder(path)));
-    for dir in &world.config.import.dirs {
+    for dir in &env.config.import.dirs {
         let item = Item::named("import_dir", "import folder", &dir.display().to_string());
         plan.add(item, blocking(move || import_folder(dir)));
     }

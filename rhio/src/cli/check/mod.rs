@@ -7,6 +7,7 @@
 mod buckets;
 mod collections;
 mod daemon;
+mod environment;
 mod finding;
 mod guarantees;
 mod local;
@@ -18,7 +19,6 @@ mod relays;
 mod s3_gateway;
 mod standby_streams;
 mod streams;
-mod world;
 
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -32,8 +32,8 @@ use crate::cli::output;
 use crate::cli::render::numbers::counted;
 use crate::terminal;
 
+use environment::Environment;
 use finding::{CheckResult, Finding, Item, Outcome};
-use world::World;
 
 /// The timeout for all probes together.
 const TIMEOUT: Duration = Duration::from_secs(18);
@@ -60,27 +60,27 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let deadline = Instant::now() + TIMEOUT;
     let Loaded { config, file, warnings, .. } = loaded;
     // Leaked, so that the spawned probes can borrow it. The process ends with this command.
-    let world: &'static World = Box::leak(Box::new(World::new(config)));
+    let env: &'static Environment = Box::leak(Box::new(Environment::new(config)));
     let mut plan = Plan::default();
-    local::plan(&mut plan, world, file.as_deref(), &warnings);
-    ports::plan(&mut plan, world);
-    ports::plan_api(&mut plan, &world.config);
-    s3_gateway::plan(&mut plan, world);
-    daemon::plan_role(&mut plan, world);
-    nats::plan(&mut plan, world);
-    streams::plan(&mut plan, world);
-    standby_streams::plan(&mut plan, world);
-    collections::plan(&mut plan, world);
-    buckets::plan(&mut plan, world);
-    local::plan_folders(&mut plan, world);
-    relays::plan(&mut plan, world);
-    peers::plan(&mut plan, world);
+    local::plan(&mut plan, env, file.as_deref(), &warnings);
+    ports::plan(&mut plan, env);
+    ports::plan_api(&mut plan, &env.config);
+    s3_gateway::plan(&mut plan, env);
+    daemon::plan_role(&mut plan, env);
+    nats::plan(&mut plan, env);
+    streams::plan(&mut plan, env);
+    standby_streams::plan(&mut plan, env);
+    collections::plan(&mut plan, env);
+    buckets::plan(&mut plan, env);
+    local::plan_folders(&mut plan, env);
+    relays::plan(&mut plan, env);
+    peers::plan(&mut plan, env);
 
     let column = finding::column(plan.0.iter().map(|(item, _)| item));
     let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, tokio::spawn(probe))).collect();
     let reported = tokio::spawn(async move {
-        let mut findings = peers::joined(world).await;
-        if let Some(status) = world.daemon().await {
+        let mut findings = peers::joined(env).await;
+        if let Some(status) = env.daemon().await {
             findings.extend(daemon::blocked_entries(status));
             findings.extend(daemon::problems(status));
         }
@@ -114,7 +114,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
         // A closed standard output does not change the result.
         let _ = print_end(&findings, json);
     }
-    world.close().await;
+    env.close().await;
     if findings.iter().any(|finding| finding.result == Outcome::Fail) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 

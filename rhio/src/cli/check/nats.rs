@@ -14,8 +14,8 @@ use rhio_nats::state::stream_replicas::{expected, shortfalls};
 use rhio_nats::state::subject::StateSubject;
 use rhio_router::ErrorCode;
 
+use super::environment::{Environment, NoNats};
 use super::finding::stream_edit;
-use super::world::{NoNats, World};
 use super::{CheckResult, Item, Outcome, Plan};
 use crate::cli::render::numbers::{bytes, count, counted};
 use crate::status::redundancy::collection_streams;
@@ -29,16 +29,16 @@ const MIN_PAYLOAD: usize = 66 * 1024;
 /// The reason for skipping a check that needs NATS.
 pub(super) const NO_NATS: &str = "not connected to NATS";
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    let config = &world.config.nats;
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    let config = &env.config.nats;
     let servers = config.endpoint.iter().map(Endpoint::url).collect::<Vec<_>>().join(", ");
-    plan.add(Item::single("nats", "NATS", &servers), server(world, servers.clone()));
-    plan.add(Item::single("jetstream", "JetStream", servers), account(world));
-    plan.add(Item::named("state_stream", "state stream", &config.state.stream), state(world));
+    plan.add(Item::single("nats", "NATS", &servers), server(env, servers.clone()));
+    plan.add(Item::single("jetstream", "JetStream", servers), account(env));
+    plan.add(Item::named("state_stream", "state stream", &config.state.stream), state(env));
 }
 
-async fn server(world: &World, servers: String) -> CheckResult {
-    let client = match world.nats().await {
+async fn server(env: &Environment, servers: String) -> CheckResult {
+    let client = match env.nats().await {
         Ok(client) => client,
         Err(NoNats::TimedOut) => {
             let remedy = "check nats.endpoint and any firewall in between";
@@ -62,16 +62,16 @@ async fn server(world: &World, servers: String) -> CheckResult {
     report(format!("{server} {}", concern.problem), concern.remedy)
 }
 
-async fn account(world: &World) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let on_disk = State { storage: Storage::File, ..planned(world, client).await };
+async fn account(env: &Environment) -> CheckResult {
+    let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let on_disk = State { storage: Storage::File, ..planned(env, client).await };
     let account = match AccountInspector::new(client, REQUEST_TIMEOUT).account(&on_disk).await {
         Ok(account) => account,
         Err(AccountError::Disabled) => return disabled(),
         Err(AccountError::Refused(reason)) => {
             return CheckResult::fail(reason, "grant this NATS user access to JetStream");
         }
-        Err(AccountError::Silent) => return account_timed_out(world, client).await,
+        Err(AccountError::Silent) => return account_timed_out(env, client).await,
     };
     let limit = |used: u64, limit: Option<u64>, unit: fn(u64) -> String| match limit {
         Some(max) => format!("{} of {}", unit(used), unit(max)),
@@ -96,8 +96,8 @@ fn disabled() -> CheckResult {
 }
 
 /// The result when the account request times out. A user without that permission can still replicate.
-async fn account_timed_out(world: &World, client: &Client) -> CheckResult {
-    let response = AccountInspector::new(client, REQUEST_TIMEOUT).stream(&world.config.nats.state.stream).await;
+async fn account_timed_out(env: &Environment, client: &Client) -> CheckResult {
+    let response = AccountInspector::new(client, REQUEST_TIMEOUT).stream(&env.config.nats.state.stream).await;
     if !matches!(response, Err(StreamError::Silent(_))) {
         return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
     }
@@ -108,16 +108,16 @@ async fn account_timed_out(world: &World, client: &Client) -> CheckResult {
     )
 }
 
-async fn state(world: &World) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
-    let config = &world.config.nats.state;
+async fn state(env: &Environment) -> CheckResult {
+    let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
+    let config = &env.config.nats.state;
     let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
-    let own = world.me().map(|me| StateSubject::Address(me).of(me));
+    let own = env.me().map(|me| StateSubject::Address(me).of(me));
     let found = match inspector.stream(&config.stream).await {
         Ok(found) => found,
         Err(StreamError::Missing) => {
-            let config = &planned(world, client).await;
-            return redundancy(world, client, config.replicas.into(), missing(&inspector, config, own).await);
+            let config = &planned(env, client).await;
+            return redundancy(env, client, config.replicas.into(), missing(&inspector, config, own).await);
         }
         Err(error) => {
             let forbidden = forbidden(&inspector, "INFO", &config.stream).await;
@@ -125,21 +125,21 @@ async fn state(world: &World) -> CheckResult {
         }
     };
     let result = existing(&found, own.as_deref());
-    let too_few = shortfalls(&inspector, config, collection_streams(&world.config)).await.unwrap_or_default();
+    let too_few = shortfalls(&inspector, config, collection_streams(&env.config)).await.unwrap_or_default();
     if too_few.is_empty() || result.outcome == Outcome::Fail {
-        return redundancy(world, client, found.replicas, result);
+        return redundancy(env, client, found.replicas, result);
     }
     let details: Vec<_> = [result.detail].into_iter().chain(too_few.iter().map(ToString::to_string)).collect();
-    let commands = too_few.iter().map(|stream| stream.command(world.config.nats.domain.as_deref()));
+    let commands = too_few.iter().map(|stream| stream.command(env.config.nats.domain.as_deref()));
     let remedies: Vec<_> = result.remedy.into_iter().chain(commands).collect();
     CheckResult::warn(details.join("; "), remedies.join("; "))
 }
 
 /// The state stream's settings, with the replicas that a new one would get.
-async fn planned(world: &World, client: &Client) -> State {
-    let config = &world.config.nats.state;
+async fn planned(env: &Environment, client: &Client) -> State {
+    let config = &env.config.nats.state;
     let is_clustered = client.is_clustered();
-    let replicas = if is_clustered || world.config.nats.domain.is_some() {
+    let replicas = if is_clustered || env.config.nats.domain.is_some() {
         expected(&AccountInspector::new(client, LOOKUP_TIMEOUT), config, is_clustered).await
     } else {
         config.replicas.max(1)
@@ -148,15 +148,15 @@ async fn planned(world: &World, client: &Client) -> State {
 }
 
 /// Adds a warning if the lease depends on one server of a NATS cluster.
-fn redundancy(world: &World, client: &Client, replicas: u64, result: CheckResult) -> CheckResult {
-    if !(world.config.ha_enabled && client.is_clustered() && replicas <= 1 && result.outcome == Outcome::Ok) {
+fn redundancy(env: &Environment, client: &Client, replicas: u64, result: CheckResult) -> CheckResult {
+    if !(env.config.ha_enabled && client.is_clustered() && replicas <= 1 && result.outcome == Outcome::Ok) {
         return result;
     }
     CheckResult::warn(
         format!("{}; it holds the lease, so no replica can lead while that one NATS server is down", result.detail),
         format!(
             "set nats.state.replicas to 3; for an existing stream, also run {}",
-            stream_edit(&world.config.nats.state.stream, "--replicas 3", world.config.nats.domain.as_deref())
+            stream_edit(&env.config.nats.state.stream, "--replicas 3", env.config.nats.domain.as_deref())
         ),
     )
 }

@@ -13,8 +13,8 @@ use rhio_net::stream::close;
 use rhio_router::ErrorCode;
 use tokio::time::{Instant, timeout};
 
+use super::environment::Environment;
 use super::nats::NO_NATS;
-use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
 use crate::status::health::is_reached_via_replica;
@@ -33,27 +33,27 @@ struct Known {
     author: bool,
 }
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    let config = &world.config;
-    for known in known(config, world.me()) {
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    let config = &env.config;
+    for known in known(config, env.me()) {
         let item = item(&known.key.to_string(), &config.title(&PeerRef::Key(known.key)));
-        plan.add(item, async move { check(world, &known).await });
+        plan.add(item, async move { check(env, &known).await });
     }
     for name in unlisted_names(config) {
-        plan.add(item(&name, &name), async move { check_joined(world, &name).await });
+        plan.add(item(&name, &name), async move { check_joined(env, &name).await });
     }
 }
 
 /// Joined peers that the configuration does not mention. Only a running daemon knows them.
-pub(super) async fn joined(world: &World) -> Vec<(Item, CheckResult)> {
-    let Some(status) = world.daemon().await else { return Vec::new() };
-    let keys: BTreeSet<_> = known(&world.config, world.me()).iter().map(|known| known.key.to_string()).collect();
-    let names = unlisted_names(&world.config);
+pub(super) async fn joined(env: &Environment) -> Vec<(Item, CheckResult)> {
+    let Some(status) = env.daemon().await else { return Vec::new() };
+    let keys: BTreeSet<_> = known(&env.config, env.me()).iter().map(|known| known.key.to_string()).collect();
+    let names = unlisted_names(&env.config);
     let is_covered =
         |peer: &Peer| keys.contains(&peer.public_key) || peer.name.as_ref().is_some_and(|name| names.contains(name));
     let result = |peer: &Peer| {
         let title = peer.name.as_ref().unwrap_or(&peer.public_key);
-        (item(&peer.public_key, title), reported(world, status, peer, peer.wanted))
+        (item(&peer.public_key, title), reported(env, status, peer, peer.wanted))
     };
     status.peers.iter().filter(|peer| peer.joined && !is_covered(peer)).map(result).collect()
 }
@@ -121,21 +121,16 @@ fn unlisted_names(config: &Config) -> BTreeSet<String> {
 }
 
 /// A name that only a joined peer can have.
-async fn check_joined(world: &World, name: &str) -> CheckResult {
-    let Some(status) = world.daemon().await else {
-        return unverified(
-            &world.config,
-            name,
-            "not in 'nodes', and no daemon is running to tell whether it has joined",
-        );
+async fn check_joined(env: &Environment, name: &str) -> CheckResult {
+    let Some(status) = env.daemon().await else {
+        return unverified(&env.config, name, "not in 'nodes', and no daemon is running to tell whether it has joined");
     };
     if let Some(reason) = startup_blocker(status) {
         return CheckResult::skipped(reason);
     }
-    let author =
-        authors(&world.config, world.me()).any(|author| matches!(author, PeerRef::Name(other) if other == name));
+    let author = authors(&env.config, env.me()).any(|author| matches!(author, PeerRef::Name(other) if other == name));
     match status.peers.iter().find(|peer| peer.name.as_deref() == Some(name)) {
-        Some(peer) => reported(world, status, peer, author),
+        Some(peer) => reported(env, status, peer, author),
         None => not_joined(status, name, author),
     }
 }
@@ -156,16 +151,16 @@ fn not_joined(status: &NodeStatus, name: &str, author: bool) -> CheckResult {
     }
 }
 
-async fn check(world: &World, known: &Known) -> CheckResult {
-    if world.me() == Some(known.key) {
+async fn check(env: &Environment, known: &Known) -> CheckResult {
+    if env.me() == Some(known.key) {
         return CheckResult::warn("is this node itself", "list other nodes only; a node can't subscribe to itself");
     }
-    if let Some(status) = world.daemon().await {
-        return from_status(world, status, known);
+    if let Some(status) = env.daemon().await {
+        return from_status(env, status, known);
     }
-    let has_relays = !world.config.network.relays.is_empty();
+    let has_relays = !env.config.network.relays.is_empty();
     if known.endpoints.is_empty() && !(known.author && has_relays) {
-        return not_dialled(world, known.author, known.endpoints.is_empty());
+        return not_dialled(env, known.author, known.endpoints.is_empty());
     }
     let (mut addresses, unresolved) = resolve(&known.endpoints).await;
     if has_relays {
@@ -178,20 +173,20 @@ async fn check(world: &World, known: &Known) -> CheckResult {
         );
     }
     let addresses = addresses.join(", ");
-    if world.me().is_none() {
+    if env.me().is_none() {
         return CheckResult::warn(
             format!("at {addresses}; not dialled: this node has no usable private key"),
             "run `rhio keygen`, add the public key to the peer's 'nodes', and check again",
         );
     }
-    let network = match world.network().await {
+    let network = match env.network().await {
         Ok(network) => network,
         Err(reason) => return CheckResult::fail(format!("cannot connect: {reason}"), "see the private key check"),
     };
     let begun = Instant::now();
     let checked = match timeout(DIAL_TIMEOUT, network.dial(known.key, &known.endpoints)).await {
-        Ok(Ok(connection)) => connected(world, &connection, &addresses, begun.elapsed()).await,
-        Ok(Err(error)) => failed(world, &addresses, &error),
+        Ok(Ok(connection)) => connected(env, &connection, &addresses, begun.elapsed()).await,
+        Ok(Err(error)) => failed(env, &addresses, &error),
         Err(_) => timed_out(&addresses),
     };
     match checked.outcome {
@@ -214,7 +209,7 @@ fn startup_blocker(status: &NodeStatus) -> Option<&'static str> {
     }
 }
 
-fn from_status(world: &World, status: &NodeStatus, known: &Known) -> CheckResult {
+fn from_status(env: &Environment, status: &NodeStatus, known: &Known) -> CheckResult {
     if let Some(reason) = startup_blocker(status) {
         return CheckResult::skipped(reason);
     }
@@ -224,19 +219,19 @@ fn from_status(world: &World, status: &NodeStatus, known: &Known) -> CheckResult
             "the daemon reloads its file within seconds; check its log for config_reload_failed, or restart it",
         );
     };
-    reported(world, status, peer, known.author)
+    reported(env, status, peer, known.author)
 }
 
 /// A peer as the running daemon reports it.
-fn reported(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
-    let mut checked = connection(world, status, peer, author);
+fn reported(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
+    let mut checked = connection(env, status, peer, author);
     if peer.joined {
         checked.detail.insert_str(0, "joined; ");
     }
     checked
 }
 
-fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
+fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
     if peer.connected {
         let way = match peer.direction {
             Some(Side::In) => "inbound",
@@ -266,12 +261,12 @@ fn connection(world: &World, status: &NodeStatus, peer: &Peer, author: bool) -> 
             "check that the peer is running; add 'endpoints' to its entry in 'nodes', unless it dials this node",
         );
     }
-    not_dialled(world, author, peer.addresses.is_empty())
+    not_dialled(env, author, peer.addresses.is_empty())
 }
 
 /// The result for a peer that has to dial this node, or to be discovered.
-fn not_dialled(world: &World, author: bool, lacks_address: bool) -> CheckResult {
-    let network = &world.config.network;
+fn not_dialled(env: &Environment, author: bool, lacks_address: bool) -> CheckResult {
+    let network = &env.config.network;
     match (author, lacks_address) {
         (true, true) if network.discovery || network.mdns => CheckResult::warn(
             "publisher without 'endpoints', so it is not tested; its address must come from discovery or mDNS",
@@ -309,7 +304,7 @@ async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
     (addresses, unresolved)
 }
 
-async fn connected(world: &World, connection: &Connection, addresses: &str, took: Duration) -> CheckResult {
+async fn connected(env: &Environment, connection: &Connection, addresses: &str, took: Duration) -> CheckResult {
     // Making the connection took at least one round trip.
     let closed = timeout(REFUSAL_WINDOW.max(took * 3).min(DIAL_TIMEOUT), connection.closed()).await;
     let Ok(reason) = closed else {
@@ -322,7 +317,7 @@ async fn connected(world: &World, connection: &Connection, addresses: &str, took
     let CloseReason::ByPeer(code) = reason else {
         return CheckResult::fail(format!("at {addresses}: connection lost: {reason}"), "try again");
     };
-    let me = world.me().map_or_else(|| "(no key yet)".to_owned(), |me| me.to_string());
+    let me = env.me().map_or_else(|| "(no key yet)".to_owned(), |me| me.to_string());
     match code {
         CloseCode::Refused => CheckResult::fail(
             format!("reachable at {addresses}, but refuses this node"),
@@ -335,14 +330,14 @@ async fn connected(world: &World, connection: &Connection, addresses: &str, took
     }
 }
 
-fn failed(world: &World, addresses: &str, error: &NetworkError) -> CheckResult {
+fn failed(env: &Environment, addresses: &str, error: &NetworkError) -> CheckResult {
     match error {
         NetworkError::Unresolved(reason) => {
             CheckResult::fail(format!("no address: {reason}"), "check 'endpoints' and DNS")
         }
         NetworkError::Timeout => timed_out(addresses),
         NetworkError::ProtocolMismatch => CheckResult::fail(
-            format!("the endpoint at {addresses} does not belong to network '{}'", world.config.network_id),
+            format!("the endpoint at {addresses} does not belong to network '{}'", env.config.network_id),
             "use the same network_id and compatible rhio versions on both nodes",
         ),
         error => CheckResult::fail(

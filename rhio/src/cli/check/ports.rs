@@ -8,23 +8,23 @@ use rhio_config::Config;
 use rhio_net::endpoint::{NetworkError, check_port};
 use rhio_net::udp::buffers::{RECOMMENDED_SIZE, granted};
 
-use super::world::World;
+use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::certificate;
 use crate::cli::client::reply::StatusError;
 use crate::cli::render::numbers::bytes;
 use crate::server::http::bind;
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    let config = &world.config;
-    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), udp(world));
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    let config = &env.config;
+    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), udp(env));
     plan.known(Item::single("udp_buffers", "UDP buffers", ""), buffers());
-    plan.add(Item::single("http_port", "HTTP port", config.http_bind_port.to_string()), http(world));
+    plan.add(Item::single("http_port", "HTTP port", config.http_bind_port.to_string()), http(env));
 }
 
-async fn udp(world: &World) -> CheckResult {
-    let port = world.config.bind_port;
-    let reason = match check_port(world.config.bind_address, port) {
+async fn udp(env: &Environment) -> CheckResult {
+    let port = env.config.bind_port;
+    let reason = match check_port(env.config.bind_address, port) {
         Ok(_) if port == 0 => {
             return CheckResult::ok(
                 "0: a free port is picked at each start; set a fixed bind_port if peers dial this node",
@@ -37,7 +37,7 @@ async fn udp(world: &World) -> CheckResult {
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change bind_port");
     }
-    let ours = world.daemon().await.is_some_and(|status| {
+    let ours = env.daemon().await.is_some_and(|status| {
         let port_of = |socket: &String| socket.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
         status.listens.iter().any(|socket| port_of(socket) == Some(port))
     });
@@ -68,12 +68,12 @@ fn buffers() -> CheckResult {
     CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }
 }
 
-async fn http(world: &World) -> CheckResult {
-    let port = world.config.http_bind_port;
+async fn http(env: &Environment) -> CheckResult {
+    let port = env.config.http_bind_port;
     if port == 0 {
         return CheckResult::ok("HTTP is disabled (http_bind_port is 0); `rhio status` uses NATS");
     }
-    let reason = match bind(world.config.http_bind_address, port) {
+    let reason = match bind(env.config.http_bind_address, port) {
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(error) => error.reason,
     };
@@ -81,8 +81,8 @@ async fn http(world: &World) -> CheckResult {
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), other);
     }
-    match world.http().await {
-        Ok(reply) if world.me().is_some_and(|me| reply.is_of(me)) => {
+    match env.http().await {
+        Ok(reply) if env.me().is_some_and(|me| reply.is_of(me)) => {
             CheckResult::ok(format!("{port} is in use by this node's daemon"))
         }
         Ok(reply) => CheckResult::fail(
@@ -93,7 +93,7 @@ async fn http(world: &World) -> CheckResult {
             format!("{port} is in use by a server that requires another API token"),
             format!("use the running daemon's token, or {other}"),
         ),
-        Err(error) if world.config.api_tls.is_some() => CheckResult::fail(
+        Err(error) if env.config.api_tls.is_some() => CheckResult::fail(
             format!("{port} is in use, and not with the certificate of api.tls ({error})"),
             format!("restart the daemon if api.tls is new, or {other}"),
         ),

@@ -8,21 +8,21 @@ use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url, he
 use rhio_net::relay::login::ProtocolVersion;
 use tokio::time::Instant;
 
-use super::world::World;
+use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
 use crate::error_chain::root_cause;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    for relay in &world.config.network.relays {
-        plan.add(Item::named("relay", "relay", relay), check(world, relay));
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    for relay in &env.config.network.relays {
+        plan.add(Item::named("relay", "relay", relay), check(env, relay));
     }
 }
 
-async fn check(world: &World, relay: &str) -> CheckResult {
-    probe(world, relay).await.unwrap_or_else(|error| {
+async fn check(env: &Environment, relay: &str) -> CheckResult {
+    probe(env, relay).await.unwrap_or_else(|error| {
         CheckResult::fail(
             format!("{error:#}"),
             "check that the relay is running, its TCP port is open, and its certificate is trusted (network.relay_ca)",
@@ -31,9 +31,9 @@ async fn check(world: &World, relay: &str) -> CheckResult {
 }
 
 /// Sends a node's first two requests. Any web server may answer the latency probe, but only a relay accepts the upgrade.
-async fn probe(world: &World, relay: &str) -> Result<CheckResult> {
+async fn probe(env: &Environment, relay: &str) -> Result<CheckResult> {
     let url = Url::parse(relay)?;
-    let client = client(world, &url)?;
+    let client = client(env, &url)?;
     let begun = Instant::now();
     let status = send(client.get(url.join("/ping")?)).await?.status();
     let took = round_trip(begun.elapsed().as_secs_f64());
@@ -66,13 +66,13 @@ async fn send(request: RequestBuilder) -> Result<Response> {
     request.send().await.map_err(|error| anyhow::anyhow!(root_cause(&error)))
 }
 
-fn client(world: &World, url: &Url) -> Result<Client> {
+fn client(env: &Environment, url: &Url) -> Result<Client> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder().timeout(REQUEST_TIMEOUT).no_proxy().http1_only();
     if url.scheme() == "http" {
         // Without TLS the system's certificates need not exist.
         builder = builder.tls_certs_only([]);
-    } else if let Some(file) = &world.config.network.relay_ca {
+    } else if let Some(file) = &env.config.network.relay_ca {
         let pem = std::fs::read(file).with_context(|| format!("failed to read network.relay_ca {}", file.display()))?;
         builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&pem)?);
     }

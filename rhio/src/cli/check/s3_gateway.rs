@@ -7,7 +7,7 @@ use std::time::Duration;
 use rhio_config::GatewayBucket;
 use tokio::time::timeout;
 
-use super::world::World;
+use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::cli::client::http::Http;
 use crate::server::http::bind;
@@ -15,24 +15,24 @@ use crate::server::http::s3::{HOST_ID, host_id};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    let Some(settings) = &world.config.s3_gateway else { return };
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    let Some(settings) = &env.config.s3_gateway else { return };
     let item = Item::single("s3_gateway_port", "S3 gateway port", settings.bind_port.to_string());
-    plan.add(item, port(world, settings.bind_port));
+    plan.add(item, port(env, settings.bind_port));
     for (name, source) in &settings.buckets {
-        plan.add(Item::named("s3_gateway_bucket", "gateway bucket", name), mapping(world, source.clone()));
+        plan.add(Item::named("s3_gateway_bucket", "gateway bucket", name), mapping(env, source.clone()));
     }
 }
 
-async fn port(world: &World, port: u16) -> CheckResult {
-    let reason = match bind(world.config.http_bind_address, port) {
+async fn port(env: &Environment, port: u16) -> CheckResult {
+    let reason = match bind(env.config.http_bind_address, port) {
         Ok(_) => return CheckResult::ok(format!("{port} is free")),
         Err(error) => error.reason,
     };
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change s3_gateway.bind_port");
     }
-    if is_own_gateway(world, port).await {
+    if is_own_gateway(env, port).await {
         return CheckResult::ok(format!("{port} is in use by this node's daemon"));
     }
     CheckResult::fail(
@@ -45,16 +45,16 @@ async fn port(world: &World, port: u16) -> CheckResult {
 }
 
 /// Asks the port itself, because the daemon may run with another configuration.
-async fn is_own_gateway(world: &World, port: u16) -> bool {
-    let (Some(me), Ok(http)) = (world.me(), Http::local(&world.config)) else { return false };
+async fn is_own_gateway(env: &Environment, port: u16) -> bool {
+    let (Some(me), Ok(http)) = (env.me(), Http::local(&env.config)) else { return false };
     let Ok(Some(headers)) = timeout(PROBE_TIMEOUT, http.probe(port)).await else { return false };
     headers.get(HOST_ID).is_some_and(|id| *id == host_id(me))
 }
 
 /// Only a warning, because without a daemon the names of joined peers are unknown.
-async fn mapping(world: &World, GatewayBucket { node, bucket }: GatewayBucket) -> CheckResult {
-    let config = &world.config;
-    let keys = keys_by_name(world).await;
+async fn mapping(env: &Environment, GatewayBucket { node, bucket }: GatewayBucket) -> CheckResult {
+    let config = &env.config;
+    let keys = keys_by_name(env).await;
     let is_published = config.publish.s3_buckets.iter().any(|entry| entry.bucket == bucket);
     let mut subscriptions = config.subscribe.s3_buckets.iter().filter(|entry| entry.remote_bucket == bucket);
     if (is_published && is_author(&keys, &node, "self"))
@@ -68,12 +68,12 @@ async fn mapping(world: &World, GatewayBucket { node, bucket }: GatewayBucket) -
     )
 }
 
-async fn keys_by_name(world: &World) -> BTreeMap<String, String> {
-    let peers = world.daemon().await.map(|status| status.peers.as_slice()).unwrap_or_default();
-    let me = world.me().map_or_else(|| "self".to_owned(), |key| key.to_string());
-    let own = [(Some("self".to_owned()), me.clone()), (world.config.name.clone(), me)];
+async fn keys_by_name(env: &Environment) -> BTreeMap<String, String> {
+    let peers = env.daemon().await.map(|status| status.peers.as_slice()).unwrap_or_default();
+    let me = env.me().map_or_else(|| "self".to_owned(), |key| key.to_string());
+    let own = [(Some("self".to_owned()), me.clone()), (env.config.name.clone(), me)];
     let joined = peers.iter().map(|peer| (peer.name.clone(), peer.public_key.clone()));
-    let configured = world.config.nodes.iter().map(|node| (node.name.clone(), node.public_key.to_string()));
+    let configured = env.config.nodes.iter().map(|node| (node.name.clone(), node.public_key.to_string()));
     own.into_iter().chain(joined).chain(configured).filter_map(|(name, key)| Some((name?, key))).collect()
 }
 

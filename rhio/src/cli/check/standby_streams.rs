@@ -1,4 +1,5 @@
-//! Whether a stream with following consumers suits an application that moves here, and may declare it at every start.
+//! Checks the destination streams of a standby site, whose consumers follow those of the primary site. After a failover the
+//! application runs here, and may declare the stream with its own settings at every start.
 
 use std::collections::BTreeSet;
 
@@ -6,23 +7,23 @@ use rhio_nats::client::inspector::{AccountInspector, StreamError};
 use rhio_nats::jetstream::facts::StreamFacts;
 use rhio_nats::jetstream::limits::MESSAGE_OVERHEAD;
 
+use super::environment::Environment;
 use super::nats::{NO_NATS, REQUEST_TIMEOUT};
-use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::{bytes, counted};
 
 const SIZING: &str = "if the application declares the stream, limit it by max_msgs or max_age at both sites, with a max_bytes \
                       that is never reached: 400 bytes more for each message (docs/operations/site-failover.md)";
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    let following = world.config.subscribe.nats_subjects.iter().filter(|entry| !entry.consumers.is_empty());
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    let following = env.config.subscribe.nats_subjects.iter().filter(|entry| !entry.consumers.is_empty());
     for stream in following.map(|entry| entry.stream.as_str()).collect::<BTreeSet<_>>() {
-        plan.add(Item::named("standby_stream", "standby stream", stream), check(world, stream));
+        plan.add(Item::named("standby_stream", "standby stream", stream), check(env, stream));
     }
 }
 
-async fn check(world: &World, name: &str) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+async fn check(env: &Environment, name: &str) -> CheckResult {
+    let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
     match AccountInspector::new(client, REQUEST_TIMEOUT).stream(name).await {
         Ok(stream) => schedules(&stream).into_iter().fold(capacity(&stream), CheckResult::and),
         Err(StreamError::Missing) => CheckResult::advice(

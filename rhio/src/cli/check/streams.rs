@@ -15,10 +15,10 @@ use rhio_nats::source::{SourceError, SourceStream};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::time::timeout;
 
+use super::environment::Environment;
 use super::guarantees::Destination;
 use super::nats::{NO_NATS, REQUEST_TIMEOUT};
 use super::queue_storage;
-use super::world::World;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::{bytes, counted, duration};
 
@@ -27,14 +27,14 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 /// The JetStream API level of NATS 2.14.
 const CONSUMER_RESET_LEVEL: u32 = 4;
 
-pub(super) fn plan(plan: &mut Plan, world: &'static World) {
-    for entry in &world.config.publish.nats_subjects {
-        plan.add(Item::named("publish_stream", "stream", &entry.stream), published(world, entry));
+pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+    for entry in &env.config.publish.nats_subjects {
+        plan.add(Item::named("publish_stream", "stream", &entry.stream), published(env, entry));
     }
-    for entry in &world.config.subscribe.nats_subjects {
-        plan.add(Item::named("subscribe_stream", "stream", &entry.stream), subscribed(world, entry));
+    for entry in &env.config.subscribe.nats_subjects {
+        plan.add(Item::named("subscribe_stream", "stream", &entry.stream), subscribed(env, entry));
     }
-    overlaps(plan, &world.config.publish);
+    overlaps(plan, &env.config.publish);
 }
 
 /// Reports publications that may both match one message.
@@ -59,8 +59,8 @@ fn overlaps(plan: &mut Plan, publish: &Publish) {
     }
 }
 
-async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+async fn published(env: &Environment, entry: &PublishSubject) -> CheckResult {
+    let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
     let about = format!("{}publishes '{}'", named(entry.name.as_deref()), entry.subject);
     match timeout(OPEN_TIMEOUT, SourceStream::open(client, &entry.stream, &entry.subject)).await {
         Ok(Ok(source)) => {
@@ -69,10 +69,10 @@ async fn published(world: &World, entry: &PublishSubject) -> CheckResult {
                 return CheckResult::fail(format!("{about}: {conflict}"), conflict.remedy());
             }
             let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
-            let storage = queue_storage::check(&inspector, &world.config.nats, &stream).await;
+            let storage = queue_storage::check(&inspector, &env.config.nats, &stream).await;
             storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
         }
-        Ok(Err(SourceError::Missing(_))) if is_created(world, &entry.stream) => {
+        Ok(Err(SourceError::Missing(_))) if is_created(env, &entry.stream) => {
             CheckResult::ok(format!("{about}: will be created by a subscription"))
         }
         Ok(Err(SourceError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),
@@ -96,8 +96,8 @@ fn missing(about: &str, stream: &str, filter: &Filter) -> CheckResult {
     )
 }
 
-fn is_created(world: &World, stream: &str) -> bool {
-    world.config.subscribe.nats_subjects.iter().any(|entry| entry.stream == stream && entry.create.is_some())
+fn is_created(env: &Environment, stream: &str) -> bool {
+    env.config.subscribe.nats_subjects.iter().any(|entry| entry.stream == stream && entry.create.is_some())
 }
 
 async fn to_be_created(about: &str, inspector: &AccountInspector, stream: &str) -> CheckResult {
@@ -187,10 +187,10 @@ fn limits(config: &StreamFacts) -> String {
     format!("keeps at most {}: messages discarded before replication are lost to subscribers", limits.join(", "))
 }
 
-async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
-    let Ok(client) = world.nats().await else { return CheckResult::skipped(NO_NATS) };
+async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> CheckResult {
+    let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
     let name = named(entry.name.as_deref());
-    let author = world.config.title(&entry.author);
+    let author = env.config.title(&entry.author);
     let mapped = if entry.subjects.is_identity() { String::new() } else { format!(" as '{}'", entry.local_subject()) };
     let about = format!("{name}receives '{}' from {author}{mapped}", entry.subject);
     // Nothing is written, so the author's key does not matter.
@@ -199,13 +199,13 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
     match timeout(OPEN_TIMEOUT, Sink::open(client, &entry.stream, &entry.subject, any_key)).await {
         Ok(Ok(sink)) => {
             let stream = sink.info();
-            let publications = || world.config.publish.nats_subjects.iter().filter(|it| it.stream == entry.stream);
+            let publications = || env.config.publish.nats_subjects.iter().filter(|it| it.stream == entry.stream);
             let overlapping = publications().find(|published| published.subject.overlaps(&entry.subject));
             let destination = Destination {
                 stream: &stream,
                 writes: entry.writes,
                 is_published: publications().next().is_some(),
-                domain: world.config.nats.domain.as_deref(),
+                domain: env.config.nats.domain.as_deref(),
             };
             let capabilities = sink.capabilities();
             if entry.writes.is_idempotent() && !capabilities.acks {
@@ -217,7 +217,7 @@ async fn subscribed(world: &World, entry: &SubscribeSubject) -> CheckResult {
             let remarks = sink_remarks(&about, entry, &stream, overlapping).and(destination.guarantees());
             evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
         }
-        Ok(Err(SinkError::Missing(_))) if is_created(world, &entry.stream) => {
+        Ok(Err(SinkError::Missing(_))) if is_created(env, &entry.stream) => {
             to_be_created(&about, &AccountInspector::new(client, REQUEST_TIMEOUT), &entry.stream).await
         }
         Ok(Err(SinkError::Missing(_))) => missing(&about, &entry.stream, &entry.subject),

@@ -1,4 +1,4 @@
-//! `rhio proof export`.
+//! `rhio proof export`: gets the signed evidence that one object or message was published and received, and saves it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

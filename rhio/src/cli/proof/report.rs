@@ -1,4 +1,5 @@
-//! What a valid proof shows, as text or JSON.
+//! Prints a verified proof as text or JSON: who published an object or message, and which subscribers signed a receipt for
+//! it. A receipt is bound to the item by the hash chain of the author's log, or only by its position in that log.
 
 use std::time::{Duration, UNIX_EPOCH};
 

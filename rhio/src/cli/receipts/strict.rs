@@ -1,4 +1,5 @@
-//! What `rhio wait --strict` requires beyond receipts.
+//! What `rhio wait --strict` requires before the target is safe to delete. Besides signing for it, each node must have checked
+//! that it still has its copies (an audit), and must not follow the author's deletes.
 
 use rhio_api::model::{Audit, AuditState, Wait, WaitState};
 

@@ -1,4 +1,5 @@
-//! The layer that makes a standby forward `/api/v1/*` and `/health` to the leader.
+//! The layer that makes a standby forward `/api/v1/*` and `/health` to the leader, the process of this node that holds the
+//! lease. Requests go through an encrypted tunnel over NATS. Status and health are combined with the standby's own.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The leader serves the HTTP requests that its standbys and the CLI send through the tunnel.
+//! The leader's end of the tunnel, which carries HTTP requests from standbys and the CLI over NATS. A caller probes for a
+//! ticket, which prevents replays, and opens a link with it: a byte stream over two subjects, for one HTTP exchange.
 
 use std::collections::HashMap;
 use std::sync::Arc;

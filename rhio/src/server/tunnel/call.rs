@@ -1,4 +1,5 @@
-//! The caller's side of one request.
+//! The caller's end of the tunnel, which carries one HTTP request from a standby or the CLI to the leader over NATS. It probes
+//! until the leader replies with a ticket against replays, and opens a link with it: a byte stream over two subjects.
 
 use std::future::{pending, ready};
 use std::io;

@@ -1,4 +1,4 @@
-//! One end of a byte stream over NATS.
+//! One end of a link: a flow-controlled byte stream over two NATS subjects, which carries one HTTP exchange.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub enum NoNats {
     TimedOut,
 }
 
-pub struct World {
+pub struct Environment {
     pub config: Config,
     pub identity: Result<NodeKey, KeyError>,
     http: OnceCell<Result<StatusReply, StatusError>>,
@@ -37,7 +37,7 @@ pub struct World {
     network: OnceCell<Result<Network, String>>,
 }
 
-impl World {
+impl Environment {
     /// Loads the key. Everything else is opened on first use.
     pub fn new(config: Config) -> Self {
         let identity = node_key::load(&config);
