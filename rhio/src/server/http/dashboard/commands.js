@@ -64,7 +64,7 @@ function showOutcome(view, message, level) {
   text(slots.outcome, message);
 }
 
-/** Removes the confirmation of a pause or resume once somebody else has undone it. */
+/** Removes the confirmation of a pause or resume once another client has undone it. */
 function expireOutcome(view) {
   if (!view.confirmed) return;
   const holds = (view.entry.state === "paused") === (view.confirmed.command === "pause");

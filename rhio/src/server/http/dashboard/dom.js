@@ -1,6 +1,6 @@
-// ---- The page: nodes stay, only what changed is touched.
+// ---- DOM helpers. Nodes are reused, and only their changed parts are updated.
 
-/** Characters that can't be seen, or that turn the others around, are spelled out. */
+/** Escapes invisible characters and those that change the text direction. */
 const visible = (value) => value.replace(/[\p{Cc}\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu, (c) =>
   (c === "\n" ? " ⏎ " : `\\u${c.charCodeAt(0).toString(16).padStart(4, "0")}`));
 

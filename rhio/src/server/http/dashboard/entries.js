@@ -8,11 +8,11 @@ const bucketPath = (entry) => {
 const lagCount = (entry) => (entry.kind === "bucket" ? entry.lag.objects : entry.lag.messages);
 const done = (entry) => entry.applied ?? entry.sealed;
 
-/** Whether an operator should look at it. */
+/** Whether the entry needs an operator's attention. */
 const troubled = (entry) => entry.state === "waiting" || entry.held_deletes || entry.obstacle_count > 0 || isRecent(entry) ||
   entry.standby_ready === false || (entry.consumers ?? []).some(needsAttention);
 
-/** Whether its last trouble is worth a line in the overview; older ones are among the details. */
+/** Whether its last error is shown in the overview. Older ones are in the details. */
 const isRecent = (entry) => entry.last_error !== null && !(now() - seconds(entry.last_error_at) > RECENT);
 
 const ACTIVE_SITES = {
@@ -251,7 +251,7 @@ class Transfers {
   show(transfers) {
     const keyOf = (transfer) => JSON.stringify([transfer.direction, transfer.bucket, transfer.key, transfer.peer, transfer.begun]);
     const present = new Map(transfers.map((transfer) => [keyOf(transfer), transfer]));
-    // What ended stays for a moment, so that short ones are seen and rows don't jump away.
+    // A finished transfer stays for a moment, so that short ones are seen and rows do not jump.
     for (const [key, transfer] of this.last) {
       if (!present.has(key)) this.gone.set(key, { ...transfer, over: performance.now() });
     }

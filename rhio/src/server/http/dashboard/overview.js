@@ -1,4 +1,4 @@
-// ---- What the node needs.
+// ---- The health checks of the node's dependencies.
 
 const needs = new List(slots(byId("needs")).list, "t-need");
 
@@ -148,7 +148,7 @@ const tiles = {
 
 const dots = new List(tiles.peers.slots.dots, "t-dot");
 
-/** Values of several entries as one; a point is known when one of them is. */
+/** Combines the values of several entries. A point is known if any of them is. */
 function together(series, join) {
   return Array.from({ length: SPAN / STEP }, (_, point) => series.reduce((sum, values) =>
     (values[point] === null ? sum : sum === null ? values[point] : join(sum, values[point])), null));
@@ -161,7 +161,7 @@ function showTraffic(tile, entries, moved) {
   const speed = sum("bytes"), rate = sum("messages");
   const kinds = new Set(entries.map((entry) => entry.kind));
   const unit = kinds.size > 1 ? "messages and objects" : kinds.has("bucket") ? "objects" : "messages";
-  // An object counts when it is whole; until then it is said that it is on its way.
+  // An object counts once it is complete. Until then it is shown as in flight.
   const moving = moved.reduce((total, transfer) => total + transfer.bytes_per_second, 0);
   tile.set(speed === null ? "unknown" : `${bytes(speed)}/s`,
     moved.length ? `${many(moved.length, "object", "objects")} in flight, ${bytes(moving)}/s`

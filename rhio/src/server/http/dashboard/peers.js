@@ -54,7 +54,7 @@ const peers = new List(slots(byId("peers")).table, "t-peer", (view) => {
   };
 });
 
-// ---- The mesh, as far as this node sees it: links, which way messages go, and who holds whose.
+// ---- The mesh, as far as this node sees it: its links, their direction, and the replicas of each author.
 
 const WIDE = 760, HIGH = 230, MOST_DRAWN = 24, MOST_NAMED = 12;
 let drawn = "";
@@ -66,7 +66,7 @@ function svg(parent, name, attributes, words) {
   return node;
 }
 
-/** A small arrow on the way from one place to another. */
+/** A small arrow between two points. */
 function flow(parent, from, to, share) {
   const [dx, dy] = [to.x - from.x, to.y - from.y], length = Math.hypot(dx, dy) || 1;
   const [ux, uy] = [dx / length, dy / length], [x, y] = [from.x + dx * share, from.y + dy * share];

@@ -8,7 +8,7 @@ class Track {
     this.samples = [];
   }
 
-  /** Takes the place of what is known up to the end of the history. */
+  /** Replaces the samples up to the end of the node's history. */
   load(samples) {
     const end = samples.at(-1)?.t ?? 0;
     this.samples = samples.concat(this.samples.filter((sample) => sample.t > end));
@@ -23,7 +23,7 @@ class Track {
     if (keep > 60) this.samples.splice(0, keep);
   }
 
-  /** What was added a second over the last seconds; `null` while that is not known. */
+  /** The rate per second over the last seconds; `null` while it is unknown. */
   rate(field) {
     const last = this.samples.at(-1);
     if (!last || now() - last.t > longestGap()) return null;
@@ -76,7 +76,7 @@ const track = (id) => tracks.get(id) ?? tracks.set(id, new Track()).get(id);
 const SVG = "http://www.w3.org/2000/svg", HEIGHT = 100;
 
 class Plot {
-  /** `unit` puts a value into words; `what` names it for those who don't see it. */
+  /** `unit` formats a value; `what` names it for screen readers. */
   constructor(box, what, unit) {
     this.svg = document.createElementNS(SVG, "svg");
     attribute(this.svg, "viewBox", `0 0 ${SPAN / STEP} ${HEIGHT}`);
@@ -104,7 +104,7 @@ class Plot {
       if (values[i] === null) continue;
       let end = i;
       while (end + 1 < values.length && values[end + 1] !== null) end += 1;
-      // A point is in the middle of its time; the ends of a run reach to the edges of theirs.
+      // A point is drawn in the middle of its interval. The first and last of a run extend to the edges of theirs.
       const steps = [`${i} ${y(values[i])}`];
       for (let point = i; point <= end; point += 1) steps.push(`${point + 0.5} ${y(values[point])}`);
       steps.push(`${end + 1} ${y(values[end])}`);

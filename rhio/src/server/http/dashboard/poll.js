@@ -1,4 +1,4 @@
-// ---- Asking the node.
+// ---- Polling the node.
 
 const contact = { failedSince: null, lastAnswer: null, reason: "", pause: POLL, timer: 0, busy: false };
 let historyLoads = 0, historyWanted = true;
@@ -60,7 +60,7 @@ async function refresh() {
   const [answer, history] = await Promise.all([ask("api/v1/status"), historyWanted ? askHistory() : null])
     .finally(() => released);
   clock = { at: seconds(answer.time), read: performance.now() };
-  // A new process counts from 0 again, and what was seen of the old one is not its history.
+  // A new process counts from 0 again, so the old one's samples are discarded.
   if (status && status.started !== answer.started) tracks.clear();
   const gap = status && seconds(answer.time) - seconds(status.time) > longestGap();
   if (history) loadHistory(history);
@@ -101,7 +101,7 @@ async function poll() {
 
 function schedule(pause) {
   clearTimeout(contact.timer);
-  // Nobody looks: nothing is asked.
+  // A hidden tab does not poll.
   if (!document.hidden) contact.timer = setTimeout(poll, pause);
 }
 
@@ -118,7 +118,7 @@ function signIn() {
   }, error);
 }
 
-/** The node does not answer: what was known last stays, greyed out. */
+/** The node does not respond. Its last status stays, greyed out. */
 function showSilence() {
   const last = contact.lastAnswer;
   text(byId("verdict-text"), last ? `No response from this node since ${clockTime.format(new Date(last))}` : "No response from this node");

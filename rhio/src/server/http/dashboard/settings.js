@@ -13,9 +13,9 @@ const OBJECTS_PER_PAGE = 50, ENTITIES_PER_PAGE = 20;
 const MAX_PROPERTIES = 30, MAX_VALUE_CHARS = 300;
 /** Largest download in bytes: the browser buffers it before saving. */
 const MAX_DOWNLOAD = 2 ** 30;
-/** Seconds after which trouble is past. */
+/** Seconds after which an error is no longer recent. */
 const RECENT = 3600;
-/** A transfer stays visible for this many milliseconds after it went away. */
+/** A transfer stays visible for this many milliseconds after it has ended. */
 const LINGER = 2500;
 
 const byId = (id) => document.getElementById(id);
