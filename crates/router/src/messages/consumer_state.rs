@@ -9,8 +9,8 @@ use rhio_core::id::LogId;
 use rhio_core::messages::consumers::cursor::Cursor;
 use rhio_core::messages::consumers::ownership::Ownership;
 use rhio_core::messages::identity::index::Index;
-use rhio_nats::state::SharedRecord;
 use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 
 use super::description::{DescribedStream, Description};
@@ -91,6 +91,17 @@ pub struct StreamRecord {
     pub stored: SharedRecord<Ownership>,
     /// Restores the record if the state stream loses it.
     pub known: Mutex<Option<Ownership>>,
+}
+
+impl StreamRecord {
+    /// The last record that this process has stored, or else the latest one under any node key.
+    pub async fn latest(&self, state: &StateStore) -> Result<Ownership, StateError> {
+        let known = self.known.lock().clone();
+        match known {
+            Some(known) => Ok(known),
+            None => Ok(state.inherited_record(self.stored.subject()).await?.unwrap_or_default()),
+        }
+    }
 }
 
 /// Finds a published stream's messages by their original position.

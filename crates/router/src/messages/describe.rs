@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use rhio_core::id::{PublicKey, SourceSeq};
-use rhio_core::messages::consumers::ownership::Ownership;
 use rhio_core::messages::consumers::roles::{Role, Term};
 use rhio_core::settings::router::ConsumerPatterns;
 use rhio_core::subject::Filter;
@@ -19,8 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::Context;
-use super::description::MAX_CONSUMERS;
-pub use super::description::{DescribedLog, DescribedStream, Description};
+use super::description::{DescribedLog, DescribedStream, Description, MAX_CONSUMERS};
 use super::publication::Publication;
 use super::publication::live_log::LiveLog;
 use super::subscription::Subscription;
@@ -206,11 +204,7 @@ async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream
 /// The record is read after the consumers, and stored before they change, so an active one never has an outdated term.
 async fn add_roles(cx: &Context, stream: &mut DescribedStream) -> anyhow::Result<()> {
     let record = cx.consumers.record(&stream.name);
-    let known = record.known.lock().clone();
-    let ownership: Ownership = match known {
-        Some(known) => known,
-        None => cx.state.inherited_record(record.stored.subject()).await?.unwrap_or_default(),
-    };
+    let ownership = record.latest(&cx.state).await?;
     let terms = stream.terms.insert(BTreeMap::new());
     for consumer in &mut stream.consumers {
         match ownership.role(&consumer.name, consumer.is_standby) {

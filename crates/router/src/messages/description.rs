@@ -74,6 +74,11 @@ impl Description {
 }
 
 impl DescribedStream {
+    /// Whether its retention is work-queue or interest, so that it removes the messages that are replicated.
+    pub fn is_queue(&self) -> bool {
+        self.config.get("retention").and_then(Value::as_str).is_some_and(|kind| kind != "limits")
+    }
+
     pub fn consumer(&self, name: &str) -> Option<&ConsumerSnapshot> {
         self.consumers.iter().find(|consumer| consumer.name == name)
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
+use rhio_core::log::query::{MAX_HOPS, MAX_OPERATIONS, Query, QueryKind, decode_list};
 use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
@@ -20,6 +21,7 @@ use rhio_net::links::Incoming;
 use tokio::time::Instant;
 
 use super::context::Context;
+use super::publisher::served_log::count_selected;
 use super::subscription::Subscription;
 use crate::replication;
 use crate::replication::forwarding::granted_log::{Forwarder, ForwarderParts, GrantedLog};
@@ -29,10 +31,8 @@ use crate::replication::server::{self, CATCH_UP_PRIORITY, EncodedBatch, LogReque
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::Count;
-use gaps::OmissionCache;
 use parts::{Part, lacking};
 
-mod gaps;
 mod parts;
 
 /// How long no omissions are requested after a timeout. A dead author's connection lingers, and must not delay every session.
@@ -206,18 +206,66 @@ impl ServedLog for Forwarded {
         let omission = omitted.filter(|_| selected.contains(&Selected::Outside));
         let slots = selected.iter().map(|slot| slot.slot(&records));
         let frame = encode_batch_with(operation.raw(), slots, omission.as_ref().map(SignedOmission::raw));
-        let sent = selected.iter().filter_map(|slot| match slot {
-            Selected::Record(index) => records.get(*index),
-            _ => None,
-        });
-        let count = sent.fold(Count::default(), |sum, record| Count {
-            messages: sum.messages + 1,
-            bytes: sum.bytes + record.record.as_bytes().len() as u64,
-        });
-        Ok(EncodedBatch { frame, count, selected })
+        Ok(EncodedBatch { frame, count: count_selected(&selected, &records), selected })
     }
 
     fn sent(&self, _: &Operation, _: &PublicKey, _: Instant, _: Count) {
         failpoint::hit("operation-forwarded");
+    }
+}
+
+/// The omissions for one group of operations.
+#[derive(Default)]
+struct OmissionCache {
+    group: Vec<Bytes>,
+    omissions: Vec<SignedOmission>,
+    /// A query left a gap. The subscriber will retry in a new session, and further queries would only delay that.
+    has_failed: bool,
+}
+
+impl OmissionCache {
+    /// These operations are loaded next, and share a query.
+    fn set_group(&mut self, operations: &[&Operation]) {
+        self.group = operations.iter().map(|operation| operation.raw().clone()).collect();
+    }
+
+    /// The author's omission for an operation. Queries the author unless the cached one lists every `missing` index.
+    async fn get(
+        &mut self,
+        cx: &replication::context::Context,
+        upstream: Upstream,
+        operation: &Operation,
+        filter: &Filter,
+        missing: &[usize],
+    ) -> Option<SignedOmission> {
+        if !self.has_failed && !self.covers(operation, filter, missing) {
+            let query = self.query(operation, filter);
+            let response = upstream.send(cx, &query).await;
+            let items = response.and_then(|response| decode_list(response).ok()).unwrap_or_default();
+            self.omissions = items.into_iter().filter_map(|raw| SignedOmission::read(raw).ok()).collect();
+            self.has_failed = !self.covers(operation, filter, missing);
+        }
+        self.find(operation, filter).cloned()
+    }
+
+    /// The query for an operation and the rest of its group.
+    fn query(&self, operation: &Operation, filter: &Filter) -> Query {
+        let rest = self.group.iter().skip_while(|raw| *raw != operation.raw());
+        let operations = rest.take(MAX_OPERATIONS).cloned().collect();
+        Query {
+            log: operation.log(),
+            hops: MAX_HOPS,
+            kind: QueryKind::Omissions { filter: filter.clone(), operations },
+        }
+    }
+
+    fn find(&self, operation: &Operation, filter: &Filter) -> Option<&SignedOmission> {
+        let author = operation.author();
+        let hash = operation.hash();
+        self.omissions.iter().find(|signed| signed.by() == author && signed.statement().concerns(hash, filter))
+    }
+
+    fn covers(&self, operation: &Operation, filter: &Filter, missing: &[usize]) -> bool {
+        self.find(operation, filter).is_some_and(|signed| missing.iter().all(|index| signed.statement().has(*index)))
     }
 }

@@ -12,6 +12,7 @@ pub mod forwarder;
 pub mod intent_log;
 pub mod journal;
 pub mod omissions;
+mod provenance;
 pub mod prune_guard;
 pub mod publication;
 pub mod publisher;

@@ -25,7 +25,9 @@ pub async fn sign(
     operations: Vec<Bytes>,
 ) -> Option<Bytes> {
     let (source, log_filter) = source_of(publication, log)?;
-    let operations = verified(cx, log, operations)?;
+    let is_own = |operation: &Operation| operation.author() == cx.me && operation.log() == log;
+    let operations = operations.into_iter().map(|raw| Operation::verify(raw).ok().filter(is_own));
+    let operations: Vec<_> = operations.collect::<Option<_>>()?;
     let wanted = filter.intersection(&log_filter)?;
     let reading = async {
         let absent = find_absent(cx, &publication.stream, &wanted, &operations).await?;
@@ -63,15 +65,6 @@ fn source_of(publication: &Publication, log: LogId) -> Option<(SourceStream, Fil
     is_in_place.then(|| (live.source.clone(), about.filter.clone()))
 }
 
-fn verified(cx: &Context, log: LogId, operations: Vec<Bytes>) -> Option<Vec<Operation>> {
-    let is_own = |operation: &Operation| operation.author() == cx.me && operation.log() == log;
-    operations.into_iter().map(|raw| Operation::verify(raw).ok().filter(is_own)).collect()
-}
-
-fn sequences(operations: &[Operation]) -> BTreeSet<SourceSeq> {
-    operations.iter().flat_map(Operation::records).map(|entry| entry.position.seq).collect()
-}
-
 /// The operations' sequences at which the stream has no message under `filter`.
 async fn find_absent(
     cx: &Context,
@@ -79,7 +72,7 @@ async fn find_absent(
     filter: &Filter,
     operations: &[Operation],
 ) -> Result<BTreeSet<SourceSeq>, SourceError> {
-    let mut absent = sequences(operations);
+    let mut absent: BTreeSet<_> = operations.iter().flat_map(Operation::records).map(|it| it.position.seq).collect();
     let (Some(SourceSeq(mut next)), Some(SourceSeq(last))) = (absent.first().copied(), absent.last().copied()) else {
         return Ok(absent);
     };

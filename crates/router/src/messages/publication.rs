@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use rhio_core::id::LogId;
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::signed::Signatures;
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::grant::SignedGrant;
@@ -38,6 +40,13 @@ pub struct Logs {
     pub live: Option<Arc<LiveLog>>,
     /// The source stream's identity when these logs were recovered.
     pub lineage: Arc<Lineage>,
+}
+
+/// The state of a log that ends at `tail` and is not closed. Its backlog is unknown, and its source is not a queue.
+pub fn open_log_state(log: &LogDescriptor, tail: Tail) -> LogState {
+    let Tail { head, through, total } = tail;
+    let descriptor = log.clone();
+    LogState { descriptor, closed: false, head, through, total, pending: None, consumed: false, settled: None }
 }
 
 #[derive(Debug)]

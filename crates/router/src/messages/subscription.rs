@@ -142,6 +142,11 @@ impl Subscription {
         shared.consumers.clone_from(&entry.consumers);
     }
 
+    /// Its configured name, or else its id.
+    pub fn display_name(&self) -> String {
+        self.status.label().unwrap_or_else(|| self.status.id().to_owned())
+    }
+
     /// How a missing destination stream is created, if at all.
     pub fn create(&self) -> Option<CreateStream> {
         self.shared.lock().create.clone()

@@ -9,7 +9,6 @@ use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::ownership::Claim;
 use rhio_core::messages::consumers::roles::Role;
 use rhio_nats::client::inspector::AccountInspector;
-use serde_json::Value;
 
 use super::config;
 use super::destination::Destination;
@@ -81,15 +80,9 @@ fn claim(destination: &mut Destination<'_>, cache: &Cache, name: String) -> Opti
         && source.as_ref().is_some_and(|source| {
             config::starts_at_end(&source.consumer.config) && check_copyable(destination, cache, source).is_ok()
         });
+    let is_taken = claim == Claim::Taken;
     let is_copy = local == Some(Role::Copy);
-    Some(Outcome {
-        reason,
-        source,
-        is_taken: claim == Claim::Taken,
-        is_copy,
-        starts_at_end,
-        ..Outcome::new(name, role)
-    })
+    Some(Outcome { name, role, reason, source, is_taken, is_copy, starts_at_end, ..Outcome::default() })
 }
 
 fn is_resumable(cache: &Cache, local: Option<Role>, source: Option<&Source>) -> bool {
@@ -116,8 +109,7 @@ fn adopt(destination: &mut Destination<'_>, cache: &Cache, name: &str, source: O
 fn check_copyable(destination: &Destination<'_>, cache: &Cache, source: &Source) -> Result<()> {
     let namesakes = cache.streams().iter().filter(|stream| stream.consumer(&source.consumer.name).is_some()).count();
     ensure!(namesakes == 1, "several source streams have a consumer of this name");
-    let retention = source.stream(cache)?.config.get("retention").and_then(Value::as_str);
-    ensure!(retention.is_none_or(|retention| retention == "limits"), "the source stream's retention is not 'limits'");
+    ensure!(!source.stream(cache)?.is_queue(), "the source stream's retention is not 'limits'");
     destination.check_retention()?;
     destination.wanted_config(&source.consumer)?;
     let capturing = capturing_stream(cache, source);

@@ -11,10 +11,11 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::destination::{Destination, begin_move};
-use super::remedy::CONFLICT_REMEDY;
+use super::outcome::CONFLICT_REMEDY;
 use super::{config, view};
 use crate::messages::context::Context;
-use crate::messages::describe::{self, Description};
+use crate::messages::describe;
+use crate::messages::description::Description;
 use crate::messages::subscription::Subscription;
 
 /// How long a demotion waits for the other site's roles, which only its notes need.

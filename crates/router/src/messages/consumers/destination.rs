@@ -46,10 +46,9 @@ impl<'a> Destination<'a> {
     pub async fn lock(cx: &'a Context, subscription: &'a Subscription, record: &'a StreamRecord) -> Result<Self> {
         let locked = timeout(LOCK_TIMEOUT, record.stored.lock(&cx.state)).await;
         let (guard, stored) = locked.context("another command is changing this stream's consumers")??;
-        let known = stored.clone().or_else(|| record.known.lock().clone());
-        let mut ownership: Ownership = match known {
-            Some(known) => known,
-            None => cx.state.inherited_record(record.stored.subject()).await?.unwrap_or_default(),
+        let mut ownership = match &stored {
+            Some(stored) => stored.clone(),
+            None => record.latest(&cx.state).await?,
         };
         let mut listing = consumers::listing(&cx.client, &subscription.stream).await?;
         let patterns = subscription.consumers();
@@ -99,7 +98,7 @@ impl<'a> Destination<'a> {
         let entry = self.ownership.entries.get(name).filter(|entry| entry.owner != self.key)?;
         let subscriptions = self.cx.registry.subscriptions();
         let owner = subscriptions.iter().find(|other| other.status.state_key() == entry.owner)?;
-        owner.consumers().matches(name).then(|| display_name(owner))
+        owner.consumers().matches(name).then(|| owner.display_name())
     }
 
     /// Fails if a reset would strand or delete the stream's messages.
@@ -216,9 +215,5 @@ pub fn begin_move(cx: &Context, subscription: &Subscription) -> Result<Move, Com
         return Err(CommandError::conflict("the subscription follows no consumers; set 'consumers' on it"));
     }
     check_server(cx).map_err(|problem| CommandError::conflict(problem.to_string()))?;
-    Ok(Move { subscription: display_name(subscription), stream: subscription.stream.clone(), ..Move::default() })
-}
-
-pub fn display_name(subscription: &Subscription) -> String {
-    subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned())
+    Ok(Move { subscription: subscription.display_name(), stream: subscription.stream.clone(), ..Move::default() })
 }

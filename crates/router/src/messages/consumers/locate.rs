@@ -9,12 +9,12 @@ use bytes::Bytes;
 use rhio_core::id::{LocalSeq, LogId, PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
 use rhio_core::messages::consumers::cursor::Location;
-use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::index::Index;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::start::StartPosition;
 use rhio_core::settings::router::Start;
 use rhio_core::subject::Filter;
-use rhio_core::wire::LogState;
+use rhio_nats::read::Scanned;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::protocol::service::LOCATE;
@@ -24,8 +24,8 @@ use tracing::debug;
 
 use crate::messages::consumer_state::SourceIndex;
 use crate::messages::context::Context;
-use crate::messages::publication::Publication;
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::provenance::{find_by_position, source_position};
+use crate::messages::publication::{Publication, open_log_state};
 use crate::replication::services;
 
 /// Most messages in a request.
@@ -136,11 +136,13 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
     let Some(source) = select(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };
     let all = Filter::parse(">")?;
     survey(source, &stream, &all).await?;
+    let read = |first: LocalSeq, last: LocalSeq| stream.walk(&all, (first.0, last.0), true);
+    let tag = |message: &Scanned| subject_hash(&String::from_utf8_lossy(&message.subject));
     let mut queries: Vec<_> = request.messages.iter().zip(locations).collect();
     queries.sort_by_key(|(query, _)| query.time);
     for (query, location) in queries {
         let is_covered = coverage.iter().any(|covered| covered.contains(query));
-        *location = match find(&mut source.index, &stream, &all, query).await? {
+        *location = match find_by_position(&mut source.index, query.position(), &read, &tag).await? {
             Some(entry) if entry.origin == subject_hash(&query.subject) => Location::At(entry.local.0),
             None if is_covered => explain_absence(&stream, &publication.filter, query).await?,
             _ => Location::Absent,
@@ -181,20 +183,6 @@ async fn survey(source: &mut SourceIndex, stream: &SourceStream, all: &Filter) -
     Ok(())
 }
 
-async fn find(index: &mut Index, stream: &SourceStream, all: &Filter, query: &Query) -> Result<Option<Entry>> {
-    loop {
-        let mut walk = match index.lookup(query.position()) {
-            Lookup::Load(first, last) => stream.walk(all, (first.0, last.0), true),
-            Lookup::Found(entry) => return Ok(Some(entry)),
-            Lookup::Absent => return Ok(None),
-        };
-        while let Some(message) = walk.next().await? {
-            let origin = subject_hash(&String::from_utf8_lossy(&message.subject));
-            index.insert(source_position(&message), Entry { local: LocalSeq(message.seq), origin });
-        }
-    }
-}
-
 fn subject_hash(subject: &str) -> usize {
     let mut hasher = DefaultHasher::new();
     subject.hash(&mut hasher);
@@ -227,16 +215,7 @@ async fn coverage(cx: &Context, stream: &str) -> Result<Vec<Coverage>> {
         };
         for replica in subscription.replicas.all() {
             let tail = *replica.end().borrow();
-            let log = LogState {
-                descriptor: replica.descriptor.clone(),
-                closed: false,
-                head: tail.head,
-                through: tail.through,
-                total: tail.total,
-                pending: None,
-                consumed: false,
-                settled: None,
-            };
+            let log = open_log_state(&replica.descriptor, tail);
             coverage.push(Coverage {
                 author: subscription.author.to_string(),
                 filter: subscription.local_filter_of(&log.descriptor),

@@ -8,7 +8,6 @@ mod destination;
 pub mod locate;
 mod outcome;
 mod promotion;
-mod remedy;
 mod round;
 mod scan;
 mod snapshot;

@@ -26,6 +26,7 @@ impl Source {
     }
 }
 
+#[derive(Default)]
 pub struct Outcome {
     pub name: String,
     pub role: ConsumerRole,
@@ -45,21 +46,6 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    pub fn new(name: String, role: ConsumerRole) -> Self {
-        Self {
-            name,
-            role,
-            reason: None,
-            is_taken: false,
-            is_copy: false,
-            starts_at_end: false,
-            source: None,
-            candidate: None,
-            cursor: None,
-            lookback: None,
-        }
-    }
-
     /// The scan, if it has applied the whole snapshot.
     pub fn completed(&self) -> Option<&Cursor> {
         self.cursor.as_ref().filter(|cursor| cursor.is_complete())
@@ -67,5 +53,24 @@ impl Outcome {
 
     pub fn relation(&self) -> Option<Relation> {
         self.candidate.map(|candidate| candidate.relation())
+    }
+}
+
+/// How to end a conflict in which rhio cannot tell whose position is right.
+pub const CONFLICT_REMEDY: &str =
+    "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
+
+/// How to end the state in which both sites are active.
+pub fn both_active_remedy(Candidate { local, source, .. }: &Candidate) -> &'static str {
+    if local.is_drill() && !source.is_drill() {
+        "to end this site's drill, run 'rhio demote' here"
+    } else if source.is_drill() && !local.is_drill() {
+        "to end the other site's drill, run 'rhio demote' there"
+    } else if source.succeeds(*local) && !local.succeeds(*source) {
+        "the other site has the newer position, so run 'rhio demote' here"
+    } else if local.succeeds(*source) && !source.succeeds(*local) {
+        "this site has the newer position, so run 'rhio demote' at the other"
+    } else {
+        "run 'rhio demote' at the standby"
     }
 }

@@ -16,7 +16,7 @@ use super::destination::Destination;
 use super::locate::{self, MAX_MESSAGES, Query};
 use crate::messages::consumer_state::Lookback;
 use crate::messages::description::DescribedStream;
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::provenance::{position_in, source_position};
 use crate::messages::subscription::Subscription;
 
 /// Cursors at most this many sequences apart share a walk.
@@ -166,10 +166,8 @@ impl<'a> Scanner<'a> {
 
     /// The source sequence of a message that this subscription has replicated from the described stream.
     fn stamped_sequence(&self, message: &Scanned) -> Option<u64> {
-        let (incarnation, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
-        let is_comparable = incarnation == self.source.incarnation.as_bytes()
-            && position.time > self.comparable_after
-            && headers::get(&message.headers, headers::PUBLIC_KEY) == Some(self.author.as_bytes())
+        let position = position_in(message, &self.author, &self.source.incarnation)?;
+        let is_comparable = position.time > self.comparable_after
             && self.destination.subscription.local_filter.matches(&message.subject);
         is_comparable.then_some(position.seq.0)
     }

@@ -8,8 +8,7 @@ use rhio_nats::consumers::ConsumerSnapshot;
 
 use super::config;
 use super::destination::Destination;
-use super::outcome::Outcome;
-use super::remedy::{CONFLICT_REMEDY, both_active_remedy};
+use super::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
 use crate::runtime::clock::now_millis;
 
@@ -31,7 +30,7 @@ pub fn show(destination: &Destination<'_>, cache: &Cache, outcomes: &[Outcome], 
 pub fn show_moved(destination: &Destination<'_>, name: &str, role: ConsumerRole) {
     let follower = destination.cx.consumers.follower(destination.subscription.status.id());
     let round = Round { destination, time: None, is_fresh: false, is_replicated: false };
-    let mut row = round.row(&Outcome::new(name.to_owned(), role), None);
+    let mut row = round.row(&Outcome { name: name.to_owned(), role, ..Outcome::default() }, None);
     row.consumer.reason = None;
     row.consumer.ready = (role == ConsumerRole::Following).then_some(false);
     let rows = &mut follower.view.lock().rows;

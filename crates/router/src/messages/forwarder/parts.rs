@@ -28,7 +28,7 @@ const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Part {
     pub(super) subscription: Arc<Subscription>,
     pub(super) replica: Arc<LogReplica>,
-    replicas: ForwardedRecords,
+    stored: ForwardedRecords,
 }
 
 impl Part {
@@ -39,18 +39,10 @@ impl Part {
         replica: Arc<LogReplica>,
         covered: &Filter,
     ) -> Result<Option<Self>, SourceError> {
-        match ForwardedRecords::open(
-            &cx.client,
-            &subscription.stream,
-            &subscription.local_filter,
-            replica.descriptor.incarnation(),
-            covered.clone(),
-        )
-        .await
-        {
-            Ok(replicas) => {
-                Ok(Some(Self { replicas: replicas.mapped(subscription.subjects.clone()), subscription, replica }))
-            }
+        let Subscription { stream, local_filter, subjects, .. } = &*subscription;
+        let incarnation = replica.descriptor.incarnation();
+        match ForwardedRecords::open(&cx.client, stream, local_filter, incarnation, covered.clone()).await {
+            Ok(stored) => Ok(Some(Self { stored: stored.mapped(subjects.clone()), subscription, replica })),
             Err(SourceError::Missing(_)) => Ok(None),
             Err(error) => Err(error),
         }
@@ -101,13 +93,11 @@ impl Part {
         if wanted.is_empty() {
             return Ok(Vec::new());
         }
-        if reader.is_none() {
-            *reader = Some(self.replicas.read(self.start_of(state, operation.seq()).await?));
-        }
-        let mut records = match reader {
-            Some(reader) => reader.records(wanted).await?,
-            None => Vec::new(),
+        let reader = match reader {
+            Some(reader) => reader,
+            None => reader.insert(self.stored.read(self.start_of(state, operation.seq()).await?)),
         };
+        let mut records = reader.records(wanted).await?;
         // Another replica may have an altered record intact.
         records.retain(|record| is_signed(operation, record));
         Ok(records)

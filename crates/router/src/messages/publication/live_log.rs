@@ -94,10 +94,6 @@ impl Ring {
         }
         false
     }
-
-    fn start(&self) -> Option<OpSeq> {
-        self.batches.front().map(|recent| recent.operation.seq())
-    }
 }
 
 /// How long a stalled session may delay the signer; see [`Ring::stall_timeout`].
@@ -258,7 +254,7 @@ impl LiveLog {
 
     pub fn recent(&self, seq: OpSeq) -> Option<Arc<CachedBatch>> {
         let ring = self.ring.lock();
-        let index = usize::try_from(seq.0.checked_sub(ring.start()?.0)?).ok()?;
+        let index = usize::try_from(seq.0.checked_sub(ring.batches.front()?.operation.seq().0)?).ok()?;
         ring.batches.get(index).cloned()
     }
 

@@ -9,7 +9,6 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::Position;
 use rhio_core::log::start::next_epoch;
-use rhio_core::messages::headers;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::publisher::signer::{Signer, Tail};
 use rhio_nats::read::Scanned;
@@ -20,6 +19,7 @@ use tracing::info;
 use super::error::PublishError;
 use super::identity::{self, KnownLog, StreamHead};
 use crate::messages::context::Context;
+use crate::messages::provenance::{is_from, source_header};
 use crate::messages::publication::Publication;
 use crate::messages::publication::lineage::{Lineage, Returned};
 use crate::messages::records;
@@ -55,10 +55,8 @@ pub(super) async fn prepare(
     }
     let has_returned = StreamHead::read(source, &publication.filter, cx.me).await?.has_returned;
     if has_returned && source.mirror_lag() > 0 {
-        return Err(SourceError::Interrupted(
-            "waiting for the mirror to finish copying this node's messages back".to_owned(),
-        )
-        .into());
+        let reason = "waiting for the mirror to finish copying this node's messages back".to_owned();
+        return Err(SourceError::Interrupted(reason).into());
     }
     let predates = |log: &KnownLog| log.stream_id() != source.id() && oldest < log.through.time;
     let is_copy = has_returned || oldest < source.created() || logs.iter().any(predates);
@@ -81,8 +79,7 @@ pub(super) async fn prepare(
 
 /// The stream incarnation and position in a message's headers, if it carries this node's key.
 fn origin<'a>(message: &'a Scanned, me: &str) -> Option<(&'a [u8], Position)> {
-    headers::get(&message.headers, headers::PUBLIC_KEY).filter(|author| *author == me.as_bytes())?;
-    headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)
+    source_header(message).filter(|_| is_from(message, me))
 }
 
 /// Whether a key's value, written at the other site during the failover, was replaced by a returned one. It must not be

@@ -49,17 +49,12 @@ async fn maintain(cx: &Context, publication: &Publication) {
         let logs = changes.borrow_and_update().clone();
         let terms = match &logs.live {
             Some(live) => {
-                let terms = terms(cx, publication, &logs, live, &mut retained_ends).await;
                 let span = publication.status.span();
-                terms
-                    .inspect_err(|error| {
-                        debug!(
-                            parent: span,
-                            %error,
-                            "failed to read the source stream's state for the forwarding grant"
-                        )
-                    })
-                    .ok()
+                let terms = terms(cx, publication, &logs, live, &mut retained_ends).await;
+                if let Err(error) = &terms {
+                    debug!(parent: span, %error, "failed to read the source stream's state for the forwarding grant");
+                }
+                terms.ok()
             }
             None => None,
         };

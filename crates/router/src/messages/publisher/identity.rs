@@ -11,12 +11,11 @@ use rhio_core::messages::headers;
 use rhio_core::messages::identity::source::{Listing, SourceEvidence, fits_before, precedes};
 use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_nats::state::RecordHandle;
-use rhio_nats::state::subject::StateSubject;
 use tracing::info;
 
 use super::error::PublishError;
 use super::lost_logs;
+use super::recovery::own_end;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::records::{self, Alias};
@@ -75,10 +74,9 @@ pub(super) async fn own_logs(cx: &Context, stream: &str) -> Result<Vec<KnownLog>
     let mut logs = Vec::new();
     for descriptor in cx.state.descriptors(cx.me).await?.into_iter().rev() {
         if descriptor.source().is_some_and(|source| source.stream == stream)
-            && let Some(last) = cx.state.last(&cx.state.own_subject(descriptor.id())).await?
-            && let Some(through) = last.operations(&cx.state)?.last().map(Operation::through)
+            && let Some((tail, _)) = own_end(cx, &descriptor).await?
         {
-            logs.push(KnownLog { descriptor, through });
+            logs.push(KnownLog { descriptor, through: tail.through });
         }
     }
     Ok(logs)
@@ -98,21 +96,6 @@ pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) ->
     logs
 }
 
-/// The id that is stored for a stream's `Created` time.
-pub(super) struct StoredAlias {
-    subject: StateSubject,
-    handle: RecordHandle,
-    pub id: Option<u64>,
-}
-
-impl StoredAlias {
-    pub async fn load(cx: &Context, stream: &str, created: u64) -> Result<Self, PublishError> {
-        let subject = records::source_alias(stream, created);
-        let (handle, alias) = cx.state.record::<Alias>(&subject).await?;
-        Ok(Self { subject, handle, id: alias.map(|alias| alias.id) })
-    }
-}
-
 /// Gives the stream the id under which `logs`, this node's [own](own_logs), know it.
 pub(super) async fn resolve(
     cx: &Context,
@@ -121,9 +104,10 @@ pub(super) async fn resolve(
     logs: &[KnownLog],
 ) -> Result<SourceStream, PublishError> {
     let created = source.created();
-    let StoredAlias { subject, handle, id } = StoredAlias::load(cx, &publication.stream, created).await?;
-    if let Some(id) = id {
-        return Ok(source.with_id(id));
+    let subject = records::source_alias(&publication.stream, created);
+    let (handle, alias) = cx.state.record::<Alias>(&subject).await?;
+    if let Some(alias) = alias {
+        return Ok(source.with_id(alias.id));
     }
     // Messages that predate their stream were restored, perhaps without the state stream.
     let is_restored = logs.is_empty() && source.oldest().is_some_and(|oldest| oldest < created);

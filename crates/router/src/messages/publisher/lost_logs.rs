@@ -19,7 +19,7 @@ use rhio_net::stream::{self, StreamError};
 use tracing::{debug, info, warn};
 
 use super::error::PublishError;
-use super::recovery::{SourceStreamEnd, own_end, reclaim};
+use super::recovery::{SourceStreamEnd, own_end, reclaim, subscribers};
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::replication::recovery::first_operation;
@@ -138,10 +138,6 @@ async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: P
     let between = (covered.seq.next().0, next.seq.0.saturating_sub(1));
     // A later timestamp is that of a reused sequence number.
     Ok(source.walk(filter, between, true).next().await?.is_some_and(|message| message.time <= next.time))
-}
-
-fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
-    cx.replication.links.known().into_iter().filter(|peer| *peer != cx.me && publication.readership.admits(peer))
 }
 
 /// This node's logs under the publication's filter, from the subscribers that respond in time.

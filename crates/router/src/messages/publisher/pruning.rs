@@ -1,13 +1,16 @@
 //! Prunes an author's logs: drops the operations whose messages have left the source stream.
 
 use rhio_core::id::{OpSeq, SourceSeq};
+use rhio_core::messages::publisher::signer::Tail;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::{LogSubject, StateStore};
 
 use super::error::PublishError;
-use super::identity::StoredAlias;
+use super::recovery::own_end;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
+use crate::messages::records;
+use crate::messages::records::Alias;
 
 /// Prunes the publication's logs before anything is written. A full state stream rejects writes, so the session that
 /// prunes periodically could never start.
@@ -17,17 +20,15 @@ pub(super) async fn free_storage(
     source: &SourceStream,
 ) -> Result<(), PublishError> {
     cx.state.release_reserve().await;
-    let id = StoredAlias::load(cx, &publication.stream, source.created()).await?.id.unwrap_or(source.id());
+    let (_, alias) = cx.state.record::<Alias>(&records::source_alias(&publication.stream, source.created())).await?;
+    let id = alias.map_or(source.id(), |alias| alias.id);
     let first_retained = source.bounds().await?.first;
     for log in cx.state.descriptors(cx.me).await? {
         let is_ours = log.source().is_some_and(|about| {
             about.stream == publication.stream && about.filter == publication.filter && about.created == id
         });
-        let subject = cx.state.own_subject(log.id());
-        let last = if is_ours { cx.state.last(&subject).await? } else { None };
-        let head = last.map(|stored| stored.operations(&cx.state)).transpose()?;
-        if let Some(head) = head.and_then(|operations| operations.last().map(|operation| operation.seq())) {
-            prune_log(&cx.state, &subject, first_retained, head).await?;
+        if is_ours && let Some((Tail { head: Some(head), .. }, _)) = own_end(cx, &log).await? {
+            prune_log(&cx.state, &cx.state.own_subject(log.id()), first_retained, head.seq).await?;
         }
     }
     Ok(())
@@ -61,14 +62,10 @@ pub(super) async fn prune_log(
             None => break,
         }
     }
-    let keep = match keep {
-        Some(seq) => seq,
-        None => match read(OpSeq(high)).await? {
-            Some((seq, _, _)) => seq,
-            None => return Ok(()),
-        },
-    };
-    if keep > oldest {
+    if keep.is_none() {
+        keep = read(OpSeq(high)).await?.map(|(seq, ..)| seq);
+    }
+    if let Some(keep) = keep.filter(|keep| *keep > oldest) {
         state.prune(subject, keep).await?;
         failpoint::hit("log-pruned");
     }

@@ -174,16 +174,15 @@ async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
     previous_grant.is_some_and(|grant| !grant.statement().admission.is_kept_by(&publication.readership.allowed()))
 }
 
+/// The known peers that may read the publication.
+pub(super) fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
+    cx.replication.links.known().into_iter().filter(|peer| *peer != cx.me && publication.readership.admits(peer))
+}
+
 /// Requests from every subscriber the operations that this node has signed and lost, and appends them again. Returns
 /// whether every subscriber has responded.
 pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut KnownLog) -> Result<bool, PublishError> {
-    let subscribers: Vec<PublicKey> = cx
-        .replication
-        .links
-        .known()
-        .into_iter()
-        .filter(|peer| *peer != cx.me && publication.readership.admits(peer))
-        .collect();
+    let subscribers: Vec<PublicKey> = subscribers(cx, publication).collect();
     // Unlisted and removed subscribers cannot be queried, and may have operations that were lost here.
     let mut all_responded = !publication.readership.is_open() && !has_revoked_access(cx, publication).await;
     let links: Vec<_> = futures_util::future::join_all(subscribers.iter().map(|peer| async move {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use p2panda_core::SigningKey;
 use parking_lot::Mutex;
 use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::{Position, SourceRecord};
@@ -91,6 +92,46 @@ pub struct Payloads {
     prefetched: Vec<SourceRecord>,
 }
 
+/// The parts of [`ServedMessages`] that differ between the live log and a closed one.
+struct LogSource<'a> {
+    descriptor: &'a LogDescriptor,
+    filter: &'a Filter,
+    progress: watch::Receiver<LogProgress>,
+    source: Option<SourceStream>,
+    returned: Option<ForwardedRecords>,
+}
+
+async fn open_closed<'a>(
+    cx: &Context,
+    publication: &Publication,
+    logs: &'a Logs,
+    log: LogId,
+) -> Result<LogSource<'a>, SessionError> {
+    let unavailable = || SessionError::Refused(CloseCode::Unavailable);
+    let closed = logs.closed.iter().find(|closed| closed.descriptor.id() == log).ok_or_else(unavailable)?;
+    let about = closed.descriptor.source().ok_or_else(unavailable)?;
+    let filter = &about.filter;
+    let name = &publication.stream;
+    // A missing or unidentified stream may be in the middle of a restore, so its records are not known to be gone.
+    let stream = match SourceStream::open(&cx.client, name, &publication.filter).await {
+        Ok(stream) if stream.created() == logs.lineage.created => stream,
+        Ok(_) | Err(SourceError::Missing(_)) => return Err(unavailable()),
+        Err(error) => return Err(error.into()),
+    };
+    let source = (about.created == logs.lineage.id).then_some(stream);
+    let returned = match logs.lineage.returned_in(&closed.descriptor) {
+        Some(Returned { incarnation, first, last, .. }) => {
+            let records = ForwardedRecords::open(&cx.client, name, filter, incarnation.clone(), filter.clone()).await?;
+            Some(records.within(LocalSeq(*first), LocalSeq(*last)))
+        }
+        None => None,
+    };
+    let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
+    // The sender can be dropped, because a closed log never changes.
+    let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0), is_signing: false });
+    Ok(LogSource { descriptor: &closed.descriptor, filter, progress, source, returned })
+}
+
 impl ServedMessages {
     /// Opens one of the publication's logs for a pull. Fails if the publication no longer has the log.
     pub async fn open(
@@ -100,88 +141,43 @@ impl ServedMessages {
     ) -> Result<Self, SessionError> {
         let MessagePull { peer, connection, log, next, filter, floors } = pull;
         let logs = publication.logs().borrow().clone();
-        let subject = cx.state.own_subject(log);
         let is_new = next == OpSeq(0) && floors.is_empty();
         let is_shared = publication.is_shared();
         let request = Request { peer, connection, next, wanted: Wanted::new(&filter, &floors) };
         let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
-        let signer = (!cx.replication.forwarding.valid_for.is_zero()).then(|| cx.key.clone());
-        if let Some(live) = logs.live.filter(|live| live.log == log) {
-            let covered = publication.filter.clone();
-            let head = live.progress().borrow().tail.head;
-            let sent = Box::pin(SentStore::open(cx, &publication, &live.descriptor, &live.source, request)).await?;
-            return Ok(Self {
-                sent,
-                absence: AbsenceRule::new(is_new, head, removes(&live.source)),
-                selection: Selection::new(filter, floors, &covered),
-                signer,
-                traces: cx.traces.clone(),
-                lease: cx.lease.clone(),
-                filter: covered,
+        let live = logs.live.clone().filter(|live| live.log == log);
+        let LogSource { descriptor, filter: covered, progress, source, returned } = match &live {
+            Some(live) => LogSource {
+                descriptor: &live.descriptor,
+                filter: &publication.filter,
                 progress: live.progress(),
                 source: Some(live.source.clone()),
                 returned: None,
-                epoch: live.descriptor.epoch,
-                live: Some(live),
-                publication,
-                log,
-                subject,
-                first_retained: Mutex::default(),
-            });
-        }
-        let unavailable = || SessionError::Refused(CloseCode::Unavailable);
-        let closed = logs.closed.into_iter().find(|closed| closed.descriptor.id() == log).ok_or_else(unavailable)?;
-        let about = closed.descriptor.source().ok_or_else(unavailable)?;
-        // A stream that is missing or not identified yet may be in the middle of a restore: its records are not known to be gone.
-        let stream = match SourceStream::open(&cx.client, &publication.stream, &publication.filter).await {
-            Ok(stream) if stream.created() == logs.lineage.created => stream,
-            Ok(_) | Err(SourceError::Missing(_)) => return Err(unavailable()),
-            Err(error) => return Err(error.into()),
+            },
+            None => open_closed(cx, &publication, &logs, log).await?,
         };
-        let source = (about.created == logs.lineage.id).then_some(stream);
-        let returned = match logs.lineage.returned_in(&closed.descriptor) {
-            Some(Returned { incarnation, first, last, .. }) => {
-                let replicas = ForwardedRecords::open(
-                    &cx.client,
-                    &publication.stream,
-                    &about.filter,
-                    incarnation.clone(),
-                    about.filter.clone(),
-                )
-                .await?;
-                Some(replicas.within(LocalSeq(*first), LocalSeq(*last)))
-            }
-            None => None,
-        };
+        let head = progress.borrow().tail.head;
         let sent = match &source {
-            Some(source) => Box::pin(SentStore::open(cx, &publication, &closed.descriptor, source, request)).await?,
+            Some(source) => Box::pin(SentStore::open(cx, &publication, descriptor, source, request)).await?,
             None => None,
         };
-        let tail = Tail { head: closed.head, through: closed.through, total: closed.total };
-        // The sender can be dropped, because a closed log never changes.
-        let (_, progress) = watch::channel(LogProgress { tail, pending: Some(0), is_signing: false });
-        let covered = about.filter.clone();
-        let selection = Selection::new(filter, floors, &covered);
-        let live = None;
-        let first_retained = Mutex::default();
-        let epoch = closed.descriptor.epoch;
         Ok(Self {
-            absence: AbsenceRule::new(is_new, closed.head, source.as_ref().is_some_and(removes)),
-            publication,
+            absence: AbsenceRule::new(is_new, head, source.as_ref().is_some_and(removes)),
             log,
-            epoch,
-            subject,
-            filter: covered,
-            selection,
-            signer,
+            epoch: descriptor.epoch,
+            subject: cx.state.own_subject(log),
+            filter: covered.clone(),
+            selection: Selection::new(filter, floors, covered),
+            signer: (!cx.replication.forwarding.valid_for.is_zero()).then(|| cx.key.clone()),
             traces: cx.traces.clone(),
             lease: cx.lease.clone(),
             live,
             progress,
             source,
             returned,
-            first_retained,
+            first_retained: Mutex::default(),
             sent,
+            publication,
         })
     }
 
@@ -364,7 +360,7 @@ impl ServedLog for ServedMessages {
             false => self.publication.status.count_possibly_lost(gone),
         }
         let frame = self.frame(operation, &selected, &records);
-        Ok(EncodedBatch { frame, count: count(&selected, &records), selected })
+        Ok(EncodedBatch { frame, count: count_selected(&selected, &records), selected })
     }
 
     fn cached_hash(&self, seq: OpSeq) -> Option<OpHash> {
@@ -378,10 +374,8 @@ impl ServedLog for ServedMessages {
         let recent = live.sendable(next, connected)?;
         let selected = self.selection.select(&recent.operation, &recent.records);
         let frame = self.frame(&recent.operation, &selected, &recent.records);
-        Some((
-            Arc::clone(&recent.operation),
-            EncodedBatch { frame, count: count(&selected, &recent.records), selected },
-        ))
+        let count = count_selected(&selected, &recent.records);
+        Some((Arc::clone(&recent.operation), EncodedBatch { frame, count, selected }))
     }
 
     async fn resumed(&self, next: OpSeq) -> Result<(), SessionError> {
@@ -421,7 +415,7 @@ fn check(operation: &Operation, selected: &[Selected], records: &[SourceRecord])
 }
 
 /// Counts the selected records and their bytes.
-fn count(selected: &[Selected], records: &[SourceRecord]) -> Count {
+pub fn count_selected(selected: &[Selected], records: &[SourceRecord]) -> Count {
     let slots = selected.iter().filter_map(|slot| slot.slot(records).ok());
     slots.fold(Count::default(), |sum, record| Count {
         messages: sum.messages + 1,

@@ -18,8 +18,8 @@ use tracing::warn;
 
 use super::redirect::RedirectCheck;
 use crate::messages::context::Context;
-use crate::messages::publication::Publication;
 use crate::messages::publication::live_log::LogProgress;
+use crate::messages::publication::{Publication, open_log_state};
 use crate::replication::coalescing::may_delay_list;
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
@@ -161,16 +161,7 @@ fn states(publications: &[Arc<Publication>]) -> Vec<LogState> {
         states.extend(logs.closed.into_iter().map(|closed| LogState { consumed, ..closed }));
         states.extend(logs.live.map(|live| {
             let progress = *live.progress().borrow();
-            LogState {
-                descriptor: live.descriptor.clone(),
-                closed: false,
-                head: progress.tail.head,
-                through: progress.tail.through,
-                total: progress.tail.total,
-                pending: progress.unsigned(),
-                consumed,
-                settled: None,
-            }
+            LogState { pending: progress.unsigned(), consumed, ..open_log_state(&live.descriptor, progress.tail) }
         }));
     }
     // A frame holds only so many, and the newest matter most.

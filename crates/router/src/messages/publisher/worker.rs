@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
 use rhio_core::messages::publisher::ingest::recovery::Recovery;
-use rhio_nats::source::{Follower, SourceError};
+use rhio_nats::source::SourceError;
 
 use super::error::PublishError;
 use super::session::Session;
@@ -15,30 +15,16 @@ use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worke
 
 /// Publishes until the publication is stopped.
 pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> BoxedTask {
-    let state = State::START;
     let losses = LossHistory::default();
     let conflicts = WriteConflicts::default();
-    Box::pin(supervisor::run(MessagePublisher { cx, publication, state, losses, conflicts }))
-}
-
-/// The states follow each other in a cycle. An error during recovery leads to a retry.
-enum State {
-    /// Finding the end of the log. The live log is not served.
-    Recovering(Recovery),
-    /// Signing what the follower delivers.
-    Signing(Box<Session>, Box<Follower>),
-    /// Waiting for the append in flight, which decides where the log ends.
-    Draining(Box<Session>, PublishError),
-}
-
-impl State {
-    const START: Self = Self::Recovering(Recovery::Start);
+    Box::pin(supervisor::run(MessagePublisher { cx, publication, reason: Recovery::Start, losses, conflicts }))
 }
 
 struct MessagePublisher {
     cx: Arc<Context>,
     publication: Arc<Publication>,
-    state: State,
+    /// Why the next attempt has to find the end of the log.
+    reason: Recovery,
     losses: LossHistory,
     conflicts: WriteConflicts,
 }
@@ -51,26 +37,16 @@ impl Worker for MessagePublisher {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
-        loop {
-            let state = std::mem::replace(&mut self.state, State::START);
-            self.state = match state {
-                State::Recovering(cause) => {
-                    let (session, follower) = Session::open(&self.cx, &self.publication, cause, self.losses).await?;
-                    State::Signing(Box::new(session), Box::new(follower))
-                }
-                State::Signing(mut session, follower) => {
-                    let Err(error) = session.run(*follower).await;
-                    State::Draining(session, error)
-                }
-                State::Draining(session, error) => {
-                    self.losses = session.drain().await;
-                    if let PublishError::Recover(cause) = error {
-                        self.state = State::Recovering(cause);
-                    }
-                    return Err(error);
-                }
-            };
+        let reason = std::mem::replace(&mut self.reason, Recovery::Start);
+        let (session, follower) = Session::open(&self.cx, &self.publication, reason, self.losses).await?;
+        let mut session = Box::new(session);
+        let Err(error) = session.run(follower).await;
+        // The append in flight decides where the log ends.
+        self.losses = session.drain().await;
+        if let PublishError::Recover(reason) = error {
+            self.reason = reason;
         }
+        Err(error)
     }
 
     fn suspend(&self) {

@@ -3,8 +3,7 @@
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::index::Index;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{Audit, MAX_RANGES, Spans, has_losses};
 use rhio_core::subject::Filter;
@@ -12,18 +11,14 @@ use rhio_nats::read::Scanned;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::provenance::{find_by_position, position_in, source_position};
 use crate::replication::logs::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.
 pub fn stamp_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
     let author = replica.descriptor.author.to_string();
     let incarnation = replica.descriptor.incarnation();
-    move |message| {
-        let is_authors = headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes());
-        let (of, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
-        (is_authors && of == incarnation.as_bytes()).then_some(position)
-    }
+    move |message| position_in(message, &author, &incarnation)
 }
 
 /// Compares the operations from `from` up to `end` with the headers of the destination's messages. Returns the source
@@ -70,6 +65,7 @@ pub async fn run(
         return Ok((stored, true));
     }
     let mut commits = state.read(&replica.subject, first.seq).await?;
+    let read = |first: LocalSeq, last: LocalSeq| stream.walk(filter, (first.0, last.0), true);
     let mut spans = Spans::default();
     let mut next = OpSeq(from.operation);
     while let Some(commit) = commits.next().await? {
@@ -81,7 +77,7 @@ pub async fn run(
             next = operation.seq().next();
             let mut records = Vec::new();
             for record in operation.records() {
-                let local = find(&mut index, stream, filter, record.position).await?;
+                let local = find_by_position(&mut index, record.position, &read, |_| 0).await?.map(|it| it.local);
                 is_ordered &= local.is_none_or(|local| std::mem::replace(&mut previous, local) <= local);
                 records.push((record.position.seq.0, local.is_some()));
             }
@@ -90,22 +86,4 @@ pub async fn run(
         }
     }
     Ok((stored, is_ordered))
-}
-
-async fn find(
-    index: &mut Index,
-    stream: &SourceStream,
-    filter: &Filter,
-    position: Position,
-) -> Result<Option<LocalSeq>> {
-    loop {
-        let mut walk = match index.lookup(position) {
-            Lookup::Load(first, last) => stream.walk(filter, (first.0, last.0), true),
-            Lookup::Found(entry) => return Ok(Some(entry.local)),
-            Lookup::Absent => return Ok(None),
-        };
-        while let Some(message) = walk.next().await? {
-            index.insert(source_position(&message), Entry { local: LocalSeq(message.seq), origin: 0 });
-        }
-    }
 }

@@ -46,14 +46,13 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Out
     let posting = board.register(subscription.author, subscription.status.id(), Box::new(move || of.provider()));
     async move {
         let now = Instant::now();
-        let (logs, polled, requesters) = Default::default();
         let mut task = Task {
             cx: &cx,
             subscription: &subscription,
             posting,
-            logs,
-            polled,
-            requesters,
+            logs: Vec::new(),
+            polled: None,
+            requesters: Requesters::default(),
             has_new_request: false,
             consumption: Some(Consumption::default()),
             is_purged: false,
@@ -241,7 +240,7 @@ impl Task<'_> {
             self.post();
             for log in &mut self.logs {
                 let Some(from) = log.coverage.audit() else { continue };
-                let filter = local_filter(log, subscription);
+                let filter = subscription.local_filter_of(&log.replica.descriptor);
                 let end = log.head.map_or(OpSeq(0), |head| head.seq.next());
                 let since = earlier_end(&log.replica, subscription);
                 let (found, is_ordered) =
@@ -320,9 +319,7 @@ impl Task<'_> {
             *written = Some(Instant::now());
             match self.cx.state.put_record(&Log::subject(replica), coverage).await {
                 Ok(()) => stored.clone_from(coverage),
-                Err(error) => {
-                    debug!(parent: span, %error, "failed to store receipt coverage")
-                }
+                Err(error) => debug!(parent: span, %error, "failed to store receipt coverage"),
             }
         }
     }
@@ -344,12 +341,6 @@ fn removed(extent: Extent) -> u64 {
     extent.last.saturating_sub(extent.messages)
 }
 
-/// The destination's subjects that a log writes to.
-fn local_filter(log: &Log, subscription: &Subscription) -> Filter {
-    let filter = log.replica.descriptor.filter().and_then(|filter| subscription.to_local(filter));
-    filter.unwrap_or_else(|| subscription.local_filter.clone())
-}
-
 /// The source timestamp at which the earlier logs of the same messages end.
 fn earlier_end(of: &LogReplica, subscription: &Subscription) -> u64 {
     let log = &of.descriptor;
@@ -362,7 +353,7 @@ fn earlier_end(of: &LogReplica, subscription: &Subscription) -> u64 {
 
 /// Removes what precedes the destination's oldest message from the coverage.
 async fn trim(log: &mut Log, stream: &SourceStream, subscription: &Subscription) -> Result<()> {
-    let Some(oldest) = stream.first_under(&local_filter(log, subscription)).await? else {
+    let Some(oldest) = stream.first_under(&subscription.local_filter_of(&log.replica.descriptor)).await? else {
         log.coverage.trim(None);
         return Ok(());
     };

@@ -186,9 +186,7 @@ impl StreamWait {
 
 /// The sequence up to which a publication has probably read its stream. It only saves reading a backlog twice.
 fn examined(publication: &Publication) -> u64 {
-    let progress = publication.logs().borrow().live.as_ref().map(|live| *live.progress().borrow());
-    progress.map_or(
-        0,
-        |progress| if progress.unsigned().unwrap_or(0) == 0 { u64::MAX } else { progress.tail.through.seq.0 },
-    )
+    let Some(live) = publication.logs().borrow().live.clone() else { return 0 };
+    let progress = *live.progress().borrow();
+    if progress.unsigned().unwrap_or(0) == 0 { u64::MAX } else { progress.tail.through.seq.0 }
 }

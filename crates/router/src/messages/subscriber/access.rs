@@ -54,15 +54,13 @@ pub async fn apply(
 pub async fn wait<T>(subscription: &Subscription, access: impl Future<Output = T>) -> T {
     let mut access = pin!(access);
     loop {
-        match tokio::time::timeout(REPORT_INTERVAL, &mut access).await {
-            Ok(guard) => return guard,
-            Err(_) => {
-                info!(
-                    parent: subscription.status.span(),
-                    code = "copied_history_waiting",
-                    "waiting for another subscription into the same stream to catch up; no action needed"
-                )
-            }
+        if let Ok(guard) = tokio::time::timeout(REPORT_INTERVAL, &mut access).await {
+            return guard;
         }
+        info!(
+            parent: subscription.status.span(),
+            code = "copied_history_waiting",
+            "waiting for another subscription into the same stream to catch up; no action needed"
+        );
     }
 }

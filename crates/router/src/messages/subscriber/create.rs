@@ -12,7 +12,8 @@ use tracing::info;
 
 use super::error::ApplyError;
 use crate::messages::context::Context;
-use crate::messages::describe::{self, DescribedStream};
+use crate::messages::describe;
+use crate::messages::description::DescribedStream;
 use crate::messages::subscription::Subscription;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

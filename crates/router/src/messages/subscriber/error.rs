@@ -198,7 +198,7 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::Stalled | ApplyError::PeerTimeout(PeerTimeout) | ApplyError::Slow(_) => Self::NoProgress,
             ApplyError::NothingPublished => Self::NothingPublished,
             ApplyError::Lacking { .. } => Self::HeldByNobody,
-            ApplyError::Exhausted(_) | ApplyError::Behind(_) => Self::PeerUnavailable,
+            ApplyError::Exhausted(_) | ApplyError::Behind(_) | ApplyError::Recalled => Self::PeerUnavailable,
             ApplyError::Unacknowledged => Self::NatsSilent,
             ApplyError::Leaderless => Self::StreamLeaderless,
             ApplyError::Dropped => Self::NatsOverrun,
@@ -210,7 +210,6 @@ impl From<&ApplyError> for ErrorCode {
             | ApplyError::Overwritten(_)
             | ApplyError::Recreated
             | ApplyError::OutOfOrder(_) => Self::StreamChanged,
-            ApplyError::Recalled => Self::PeerUnavailable,
         }
     }
 }

@@ -8,8 +8,7 @@ use std::collections::HashSet;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::index::Index;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
 use rhio_core::messages::subscriber::backfill::{Backfill, Retained, Usage};
@@ -17,7 +16,6 @@ use rhio_core::messages::verify::content::is_marker;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::jetstream::facts::StreamFacts;
-use rhio_nats::read::Scanned;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +33,7 @@ use super::superseded::is_lost;
 use super::writer::exclusive::Exclusive;
 use super::writer::{Purpose, StreamWriter};
 use crate::messages::context::Context;
+use crate::messages::provenance::{find_by_position, source_position};
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client;
 use crate::runtime::clock::now_nanos;
@@ -147,12 +146,6 @@ pub async fn run(
     Ok(ResyncReport { has_compared: true, ..resync.report })
 }
 
-/// A destination message's source position. A seeded message has no header, and keeps the source's sequence and timestamp.
-pub fn source_position(message: &Scanned) -> Position {
-    let stamped = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);
-    stamped.map_or_else(|| message.position(), |(_, position)| position)
-}
-
 async fn index_destination(sink: &Sink, filter: &Filter) -> Result<(Index, Retained), SinkError> {
     let mut index = Index::default();
     let mut oldest = None;
@@ -210,27 +203,16 @@ impl Resync<'_> {
     /// The indexes of the operation's records that the destination lacks, in order.
     async fn missing(&mut self, operation: &Operation) -> Result<Vec<usize>, SinkError> {
         let mut missing = Vec::new();
+        let sink = self.writer.sink();
+        let filter = &self.subscription.local_filter;
+        let read = |first: LocalSeq, last: LocalSeq| sink.read_headers(filter, first, last);
         for (index, record) in operation.records().iter().enumerate() {
             let is_excluded = self.floors.iter().any(|floor| precedes(record.position, floor.through));
-            if !is_excluded && !self.is_stored(record.position).await? {
+            if !is_excluded && find_by_position(&mut self.index, record.position, &read, |_| 0).await?.is_none() {
                 missing.push(index);
             }
         }
         Ok(missing)
-    }
-
-    async fn is_stored(&mut self, position: Position) -> Result<bool, SinkError> {
-        loop {
-            let mut walk = match self.index.lookup(position) {
-                Lookup::Load(first, last) => {
-                    self.writer.sink().read_headers(&self.subscription.local_filter, first, last)
-                }
-                lookup => return Ok(lookup != Lookup::Absent),
-            };
-            while let Some(message) = walk.next().await? {
-                self.index.insert(source_position(&message), Entry { local: LocalSeq(message.seq), origin: 0 });
-            }
-        }
     }
 
     /// Pulls payloads from `gap` on while messages are missing. Returns the last operation that it has handled.

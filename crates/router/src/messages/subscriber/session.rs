@@ -4,13 +4,12 @@
 //! [commits](commit) the operations that the destination has acknowledged.
 
 use std::collections::VecDeque;
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
-use rhio_core::id::{LocalSeq, LogId, OpSeq};
+use futures_util::future::{BoxFuture, OptionFuture};
+use rhio_core::id::{LocalSeq, LogId, OpSeq, PublicKey};
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::messages::publisher::signer::Tail;
@@ -22,6 +21,7 @@ use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
 use rhio_nats::sink::{SinkError, TransformedRecords};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +30,7 @@ use super::recovery::dedup::Guard;
 use super::recovery::{checkpoint, original};
 use super::writer::StreamWriter;
 use crate::messages::context::Context;
+use crate::messages::subscriber::recovery::identity::DestinationIdentity;
 use crate::messages::subscription::Subscription;
 use crate::replication::client;
 use crate::replication::client::source_selection::Provider;
@@ -39,26 +40,22 @@ use crate::replication::logs::replica::LogReplica;
 use crate::status::AbsenceRule;
 use crate::status::traces::Received;
 
-mod assignment;
 mod batch;
 mod commit;
 mod fence;
 mod open;
-mod poll_failures;
 mod primaries;
 mod pull;
 mod recover;
 mod tracker;
 mod watchdog;
 
-pub use assignment::{Assignment, LogList};
 pub use fence::{claim, connect};
 pub use open::run;
-use poll_failures::PollFailures;
 use primaries::{Primaries, Turn};
 use tracker::Tracker;
-use watchdog::Watchdog;
 pub use watchdog::lag;
+use watchdog::{PollFailures, Watchdog};
 
 /// How long the author's advertised head counts for the lag while a replica serves.
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
@@ -66,6 +63,36 @@ const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
 const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an interrupted session may take to finish a write, and then to commit. Both fit into the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// The provider's list of the author's logs.
+pub type LogList = watch::Receiver<Vec<LogState>>;
+
+/// One log to replicate.
+pub struct Assignment {
+    /// The log, as the provider listed it when it was assigned.
+    pub log: LogState,
+    /// The provider's latest list.
+    pub logs: LogList,
+    pub provider: Provider,
+    pub destination: DestinationIdentity,
+    /// The subscription's `start` skips the messages up to here.
+    pub start: Option<Position>,
+    /// The source timestamp up to which earlier logs of the same messages were applied.
+    pub follows: u64,
+}
+
+/// What the steps that open a session share.
+#[derive(Clone, Copy)]
+struct Opening<'a> {
+    pub cx: &'a Context,
+    pub subscription: &'a Subscription,
+    pub assignment: &'a Assignment,
+    pub descriptor: &'a LogDescriptor,
+    /// The subscription's id in the state stream.
+    pub id: &'a str,
+    /// Cancelled when the author recovers its log from this node, or another subscription needs the destination alone.
+    pub halt: &'a CancellationToken,
+}
 
 /// A batch's arrival time, and the source timestamp of its oldest record in nanoseconds since the Unix epoch.
 struct PendingBatch {
@@ -128,21 +155,24 @@ struct Session<'a> {
 }
 
 /// Yields the error of a poll that failed, which need not end the session.
-type DestinationPoll = Pin<Box<dyn Future<Output = Result<Option<SinkError>, ApplyError>> + Send>>;
+type DestinationPoll = BoxFuture<'static, Result<Option<SinkError>, ApplyError>>;
 
-type Committing = Option<Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>>>;
+type Committing = Option<BoxFuture<'static, Result<u64, StateError>>>;
 
 fn end_of(cursor: &Cursor) -> Tail {
     Tail { head: cursor.head, through: cursor.through, total: cursor.total }
 }
 
+/// The size of a log according to its author's recent advertisement.
+fn advertised_total(cx: &Context, author: &PublicKey, log: LogId) -> Option<Total> {
+    cx.replication.gossip.advertiser()?.author_total(author, log, ADVERTISEMENT_TTL)
+}
+
 /// Whether to leave an idle replica: the author advertises more, or sends neither advertisements nor heartbeats.
 /// If the author has no more, no other replica can help.
 fn replica_may_lag(cx: &Context, provider: &Provider, subscription: &Subscription, log: LogId, applied: Total) -> bool {
-    let advertiser = cx.replication.gossip.advertiser().filter(|_| provider.is_replica());
-    advertiser
-        .and_then(|advertiser| advertiser.author_total(&subscription.author, log, ADVERTISEMENT_TTL))
-        .map_or_else(|| !subscription.replicas.reaches_author(), |end| end.items > applied.items)
+    let advertised = provider.is_replica().then(|| advertised_total(cx, &subscription.author, log)).flatten();
+    advertised.map_or_else(|| !subscription.replicas.reaches_author(), |end| end.items > applied.items)
 }
 
 impl Session<'_> {

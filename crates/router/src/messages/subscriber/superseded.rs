@@ -9,6 +9,7 @@ use rhio_nats::read::Scanned;
 use rhio_nats::sink::{SinkError, is_queryable};
 
 use crate::messages::context::Context;
+use crate::messages::provenance::{is_from, source_header};
 
 /// The filter that matches only this subject, if there is one.
 pub fn literal(subject: &[u8]) -> Option<Filter> {
@@ -52,10 +53,7 @@ pub async fn is_lost(
         let last = cx.client.last_stored(&stream.name, filter.as_str()).await?;
         return Ok(last.is_some_and(|last| is_stray(cx, &stream.name, &last)));
     }
-    let precedes = |first: &Scanned| {
-        let stamp = headers::get(&first.headers, headers::SOURCE).and_then(headers::read_source);
-        headers::get(&first.headers, headers::PUBLIC_KEY) == Some(author.as_bytes())
-            && stamp.is_some_and(|(_, stored)| stored < position)
-    };
+    let precedes =
+        |first: &Scanned| is_from(first, author) && source_header(first).is_some_and(|(_, stored)| stored < position);
     Ok(!is_evicted(cx, stream, &filter, &precedes).await?)
 }

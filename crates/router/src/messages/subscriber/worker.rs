@@ -31,7 +31,7 @@ use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client::log_watch::LogWatch;
 use crate::replication::client::source_selection::Provider;
 use crate::replication::client::{self, Compared, Fault, LogConsumer, Subscriber};
-use crate::replication::control::{Control, DRAIN_TIMEOUT, Permit, Requests};
+use crate::replication::control::{Control, DRAIN_TIMEOUT, Requests};
 use crate::replication::logs::replica::LogReplicas;
 use crate::runtime::clock::now_nanos;
 use crate::runtime::supervisor::{self, BoxedTask, Supervised};
@@ -59,16 +59,6 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> BoxedTask {
         supervisor::run(Subscriber::new(replication, consumer)).await;
         worker.into_inner().stop_sessions(STOP_TIMEOUT).await;
     })
-}
-
-/// What the worker does while it is connected to a provider.
-enum Mode {
-    /// It only tracks the lag.
-    Paused,
-    /// It restores missing messages from the author, for the request with this id.
-    Resyncing(Permit, u64, Connection),
-    /// It runs a session for each log.
-    Replicating(Permit),
 }
 
 struct MessageSubscriber<'a> {
@@ -163,15 +153,18 @@ impl LogConsumer for MessageSubscriber<'_> {
         let logs = next_logs(subscription, watch).await?;
         let requests = subscription.control.requests();
         subscription.set_provider(Some(provider.peer));
-        let outcome = match self.mode(requests) {
-            Mode::Paused => self.observe(provider, watch, logs).await,
-            Mode::Resyncing(_permit, id, author) => self.resync(worker, id, &author, destination, &logs).await,
-            Mode::Replicating(_permit) => {
-                let outcome = self.replicate(worker, provider, watch, logs, destination, requests).await;
-                let drain = if subscription.control.is_paused() { DRAIN_TIMEOUT } else { Duration::ZERO };
-                worker.stop_sessions(drain + STOP_TIMEOUT).await;
-                outcome
-            }
+        let outcome = match subscription.control.permit() {
+            None => self.observe(provider, watch, logs).await,
+            // A resync needs a connection to the author itself.
+            Some(_permit) => match requests.resync.zip(self.cx.replication.links.get(&subscription.author)) {
+                Some((id, author)) => self.resync(worker, id, &author, destination, &logs).await,
+                None => {
+                    let outcome = self.replicate(worker, provider, watch, logs, destination, requests).await;
+                    let drain = if subscription.control.is_paused() { DRAIN_TIMEOUT } else { Duration::ZERO };
+                    worker.stop_sessions(drain + STOP_TIMEOUT).await;
+                    outcome
+                }
+            },
         };
         subscription.set_provider(None);
         outcome
@@ -212,14 +205,6 @@ impl LogConsumer for MessageSubscriber<'_> {
 }
 
 impl MessageSubscriber<'_> {
-    fn mode(&self, requests: Requests) -> Mode {
-        let Some(permit) = self.subscription.control.permit() else { return Mode::Paused };
-        match requests.resync.zip(self.cx.replication.links.get(&self.subscription.author)) {
-            Some((id, author)) => Mode::Resyncing(permit, id, author),
-            None => Mode::Replicating(permit),
-        }
-    }
-
     /// Shows position and lag until the subscription is resumed.
     async fn observe(
         &self,
@@ -346,15 +331,8 @@ impl MessageSubscriber<'_> {
         let mut discards = Box::pin(discards::watch(cx, subscription, logs.subscribe()));
         loop {
             let list = logs.borrow().clone();
-            client::compare(
-                &cx.replication,
-                &subscription.status,
-                provider,
-                &subscription.replicas,
-                &list,
-                &mut compared,
-            )
-            .await;
+            let Subscription { status, replicas, .. } = &**subscription;
+            client::compare(&cx.replication, status, provider, replicas, &list, &mut compared).await;
             let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
             if running.iter().any(|log| !done.contains_key(log) && !is_listed(log)) {
                 // Its messages may arrive through another log, which must start where this one ends.

@@ -12,7 +12,7 @@ use crate::runtime::progress::Progress;
 
 /// Compares what the source holds when the call starts. Writes nothing.
 pub async fn run(cx: &Context, subscription: &Subscription, deep: bool, progress: &Progress) -> Verification {
-    let mut report = Verification::new(source::label(subscription), deep);
+    let mut report = Verification::new(subscription.display_name(), deep);
     let outcome = Box::pin(compare(cx, subscription, &mut report, progress)).await;
     report.finish(outcome.err().map(|error| error.to_string()))
 }

@@ -9,7 +9,7 @@ use rhio_net::protocol::service::DIGESTS;
 
 use super::source::{self, Source};
 use crate::messages::context::Context;
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::provenance::source_position;
 use crate::messages::subscription::Subscription;
 
 /// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's incarnation and a
@@ -21,7 +21,7 @@ pub async fn lacks_covered(
     is_covered: &(dyn Fn(&str, u64) -> bool + Sync),
 ) -> Result<bool> {
     let Some(author) = cx.replication.links.get(&subscription.author) else { return Ok(false) };
-    if !author.supports(DIGESTS).await || source::streams(cx, subscription).await?.iter().any(source::is_queue) {
+    if !author.supports(DIGESTS).await || source::streams(cx, subscription).await?.iter().any(|it| it.is_queue()) {
         return Ok(false);
     }
     for source in source::discover(cx, subscription).await? {

@@ -16,8 +16,8 @@ use serde_json::Value;
 
 use super::keys::{self, Revision};
 use super::source::{self, Source};
-use crate::messages::describe::DescribedStream;
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::description::DescribedStream;
+use crate::messages::provenance::source_position;
 use crate::messages::subscriber::superseded::{is_stray, literal};
 use crate::runtime::clock::now_nanos;
 use crate::runtime::progress::Progress;

@@ -6,7 +6,7 @@ use rhio_core::subject::Filter;
 use rhio_nats::read::Scanned;
 
 use super::source::Source;
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::provenance::source_position;
 use crate::messages::subscriber::superseded::literal;
 
 /// A replicated value of a key.
@@ -45,10 +45,6 @@ impl Revision {
 pub async fn absent(source: &Source<'_>, revisions: Vec<Revision>) -> Result<Vec<Revision>> {
     let subjects = revisions.iter().map(|revision| revision.source_key.clone()).collect();
     let responses = source.has_keys(subjects).await?;
-    Ok(revisions
-        .into_iter()
-        .zip(responses)
-        .filter(|(_, is_present)| !is_present)
-        .map(|(revision, _)| revision)
-        .collect())
+    let absent = revisions.into_iter().zip(responses).filter(|(_, is_present)| !is_present);
+    Ok(absent.map(|(revision, _)| revision).collect())
 }

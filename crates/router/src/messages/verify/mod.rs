@@ -9,7 +9,6 @@ mod covered;
 mod destination_pass;
 mod keys;
 mod pruning;
-mod retention;
 pub mod server;
 mod source;
 mod source_pass;

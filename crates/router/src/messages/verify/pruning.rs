@@ -31,7 +31,7 @@ pub async fn prune(cx: &Context, subscription: &Subscription, progress: &Progres
     if !stream.starts_with("KV_") {
         return Err(CommandError::invalid(format!("only KV buckets can be pruned, and stream '{stream}' is not one")));
     }
-    let mut report = Pruned { subscription: source::label(subscription), ..Pruned::default() };
+    let mut report = Pruned { subscription: subscription.display_name(), ..Pruned::default() };
     let outcome = Box::pin(prune_all(cx, subscription, &mut report, progress)).await;
     if report.removed > 0 {
         subscription.journal.request_audit();
@@ -64,7 +64,7 @@ async fn prune_all(cx: &Context, subscription: &Subscription, report: &mut Prune
         bail!(
             "held as a mass delete: the source lacks {count} of {total} replicated keys; restore them there, or confirm \
              and repeat this command after: rhio confirm-deletes {}",
-            shell::operand(source::label(subscription))
+            shell::operand(subscription.display_name())
         );
     }
     if removable.is_empty() {
@@ -93,11 +93,8 @@ struct Revisions<'a> {
 
 impl<'a> Revisions<'a> {
     fn new(source: &'a Source<'a>, sink: &Sink) -> Self {
-        Self {
-            source,
-            walk: sink.read_headers(&source.local_filter, LocalSeq(1), sink.last_seq_at_open()),
-            has_ended: false,
-        }
+        let walk = sink.read_headers(&source.local_filter, LocalSeq(1), sink.last_seq_at_open());
+        Self { source, walk, has_ended: false }
     }
 
     async fn next_batch(&mut self) -> Result<Option<Vec<Revision>>> {

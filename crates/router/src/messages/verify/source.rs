@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
-use rhio_core::messages::headers;
 use rhio_core::messages::verify::content::Fingerprinter;
 use rhio_core::messages::verify::wire::{Held, Listed, Query, Request, Response};
 use rhio_core::subject::Filter;
 use rhio_nats::read::Scanned;
 use rhio_net::protocol::service::DIGESTS;
-use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::messages::context::Context;
-use crate::messages::describe::{self, DescribedStream};
+use crate::messages::describe;
+use crate::messages::description::DescribedStream;
+use crate::messages::provenance::position_in;
 use crate::messages::subscription::Subscription;
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::services::{self, PeerRequestError};
@@ -48,7 +48,7 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     for stream in streams(cx, subscription).await? {
         let stream = Arc::new(stream);
         ensure!(
-            !is_queue(&stream),
+            !stream.is_queue(),
             "the source is a work queue or an interest stream, which removes replicated messages"
         );
         for publication in &stream.filters {
@@ -64,20 +64,10 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     Ok(sources)
 }
 
-/// Whether a source stream removes the messages that are replicated.
-pub fn is_queue(stream: &DescribedStream) -> bool {
-    stream.config.get("retention").and_then(Value::as_str).is_some_and(|kind| kind != "limits")
-}
-
 /// The source streams as they are now.
 pub async fn streams(cx: &Context, subscription: &Subscription) -> Result<Vec<DescribedStream>> {
     let description = Box::pin(describe::fetch(cx, subscription, false)).await;
     Ok(description.map_err(|error| anyhow!("{error}"))?.streams)
-}
-
-/// The subscription's name in reports.
-pub fn label(subscription: &Subscription) -> String {
-    subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned())
 }
 
 /// Waits until what the author had signed of a stream is committed. Returns `false` if replication stalls first.
@@ -124,10 +114,8 @@ impl Source<'_> {
 
     /// Whether a destination message was replicated from this publication and incarnation.
     pub fn is_origin_of(&self, message: &Scanned) -> bool {
-        let stamp = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source);
         self.local_filter.matches(&message.subject)
-            && headers::get(&message.headers, headers::PUBLIC_KEY) == Some(self.author.as_bytes())
-            && stamp.is_some_and(|(incarnation, _)| incarnation == self.stream.incarnation.as_bytes())
+            && position_in(message, &self.author, &self.stream.incarnation).is_some()
     }
 
     /// The replica of the publication's live log.

@@ -7,16 +7,21 @@ use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;
 use rhio_core::messages::identity::index::{Entry, Index, Lookup};
 use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::subscriber::backfill::Backfill;
 use rhio_core::messages::subscriber::original;
-use rhio_core::messages::verify::content::Fingerprinter;
+use rhio_core::messages::verify::content::{Fingerprinter, is_versioned};
 use rhio_core::messages::verify::matches::Matches;
 use rhio_core::messages::verify::wire::{Listed, MAX_BATCH};
+use rhio_nats::jetstream::facts::StreamFacts;
+use rhio_nats::read::Scanned;
 use rhio_nats::source::SourceStream;
 
-use super::retention::Retention;
 use super::source::Source;
+use crate::messages::provenance::source_position;
 use crate::messages::subscriber::recovery::start;
-use crate::messages::subscriber::resync::source_position;
+use crate::messages::subscriber::resync::retained;
+use crate::messages::subscriber::superseded::{is_evicted, literal};
+use crate::runtime::clock::now_nanos;
 use crate::runtime::progress::Progress;
 
 struct Pass<'a> {
@@ -48,7 +53,7 @@ pub async fn run(
         None => None,
     };
     let fingerprinter = Fingerprinter { salt: fastrand::u64(..), deep: report.deep };
-    let retention = Retention::new(source, destination);
+    let retention = Retention { source, limits: destination.info(), first: 1 };
     let mut pass =
         Pass { source, destination, report, index, fingerprinter, retention, start, committed, last_in_flight: 0 };
     let mut after = source.stream.first_seq.saturating_sub(1);
@@ -174,5 +179,45 @@ impl Pass<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Re-reads the destination for each query, because it keeps evicting during a comparison.
+struct Retention<'a> {
+    source: &'a Source<'a>,
+    limits: StreamFacts,
+    /// No earlier local sequence holds a message of the source.
+    first: u64,
+}
+
+impl Retention<'_> {
+    /// The source timestamp before which the stream's age, count and byte limits have removed messages.
+    async fn not_before(&mut self) -> Result<u64> {
+        let source = self.source;
+        let stream = SourceStream::open(&source.cx.client, &self.limits.name, &source.local_filter).await?;
+        let mut walk = stream.walk(&source.local_filter, (self.first, stream.extent().last), true);
+        let mut oldest = u64::MAX;
+        while let Some(message) = walk.next().await? {
+            self.first = message.seq;
+            if source.is_origin_of(&message) {
+                oldest = source_position(&message).time;
+                break;
+            }
+        }
+        Ok(Backfill::new(retained(&stream.info(), Some(oldest)), now_nanos()).not_before)
+    }
+
+    /// Whether later messages on the local subject have replaced the one at `position`.
+    async fn is_superseded(&self, subject: &[u8], position: Position, is_tombstone: bool) -> Result<bool> {
+        let client = &self.source.cx.client;
+        let stream = &self.limits.name;
+        let Some(filter) = literal(subject).filter(|_| self.limits.replaces) else { return Ok(false) };
+        if is_versioned(subject) {
+            // A key without messages is as deleted as one with a tombstone.
+            let last = client.last_stored(stream, filter.as_str()).await?;
+            return Ok(last.map_or(is_tombstone, |last| source_position(&last).time >= position.time));
+        }
+        let precedes = |first: &Scanned| self.source.is_origin_of(first) && source_position(first) < position;
+        Ok(is_evicted(self.source.cx, &self.limits, &filter, &precedes).await?)
     }
 }

@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use crate::messages::consumer_state::Cache;
 use crate::messages::consumers::config;
-use crate::messages::consumers::destination::display_name;
 use crate::messages::context::Context;
 use crate::messages::describe;
 use crate::messages::subscription::Subscription;
@@ -83,7 +82,7 @@ pub async fn unreplicated(
         };
         if !describe::wait_until_applied(&other, &description, deadline).await {
             let state = if other.control.is_paused() { "is paused and lacks messages" } else { "is still replicating" };
-            return Ok(Some(format!("subscription '{}' {state}", display_name(&other))));
+            return Ok(Some(format!("subscription '{}' {state}", other.display_name())));
         }
     }
     Ok(None)

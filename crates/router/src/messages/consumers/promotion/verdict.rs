@@ -6,8 +6,7 @@ use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
 use rhio_nats::consumers::ConsumerSnapshot;
 
 use crate::messages::consumers::config;
-use crate::messages::consumers::outcome::Outcome;
-use crate::messages::consumers::remedy::{CONFLICT_REMEDY, both_active_remedy};
+use crate::messages::consumers::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 
 /// What a promotion does with a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,9 +29,7 @@ use crate::messages::publication::live_log::LiveLog;
 use crate::runtime::clock::now_micros;
 use crate::runtime::poll_timer::PollTimer;
 use crate::status::Count;
-use blocked::Blocked;
 
-mod blocked;
 mod deliveries;
 mod open;
 mod poll;
@@ -41,6 +39,15 @@ mod release;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for polling the source stream.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// After this many rejections of one append, the session skips new messages.
+const SKIP_AFTER_REJECTIONS: u32 = 5;
+
+/// A queue's append that was rejected because storage is full. Ending the session would stop the acknowledgements that
+/// free storage, so it keeps serving its log, and retries after each poll.
+struct Blocked {
+    error: StateError,
+    rejections: u32,
+}
 
 /// Signs one log, from a recovery to the next error.
 pub(super) struct Session {
@@ -176,8 +183,10 @@ impl Session {
         if has_workers == self.release.is_some() { Ok(()) } else { Err(Recovery::Start) }
     }
 
+    /// Whether unsigned messages are read and dropped. A signed message is acknowledged through its redelivery, which can
+    /// be behind more of them than the signer buffers. They stay queued, and the next session reads them again.
     fn skips_unsigned(&self) -> bool {
-        self.release.is_some() || self.blocked.as_ref().is_some_and(Blocked::skips_unsigned)
+        self.release.is_some() || self.blocked.as_ref().is_some_and(|it| it.rejections >= SKIP_AFTER_REJECTIONS)
     }
 
     /// Signs the next operation, if records wait, and starts its append.
@@ -211,7 +220,8 @@ impl Session {
         }
         self.state_seq = match result {
             Err(error) if self.live.source.is_queue() && is_full(&error) => {
-                self.blocked = Some(Blocked::after(self.blocked.take(), error));
+                let rejections = self.blocked.as_ref().map_or(1, |previous| previous.rejections.saturating_add(1));
+                self.blocked = Some(Blocked { error, rejections });
                 return Ok(());
             }
             result => result?,

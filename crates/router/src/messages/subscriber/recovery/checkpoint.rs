@@ -52,6 +52,19 @@ impl Recovery<'_> {
     fn subject(&self, log: &LogDescriptor) -> LogSubject {
         self.cx.state.copy_subject(self.subscription.author, log.id(), self.id)
     }
+
+    /// The same log's checkpoints under the subscription's previous ids.
+    fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Self>> {
+        let wanted = &self.subscription.filter;
+        let earlier = self.earlier.iter().filter_map(|(id, Scope { filter, primaries })| {
+            // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
+            let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
+            let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
+            let filter = filter.intersection(wanted)?;
+            Some(EarlierSubscription { filter, is_wider, is_narrower, copies: Recovery { id, ..*self } })
+        });
+        earlier.collect()
+    }
 }
 
 impl Copies for Recovery<'_> {
@@ -205,22 +218,6 @@ pub async fn earlier(
     Ok(latest.into_iter().map(|scope| (subscription.cursor_id_under(&scope, local_created), scope)).collect())
 }
 
-impl<'a> Recovery<'a> {
-    /// The log's replicas under the previous ids.
-    fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Recovery<'a>>> {
-        let wanted = &self.subscription.filter;
-        let earlier = self.earlier.iter().filter_map(|(id, Scope { filter, primaries })| {
-            // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
-            let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
-            let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
-            let filter = filter.intersection(wanted)?;
-            let copies = Recovery { id, ..*self };
-            Some(EarlierSubscription { filter, is_wider, is_narrower, copies })
-        });
-        earlier.collect()
-    }
-}
-
 /// Takes over from earlier logs of the same messages. Waits until the last one's writes in flight are stored, because they
 /// may be sent again, and returns whether there were any. Deletes the replicas of logs that the author has dropped, once a
 /// later replica has durably passed them.
@@ -354,15 +351,12 @@ pub async fn prune(
         return Ok(());
     }
     // Invariant: `keep` and all commits before it are prunable; those from `high` on are not.
-    let mut low = oldest.seq;
-    let mut high = last;
     let mut keep = oldest.seq;
-    while low + 1 < high {
-        let middle = low + (high - low) / 2;
+    let mut high = last;
+    while keep + 1 < high {
+        let middle = keep + (high - keep) / 2;
         match state.first(subject, middle).await? {
-            Some(stored) if stored.seq < high && is_prunable(&stored) => {
-                (low, keep) = (stored.seq, stored.seq);
-            }
+            Some(stored) if stored.seq < high && is_prunable(&stored) => keep = stored.seq,
             _ => high = middle,
         }
     }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use rhio_core::id::PublicKey;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
 use rhio_core::messages::identity::destination::DestinationEvidence;
+use rhio_nats::read::Scanned;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;
 use tracing::info;
 
 use crate::messages::context::Context;
+use crate::messages::provenance::{is_from, source_header};
 use crate::messages::records::{self, Alias};
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
@@ -89,7 +90,7 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
     let last = sink.last_seq_at_open();
     let message = if (1..=last.0).contains(&checkpoint.0) { sink.message(checkpoint).await? } else { None };
     let through = format1::last_operation(&cx.state, &furthest.stored)?.map(|last| last.through()).unwrap_or_default();
-    let is_authors = message.map(|message| is_covered(&message.headers, furthest.author, through));
+    let is_authors = message.map(|message| is_covered(&message, furthest.author, through));
     let committed = furthest.stored.time;
     let oldest = sink.oldest();
     let first_ever = sink.configured_first_seq();
@@ -98,8 +99,7 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
 }
 
 /// Whether a message came from this author, and not after the checkpoint: rhio may have written to a new stream before it noticed.
-fn is_covered(block: &[u8], author: PublicKey, through: Position) -> bool {
-    let source = headers::get(block, headers::SOURCE).and_then(headers::read_source);
-    headers::get(block, headers::PUBLIC_KEY) == Some(author.to_string().as_bytes())
-        && source.is_some_and(|(_, position)| position.seq <= through.seq || position.time <= through.time)
+fn is_covered(message: &Scanned, author: PublicKey, through: Position) -> bool {
+    is_from(message, &author.to_string())
+        && source_header(message).is_some_and(|(_, at)| at.seq <= through.seq || at.time <= through.time)
 }

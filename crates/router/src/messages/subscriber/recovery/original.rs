@@ -12,7 +12,6 @@ use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::original::{self, Counts, Horizon, Matcher, Record, Streams};
-use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, Slot};
 use rhio_nats::read::Scanned;
 use rhio_nats::sink::{Sink, SinkError};
@@ -147,11 +146,6 @@ impl Target<'_> {
         Horizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
     }
 
-    fn local_filter(&self) -> Filter {
-        let filter = self.log.filter().and_then(|filter| self.subscription.to_local(filter));
-        filter.unwrap_or_else(|| self.subscription.local_filter.clone())
-    }
-
     fn copy_test(&self) -> impl Fn(&Scanned) -> bool + use<> {
         let author = self.subscription.author.to_string();
         move |message| original::author(&message.headers) == Some(author.as_bytes())
@@ -165,7 +159,8 @@ impl Target<'_> {
         }
         let is_copy = self.copy_test();
         let mut found = None;
-        let mut walk = sink.read_headers(&self.local_filter(), LocalSeq(1), sink.last_seq_at_open());
+        let filter = self.subscription.local_filter_of(self.log);
+        let mut walk = sink.read_headers(&filter, LocalSeq(1), sink.last_seq_at_open());
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if is_copy(&message) {
                 let last = LocalSeq(message.seq);
@@ -235,7 +230,7 @@ impl Matching {
     ) -> Result<Vec<usize>, SinkError> {
         while records.first().is_some_and(|first| self.matcher.slide(first.position.time)) {
             let is_copy = target.copy_test();
-            let mut walk = sink.read(&target.local_filter(), self.unread, extent.last);
+            let mut walk = sink.read(&target.subscription.local_filter_of(target.log), self.unread, extent.last);
             while self.matcher.has_room()
                 && let Some(message) = walk.next().await?
             {

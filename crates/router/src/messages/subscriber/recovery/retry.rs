@@ -54,6 +54,12 @@ pub struct Acknowledged {
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant);
 
+impl Default for Clock {
+    fn default() -> Self {
+        Self(Instant::now())
+    }
+}
+
 impl Clock {
     /// Milliseconds since it was created.
     pub fn now(self) -> u64 {
@@ -62,7 +68,7 @@ impl Clock {
 }
 
 /// The state that outlives the sessions of one of the author's publications. The running session owns it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RetryState {
     pub clock: Clock,
     blocked: Option<(Blocked, Instant)>,
@@ -80,25 +86,6 @@ pub struct RetryState {
     pub pieces: Option<(LogId, PartialOperations)>,
     /// The messages that the original rhio has delivered.
     pub delivered: Delivered,
-}
-
-impl Default for RetryState {
-    fn default() -> Self {
-        Self {
-            clock: Clock(Instant::now()),
-            blocked: None,
-            acknowledged: None,
-            skipped: Position::default(),
-            replica_timeout: None,
-            rejections: Rejections::default(),
-            writes: WriteHistory::default(),
-            large_payloads: OversizePolicy::default(),
-            long_subjects: OversizePolicy::default(),
-            overwritten: None,
-            pieces: None,
-            delivered: Delivered::default(),
-        }
-    }
 }
 
 fn server_id(sink: &Sink) -> String {

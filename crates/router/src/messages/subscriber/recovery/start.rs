@@ -3,15 +3,15 @@
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::subscriber::start::StartPosition;
-use rhio_core::wire::LogState;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 
 use crate::messages::context::Context;
+use crate::messages::provenance::{is_from, source_header};
+use crate::messages::publication::open_log_state;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
 use crate::replication::logs::format1;
@@ -46,10 +46,7 @@ pub async fn watermark(
     log: &LogDescriptor,
 ) -> Result<Option<Position>, StateError> {
     let stored = state.inherited_record::<StartPosition>(&subject(subscription)).await?;
-    let descriptor = log.clone();
-    let Tail { head, through, total } = Tail::default();
-    let log =
-        LogState { descriptor, closed: false, head, through, total, pending: None, consumed: false, settled: None };
+    let log = open_log_state(log, Tail::default());
     Ok(stored.filter(|stored| stored.setting == subscription.start).and_then(|stored| stored.watermark(&log)))
 }
 
@@ -83,9 +80,7 @@ async fn first_replicated(subscription: &Subscription, sink: &Sink) -> Result<Op
     let author = subscription.author.to_string();
     let mut walk = sink.read_headers(&subscription.local_filter, LocalSeq(1), sink.last_seq_at_open());
     while let Some(message) = walk.next().await? {
-        if headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes())
-            && let Some((_, position)) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)
-        {
+        if let Some((_, position)) = source_header(&message).filter(|_| is_from(&message, &author)) {
             return Ok(Some(position.time));
         }
     }

@@ -58,7 +58,7 @@ impl Session<'_> {
             oldest: write.operation.first().time,
             traced: self.cx.traces.received(&write.operation, &self.subscription.stream, arrived, present),
         });
-        self.tracker.begin(stored);
+        self.tracker.writing = stored;
         self.writer.write(&write, keys).await?;
         self.tracker.stage(&write, std::mem::take(&mut self.writer.superseded));
         self.collect_stored();

@@ -1,11 +1,10 @@
 //! Commits the operations that the destination has stored, and updates the counters, metrics and receipts.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::FutureExt;
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_core::id::OpSeq;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Head;
@@ -61,7 +60,7 @@ impl Session<'_> {
         Some(self.commit_started_at + COMMIT_LINGER).filter(|until| may_wait && *until > Instant::now())
     }
 
-    fn append(&self, commit: Commit) -> Pin<Box<dyn Future<Output = Result<u64, StateError>> + Send>> {
+    fn append(&self, commit: Commit) -> BoxFuture<'static, Result<u64, StateError>> {
         let state = Arc::clone(&self.cx.state);
         let subject = self.subject.clone();
         let expected = self.state_seq;

@@ -13,7 +13,7 @@ use rhio_nats::state::LogSubject;
 use rhio_net::stream::StreamError;
 use tokio::time::Instant;
 
-use super::assignment::Opening;
+use super::Opening;
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint;

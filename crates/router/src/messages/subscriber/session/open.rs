@@ -8,12 +8,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Session;
-use super::assignment::{Assignment, Opening};
 use super::fence::{Fenced, connect, fence};
 use super::primaries::Primaries;
 use super::pull::{Pulling, pull};
 use super::recover::{Recovered, Resumption, recover};
+use super::{Assignment, Opening, Session};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::recovery::original;
@@ -63,6 +62,7 @@ pub async fn run(
     let Resumption { checkpoint, state_seq, applier, tracker, absence, renamed, guard, unwanted, loss_bounds } =
         *resumption;
     let pieces = retry.pieces.take_if(|(of, _)| *of == log).map(|(_, pieces)| pieces).unwrap_or_default();
+    let purpose = Purpose::Replicate(checkpoint.local);
     let mut session = Session {
         cx,
         subscription,
@@ -72,15 +72,7 @@ pub async fn run(
         subject,
         replica,
         applier: applier.with_pieces(pieces),
-        writer: StreamWriter::new(
-            cx,
-            subscription,
-            &state,
-            sink,
-            exclusive,
-            retry,
-            Purpose::Replicate(checkpoint.local),
-        ),
+        writer: StreamWriter::new(cx, subscription, &state, sink, exclusive, retry, purpose),
         acks,
         tracker,
         absence,

@@ -10,9 +10,8 @@ use rhio_nats::state::LogSubject;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tracing::debug;
 
-use super::assignment::{LogList, Opening};
 use super::recover::Resumption;
-use super::{end_of, poll_failures, replica_may_lag};
+use super::{LogList, Opening, end_of, replica_may_lag, watchdog};
 use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::messages::subscriber::skipped;
 use crate::messages::subscription::Subscription;
@@ -49,7 +48,7 @@ pub(super) async fn pull(
         tokio::select! {
             more = wait_for_more(opening, &mut logs, checkpoint) => more?,
             never = show_heartbeats(subscription) => match never {},
-            Err(error) = poll_failures::watch(&cx.client, sink, &subscription.journal) => return Err(error),
+            Err(error) = watchdog::watch_destination(&cx.client, sink, &subscription.journal) => return Err(error),
         }
     }
     let (mut acks, reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;

@@ -8,9 +8,9 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::sink::{Sink, TransformedRecords};
 
-use super::assignment::{Assignment, Opening};
 use super::fence::Fenced;
 use super::tracker::Tracker;
+use super::{Assignment, Opening};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::recovery::checkpoint::{self, Recovery};

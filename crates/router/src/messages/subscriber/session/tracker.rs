@@ -12,6 +12,7 @@ use rhio_core::receipts::coverage::{Delta, Spans, has_losses};
 use rhio_core::receipts::replay::CommitSummary;
 use rhio_core::wire::Floor;
 
+#[derive(Default)]
 pub(super) struct Tracker {
     /// The destination's `Created` time.
     created: u64,
@@ -21,7 +22,7 @@ pub(super) struct Tracker {
     /// The records that earlier sessions have stored in a queue and not committed. A watermark skips these records.
     inherited: Ranges,
     /// The current operation's records that the destination is to have.
-    writing: Vec<SourceSeq>,
+    pub writing: Vec<SourceSeq>,
     spans: Spans,
     /// The last operation that was added.
     head: Option<Head>,
@@ -32,21 +33,7 @@ pub(super) struct Tracker {
 impl Tracker {
     pub fn new(created: u64, cursor: &Cursor, floors: &[Floor], start: Option<Position>, inherited: Ranges) -> Self {
         let floors = floors.iter().map(|floor| floor.through).collect();
-        Self {
-            created,
-            floors,
-            start,
-            inherited,
-            writing: Vec::new(),
-            spans: Spans::default(),
-            head: cursor.head,
-            staged: VecDeque::new(),
-        }
-    }
-
-    /// Starts an operation, of which the destination is to have these records.
-    pub fn begin(&mut self, records: Vec<SourceSeq>) {
-        self.writing = records;
+        Self { created, floors, start, inherited, head: cursor.head, ..Self::default() }
     }
 
     /// Adds that operation. Once it is committed, the destination has its records except the `superseded` ones.

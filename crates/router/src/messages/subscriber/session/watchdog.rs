@@ -1,16 +1,21 @@
 //! A session's periodic checks: reports the lag, schedules polls of the destination, and detects a stall or a slow replica.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::total::Total;
+use rhio_core::messages::subscriber::writer::ELECTION_TIMEOUT;
 use rhio_core::wire::LogState;
+use rhio_nats::client::Client;
+use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::stream::FrameReader;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{ADVERTISEMENT_TTL, Session, replica_may_lag};
+use super::{Session, advertised_total, replica_may_lag};
 use crate::messages::context::Context;
+use crate::messages::journal::Journal;
 use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
 use crate::messages::subscriber::recovery::dedup::Guard;
 use crate::replication::client::source_selection::Provider;
@@ -21,13 +26,15 @@ use crate::status::Lag;
 /// How often the watchdog runs.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the destination is polled.
-pub(super) const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the log replica is pruned.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a lag is logged.
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A lag of up to this many messages is not logged.
 const MIN_LOGGED_LAG: u64 = 10_000;
+/// How long the destination may be missing. A restore or a move hides it briefly.
+const MISSING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The counters that show whether a session makes progress.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -123,11 +130,7 @@ pub fn lag(
 ) -> Lag {
     let end = if provider.is_replica() {
         // A replica may be behind itself, so only the author's advertisement counts.
-        let advertised = cx
-            .replication
-            .gossip
-            .advertiser()
-            .and_then(|advertiser| advertiser.author_total(&author, log, ADVERTISEMENT_TTL));
+        let advertised = advertised_total(cx, &author, log);
         // The author may have written more since it disconnected, so its last advertisement cannot show a lag of zero.
         let is_connected = cx.replication.links.get(&author).is_some();
         advertised.filter(|total| is_connected || total.items > applied.items).map(|total| (total, Some(0)))
@@ -224,5 +227,45 @@ impl Session<'_> {
             return Err(ApplyError::Slow(peer));
         }
         Ok(())
+    }
+}
+
+/// Consecutive failed polls.
+#[derive(Default)]
+pub(super) struct PollFailures {
+    since: Option<Instant>,
+}
+
+impl PollFailures {
+    /// The destination has responded to a poll or stored a message.
+    pub fn clear(&mut self) {
+        self.since = None;
+    }
+
+    /// Records a failed poll, and returns its error if polls have failed for too long.
+    pub fn record(&mut self, error: SinkError, now: Instant) -> Result<(), SinkError> {
+        let timeout = if matches!(error, SinkError::Missing(_)) { MISSING_TIMEOUT } else { ELECTION_TIMEOUT };
+        if now - *self.since.get_or_insert(now) >= timeout { Err(error) } else { Ok(()) }
+    }
+}
+
+/// Polls the destination of a session that has not started to pull, until it is gone or has changed.
+pub(super) async fn watch_destination(
+    client: &Client,
+    sink: &Sink,
+    journal: &Journal,
+) -> Result<Infallible, ApplyError> {
+    let mut timer = PollTimer::new(client, STREAM_POLL_INTERVAL);
+    let mut failures = PollFailures::default();
+    loop {
+        timer.tick().await;
+        match sink.poll_state().await {
+            Ok(look) if look.is_unchanged => {
+                failures.clear();
+                journal.polled(&look);
+            }
+            Ok(_) => return Err(ApplyError::Changed),
+            Err(error) => failures.record(error, Instant::now())?,
+        }
     }
 }

@@ -42,12 +42,8 @@ impl Markers {
         // A proof does not depend on the subject.
         let proof =
             |block: &'static str| Some((block, CanonicalRecord::encode("k", block.as_bytes(), b"").ok()?.proof()));
-        Self {
-            proofs: BLOCKS.into_iter().filter_map(proof).collect(),
-            keys: Vec::new(),
-            subjects,
-            index: HashMap::new(),
-        }
+        let proofs = BLOCKS.into_iter().filter_map(proof).collect();
+        Self { proofs, keys: Vec::new(), subjects, index: HashMap::new() }
     }
 
     pub fn add(&mut self, key: &[u8]) {

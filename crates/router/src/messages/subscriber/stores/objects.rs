@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
-use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_nats::read::Scanned;
 use rhio_nats::sink::SinkError;
@@ -22,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::metadata::{Metadata, Stored, is_chunk, is_metadata, obsolete};
 use super::purger::Purger;
 use super::uploads::{LastChunk, MAX_UPLOADS, Prober, Uploads};
+use crate::messages::provenance::{is_from, source_header};
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -43,7 +43,7 @@ pub struct Store {
     /// The source stream's incarnation.
     incarnation: String,
     /// The last sweep completed, and nothing failed since. Until then the writer purges nothing.
-    is_swept: bool,
+    pub is_swept: bool,
     uploads: Uploads,
 }
 
@@ -56,14 +56,8 @@ pub struct Objects {
 impl Objects {
     /// Starts the first sweep.
     pub fn start(purger: Purger, prober: Prober, status: EntryStatus, incarnation: String) -> Self {
-        let store = Store {
-            purger,
-            prober: Arc::new(prober),
-            status,
-            incarnation,
-            is_swept: false,
-            uploads: Uploads::default(),
-        };
+        let prober = Arc::new(prober);
+        let store = Store { purger, prober, status, incarnation, is_swept: false, uploads: Uploads::default() };
         let store = Arc::new(Mutex::new(store));
         // Locked before the task runs, so that no write precedes the sweep that frees space for it.
         let first = Arc::clone(&store).try_lock_owned().ok();
@@ -110,10 +104,6 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
 }
 
 impl Store {
-    pub fn is_swept(&self) -> bool {
-        self.is_swept
-    }
-
     /// Reports a failure, and leaves the rest to the next sweep.
     pub fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
         let failed = |error: &SinkError| {
@@ -126,7 +116,7 @@ impl Store {
     }
 
     fn is_authors(&self, message: &Scanned) -> bool {
-        headers::get(&message.headers, headers::PUBLIC_KEY) == Some(self.prober.author.to_string().as_bytes())
+        is_from(message, &self.prober.author.to_string())
     }
 
     fn push(&self, all: &mut Vec<Stored>, message: &Scanned) -> ControlFlow<()> {
@@ -167,8 +157,7 @@ impl Store {
         let unnamed: Vec<_> = chunks.iter().filter(|subject| !named.contains(subject)).take(MAX_UPLOADS).collect();
         for subject in unnamed {
             let Some(last) = self.purger.last(subject).await?.filter(|last| self.is_authors(last)) else { continue };
-            if let Some((incarnation, position)) =
-                headers::get(&last.headers, headers::SOURCE).and_then(headers::read_source)
+            if let Some((incarnation, position)) = source_header(&last)
                 && incarnation == self.incarnation.as_bytes()
             {
                 self.uploads.add(subject, LastChunk { position, operation: None }, Instant::now());

@@ -109,16 +109,8 @@ impl Removal {
         });
         let is_whole =
             subscription.filter.covers(log_filter) && subscription.scope.primaries_in(log_filter).next().is_none();
-        Some(Self {
-            is_whole,
-            purger,
-            objects,
-            kv,
-            markers: None,
-            through: None,
-            offline_until: None,
-            gaps: Gaps::default(),
-        })
+        let gaps = Gaps::default();
+        Some(Self { is_whole, purger, objects, kv, markers: None, through: None, offline_until: None, gaps })
     }
 
     /// Records an operation's gaps. `write` must still have all received records.

@@ -55,7 +55,7 @@ impl StreamWriter<'_> {
         }
         self.drain().await?;
         let mut reusing = BTreeSet::new();
-        if let Some(store) = store.as_deref_mut().filter(|store| store.is_swept()) {
+        if let Some(store) = store.as_deref_mut().filter(|store| store.is_swept) {
             reusing = store.track(write.operation.seq(), &write.records, gap);
             single.extend(self.superseding(store, &write.records).await.iter().chain(&reusing));
             if self.sink().limits_bytes() {
@@ -78,13 +78,8 @@ impl StreamWriter<'_> {
                     // The condition header shows recovery that chunks missing before this record were purged.
                     let stored = self.write_if_newer(part, keys).await?;
                     failpoint::hit("metadata-stored");
-                    store
-                        .purge_obsolete(
-                            record,
-                            reusing.contains(&record.index),
-                            records.get(done..).unwrap_or_default(),
-                        )
-                        .await;
+                    let later = records.get(done..).unwrap_or_default();
+                    store.purge_obsolete(record, reusing.contains(&record.index), later).await;
                     stored
                 }
                 ([record], _) if is_single(record) => self.write_over_limit(write, record, keys, &purger).await?,

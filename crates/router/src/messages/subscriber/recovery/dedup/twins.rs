@@ -17,6 +17,7 @@ use rhio_core::wire::Floor;
 use rhio_nats::read::Scanned;
 use rhio_nats::sink::{Presence, SinkError};
 
+use crate::messages::provenance::source_header;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint::Recovery;
 use crate::messages::subscription::Subscription;
@@ -124,7 +125,7 @@ impl<'a> Twins<'a> {
 
     /// The source position of a message that did not come from the log's own stream. Those that did are found by recovery.
     fn position(&self, message: &Scanned) -> Option<Position> {
-        match headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source) {
+        match source_header(message) {
             Some((incarnation, position)) => (incarnation != self.incarnation.as_bytes()).then_some(position),
             None => original::author(&message.headers).is_none().then(|| message.position()),
         }
@@ -148,15 +149,12 @@ impl<'a> Twins<'a> {
 
     /// A message vouches only for the subjects that its log replicated.
     fn origin_of(&mut self, message: &Scanned) -> usize {
-        let incarnation = headers::get(&message.headers, headers::SOURCE)
-            .and_then(headers::read_source)
-            .map(|(incarnation, _)| incarnation);
+        let incarnation = source_header(message).map(|(incarnation, _)| incarnation);
         let subject = self.source_subject(message);
-        let log = self
-            .logs
-            .iter()
-            .find(|log| Some(log.incarnation.as_bytes()) == incarnation && log.filter.matches(&subject));
-        let filter = log.map_or(&self.recovery.subscription.filter, |log| &log.filter).clone();
+        let is_origin =
+            |log: &&OtherLog| Some(log.incarnation.as_bytes()) == incarnation && log.filter.matches(&subject);
+        let filter =
+            self.logs.iter().find(is_origin).map_or(&self.recovery.subscription.filter, |log| &log.filter).clone();
         self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
     }
 
