@@ -1,4 +1,8 @@
-//! What the node keeps in memory about followed consumers.
+//! The in-memory state of site failover for consumers, and the status and health that derive from it.
+//!
+//! A subscription with `consumers` keeps a paused local copy of each selected durable consumer of its source stream, and
+//! moves it along with the source's ack floor: the copy *follows*. Each periodic update, a *round*, applies a *snapshot* of
+//! the source's consumers. `rhio promote` resumes the copies, and `rhio demote` pauses a site's active consumers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,10 +21,10 @@ use super::description::{DescribedStream, Description};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// An older position raises a condition.
+/// A consumer whose position is older than this degrades health.
 pub const MAX_AGE_SECONDS: u64 = 30;
 
-/// Shared by rounds, commands, the locate service and status.
+/// Shared by the rounds, the commands, the `stream-locate` service and the status.
 #[derive(Default)]
 pub struct ConsumerState {
     /// By subscription id.
@@ -31,7 +35,7 @@ pub struct ConsumerState {
     pub indexes: tokio::sync::Mutex<Vec<SourceIndex>>,
 }
 
-/// One subscription's state.
+/// The state of one subscription that follows consumers.
 #[derive(Default)]
 pub struct Follower {
     /// Locked from a fetch to the end of its round, so that snapshots apply in order.
@@ -45,18 +49,18 @@ pub struct Cache {
     pub snapshot: Option<Snapshot>,
     /// Whether the state stream has this snapshot's description.
     pub is_stored: bool,
+    /// Each consumer's forward scan of the local stream, by name.
     pub cursors: HashMap<String, Cursor>,
     pub lookbacks: HashMap<String, Lookback>,
     /// The time of the last snapshot whose messages have all been replicated.
     pub replicated: Option<u64>,
-    /// A later snapshot, whose messages are still on their way.
+    /// A later snapshot, whose messages are still being replicated.
     pub awaited: Option<Snapshot>,
     /// For each delivery subject of a push consumer: when it was checked, and the local stream that captures it.
     pub targets: HashMap<String, (u64, Option<String>)>,
 }
 
 impl Cache {
-    /// The streams of the last snapshot.
     pub fn streams(&self) -> &[DescribedStream] {
         self.snapshot.as_ref().map_or(&[], |snapshot| &snapshot.description.streams)
     }
@@ -65,13 +69,13 @@ impl Cache {
 /// A backward scan from a consumer's position, for messages that the source holds unacknowledged.
 #[derive(Clone, Default)]
 pub struct Lookback {
-    /// The source's incarnation. The scan starts again when it changes.
+    /// The id of the source stream, which changes when it is re-created. The scan then starts again.
     pub incarnation: String,
-    /// The source's last floor. The scan starts again when it falls.
+    /// The source consumer's last known ack floor. The scan starts again if that decreases.
     pub floor: u64,
     /// The lowest local sequence that has been checked.
     pub checked: u64,
-    /// It has seen an acknowledged message, or the source's first.
+    /// The scan has seen an acknowledged message, or the first message that the source retains.
     pub has_reached_floor: bool,
     /// It continues to the start of the stream.
     pub is_exhaustive: bool,
@@ -86,7 +90,7 @@ pub struct Snapshot {
     pub time: u64,
 }
 
-/// A destination stream's record. Its lock serialises all changes to the stream's consumers.
+/// The stored owners and roles of a local stream's consumers. Its lock serialises all changes to those consumers.
 pub struct StreamRecord {
     pub stored: SharedRecord<Ownership>,
     /// Restores the record if the state stream loses it.
@@ -136,9 +140,10 @@ pub struct Row {
     pub since: u64,
     /// Since when it has been paused at both sites.
     pub inactive_since: Option<u64>,
-    /// Neither site follows the other, although at most one is active.
+    /// The sites have conflicting positions: neither follows the other, although at most one is active.
     pub is_diverged: bool,
-    /// What the last round found missing. Status shows it once a second round agrees, since the counts are not taken at once.
+    /// How many of the source's pending messages the last round found missing here. The two sites' counts are not read
+    /// at the same instant, so the status shows this only once a second round agrees.
     pub shortfall: Option<u64>,
 }
 
@@ -173,7 +178,7 @@ impl ConsumerState {
         view.rows.iter().map(|row| view.current(row)).collect()
     }
 
-    /// Whether the standby could take over every consumer; `None` if only the other site can tell.
+    /// Whether this site could take over every consumer; `None` if they are active here, so that only the other knows.
     pub fn is_ready(&self, subscription_id: &str) -> Option<bool> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
@@ -183,7 +188,7 @@ impl ConsumerState {
         view.rows.iter().filter_map(|row| view.current(row).ready).min()
     }
 
-    /// A finding that does not degrade health.
+    /// Reports patterns that match no consumer. That does not degrade health.
     pub fn notice(&self, subscription_id: &str) -> Option<Diagnostic> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
@@ -191,7 +196,7 @@ impl ConsumerState {
         Some(Diagnostic::new(ErrorCode::ConsumersUnmatched, message))
     }
 
-    /// The most urgent problem.
+    /// The most urgent problem that degrades health.
     pub fn condition(&self, subscription_id: &str) -> Option<Diagnostic> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
@@ -202,7 +207,7 @@ impl ConsumerState {
     }
 }
 
-/// Says that these patterns select nothing.
+/// The message for `consumers` patterns that select nothing.
 pub fn unmatched(patterns: &[String]) -> String {
     format!("no consumer at either site matches '{}'", patterns.join("', '"))
 }
@@ -217,7 +222,7 @@ impl View {
         !self.rows.is_empty() && self.rows.iter().all(|row| row.consumer.role == ConsumerRole::Promoted)
     }
 
-    /// A row as of now. Readiness expires, so that it cannot outlast rounds that have stopped.
+    /// A consumer's status with its current age. Readiness expires, so that it cannot outlast rounds that have stopped.
     fn current(&self, row: &Row) -> FollowedConsumer {
         let mut consumer = FollowedConsumer { age_seconds: row.applied.map(age), ..row.consumer.clone() };
         let outdated = [(row.applied, "its position"), (self.replicated, "replication")]

@@ -1,4 +1,5 @@
-//! The resources that all stream publications and subscriptions share.
+//! The resources that all of a node's stream publications (which sign and serve local messages) and subscriptions (which
+//! write other nodes' messages) share. The router creates one [`Context`] when it starts.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::runtime::budgets::Budgets;
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
 
-/// Fetches the blobs that replicated messages reference.
+/// Fetches the blobs (objects, named by their hash) that replicated messages reference.
 pub trait BlobQueue: Send + Sync {
     /// Durably records the blobs that these messages reference. Call it before the messages are written.
     fn enqueue<'a>(&'a self, author: PublicKey, records: &'a [Outgoing]) -> BoxFuture<'a, Result<(), StateError>>;
@@ -31,14 +32,19 @@ pub struct Context {
     pub key: SigningKey,
     /// The connection for everything but writes to destination streams.
     pub client: Client,
+    /// The JetStream stream that holds rhio's signed logs and checkpoints.
     pub state: Arc<StateStore>,
+    /// The right to lead among this node's instances.
     pub lease: Lease,
     pub replication: Arc<replication::context::Context>,
     pub registry: Arc<Registry>,
     pub budgets: Budgets,
+    /// The NATS consumers that several publications of one stream share.
     pub readers: SharedReaders,
-    /// Access to destination streams, by name: shared, except while a subscription writes copied history.
+    /// A read-write lock per destination stream. A subscription takes it exclusively while it writes messages that
+    /// another author's subscription could write too.
     pub writers: Barrier<String>,
+    /// The write-ahead records of destination streams with `exclusive`.
     pub intent_logs: IntentLogs,
     pub consumers: ConsumerState,
     pub blob_requests: Arc<dyn BlobQueue>,

@@ -1,4 +1,7 @@
-//! The `stream-describe` service: an author reports the configuration, state and consumers of its source streams.
+//! Both sides of the `stream-describe` request: a publishing node (the *author*) reports its source streams to a subscriber.
+//!
+//! The response has each stream's configuration and state, the heads of its signed logs, and optionally its consumers.
+//! Subscribers use it to create a destination stream, to verify one, and to keep standby copies of the consumers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +29,7 @@ use crate::replication::services;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const MAX_REQUEST_BYTES: usize = 64 * 1024;
-/// Characters of an author's error message that are shown.
+/// The maximum length of an author's error message, in characters.
 const MAX_REASON: usize = 500;
 const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits for publications to start, and to sign what their streams hold.
@@ -38,7 +41,7 @@ struct Request {
     filter: String,
     #[serde(default)]
     consumers: Vec<String>,
-    /// Also list consumers that are not durable. A 0.4 subscriber would copy them.
+    /// Also list consumers that are not durable. rhio 0.4 does not set this, and would copy them.
     #[serde(default)]
     with_ephemeral: bool,
 }
@@ -87,7 +90,7 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
     }
 }
 
-/// Whether the subscription has committed everything that the stream held when it was described.
+/// Whether the subscription has checkpointed everything that the stream held when it was described.
 pub fn is_applied(subscription: &Subscription, stream: &DescribedStream) -> bool {
     let replicas = subscription.replicas.all();
     let heads =
@@ -108,7 +111,6 @@ pub async fn wait_until_applied(subscription: &Subscription, description: &Descr
     true
 }
 
-/// Answers one request.
 pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let response = match timeout(SERVE_TIMEOUT, Box::pin(respond(cx, peer, &body))).await {
         Ok(Ok(response)) => response,
@@ -130,7 +132,8 @@ struct Query {
 }
 
 impl Query {
-    /// Leaves out the ephemeral consumers that only `*` selects and that end with their client: they have no position to move.
+    /// Whether to list an ephemeral consumer. One that only `*` selects and that ends with its client has no position
+    /// to move.
     fn lists_ephemeral(&self, consumer: &ConsumerSnapshot) -> bool {
         let named = ConsumerPatterns(self.consumers.0.iter().filter(|it| *it != "*").cloned().collect());
         self.with_ephemeral && (named.matches(&consumer.name) || consumer.outlives_client())
@@ -201,7 +204,8 @@ async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream
     add_roles(cx, stream).await
 }
 
-/// The record is read after the consumers, and stored before they change, so an active one never has an outdated term.
+/// Adds each consumer's failover role, and its term, which counts promotions. The ownership record is stored before
+/// consumers change and is read here after them, so an active consumer never has an outdated term.
 async fn add_roles(cx: &Context, stream: &mut DescribedStream) -> anyhow::Result<()> {
     let record = cx.consumers.record(&stream.name);
     let ownership = record.latest(&cx.state).await?;
@@ -251,12 +255,13 @@ async fn add_state(
     Ok(())
 }
 
+/// Waits until the publication has a log that it is writing.
 async fn live_log(publication: &Publication, deadline: Instant) -> Option<Arc<LiveLog>> {
     let mut logs = publication.logs();
     timeout_at(deadline, logs.wait_for(|logs| logs.live.is_some())).await.ok()?.ok()?.live.clone()
 }
 
-/// Polls, because a publication wakes nobody when it skips another author's message.
+/// Polls, because a publication sends no notification when it skips another author's message.
 async fn wait_until_signed(live: &LiveLog, seq: SourceSeq, deadline: Instant) -> bool {
     while !live.covers(seq) {
         if Instant::now() >= deadline {
@@ -267,6 +272,7 @@ async fn wait_until_signed(live: &LiveLog, seq: SourceSeq, deadline: Instant) ->
     true
 }
 
+/// The publication's logs, each with its epoch, which orders them by age.
 fn logs_by_epoch(publication: &Publication, live: &LiveLog) -> Vec<(u64, DescribedLog)> {
     let head = live.progress().borrow().tail.head;
     let closed = publication.logs().borrow().closed.clone();

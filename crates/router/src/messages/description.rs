@@ -1,5 +1,5 @@
-//! An author's description of its source streams, which subscribers request. It is JSON, and unknown fields are
-//! ignored.
+//! The response to a `stream-describe` request: a publishing node's source streams, the signed logs that list their
+//! messages, and the consumers that a standby site may copy. It is JSON, and unknown fields are ignored.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub struct Description {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DescribedStream {
     pub name: String,
-    /// The stream incarnation of its live logs, as in `X-Rhio-Source`.
+    /// The stream's id in `X-Rhio-Source` headers. It changes when the stream is re-created.
     pub incarnation: String,
     /// The filters of the publications that the subscriber may read.
     pub filters: Vec<String>,
@@ -41,15 +41,16 @@ pub struct DescribedStream {
     /// The last sequence that is both published and subscribed, by any writer. It can exceed `last_seq` on a busy stream.
     pub last_published: u64,
     pub logs: Vec<DescribedLog>,
-    /// Messages up to `last_seq` that the heads in `logs` do not cover; `None` if unknown.
+    /// The number of messages up to `last_seq` that no log in `logs` lists yet; `None` if unknown.
     pub unsigned: Option<u64>,
     /// Whether a publication sets `consumers`.
     pub shares_consumers: bool,
     pub consumers: Vec<ConsumerSnapshot>,
-    /// The consumers on standby that still have their application's position. The others on standby are copies.
+    /// The consumers that `rhio demote` has paused at their application's position. The others that rhio has paused
+    /// (`is_standby`) are copies of another site's.
     #[serde(default)]
     pub demoted: Vec<String>,
-    /// The terms of the consumers that have one; `None` from a 0.4 peer.
+    /// The last promotion of each consumer that has had one; `None` from rhio 0.4.
     #[serde(default)]
     pub terms: Option<BTreeMap<String, Term>>,
     /// A selected consumer that is not listed because it has no leader.
@@ -61,7 +62,7 @@ pub struct DescribedStream {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DescribedLog {
     pub id: String,
-    /// The sequence of its last operation.
+    /// The number of its last operation (signed entry).
     pub head: Option<u64>,
     pub closed: bool,
 }
@@ -83,7 +84,7 @@ impl DescribedStream {
         self.consumers.iter().find(|consumer| consumer.name == name)
     }
 
-    /// The role and term of one of its consumers.
+    /// The failover role and last promotion of one of its consumers.
     pub fn site(&self, consumer: &ConsumerSnapshot) -> Site {
         let role = match consumer.is_standby {
             false => Role::Active,

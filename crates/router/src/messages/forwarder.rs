@@ -1,5 +1,8 @@
-//! Forwards another author's message log: operations from the replica, and the original records from the destination
-//! streams.
+//! Serves another author's message log to a subscriber, when this node acts as a hub between them.
+//!
+//! The signed *operations*, which list message digests, come from this node's replica of the log. The messages (*records*)
+//! are read back from the local destination streams. A record that is missing there, such as an overwritten KV value, needs
+//! an *omission*: the author's signed statement that it has no such record for the subscriber's filter.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -42,7 +45,9 @@ const QUERY_BACKOFF: Duration = Duration::from_secs(10);
 struct Forwarded {
     /// The subscription with the longest replica.
     subscription: Arc<Subscription>,
+    /// The replica, with the author's signed grant of who may read it.
     granted: GrantedLog,
+    /// The records that the subscriber wants.
     selection: Selection,
     /// Each subscription's part, starting with those that cover the subscriber's filter.
     parts: Vec<Part>,
@@ -59,7 +64,8 @@ struct Payloads {
     omissions: OmissionCache,
 }
 
-/// Forwards a log until the subscriber leaves or loses access, or the author starts to recover it.
+/// Forwards a log until the subscriber leaves or loses access, or the author starts to recover it from this node.
+/// `floors` are the positions up to which the subscriber already has the records.
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
@@ -219,7 +225,7 @@ impl ServedLog for Forwarded {
 struct OmissionCache {
     group: Vec<Bytes>,
     omissions: Vec<SignedOmission>,
-    /// A query left a gap. The subscriber will retry in a new session, and further queries would only delay that.
+    /// A query left a record unexplained. The subscriber will retry in a new session, and more queries would delay that.
     has_failed: bool,
 }
 

@@ -1,4 +1,7 @@
-//! Passes commits and polls from a subscription's sessions to the task that maintains its receipts.
+//! A mailbox from a subscription's replication sessions to the task that maintains its *receipts*, the signed statements
+//! of which source messages the destination stream holds.
+//!
+//! A *delta* lists the source sequences that a checkpoint has added. An *audit* rebuilds the list by scanning the stream.
 
 use std::collections::HashMap;
 
@@ -11,13 +14,13 @@ use tokio::time::Instant;
 
 use crate::replication::audit_queue::AuditQueue;
 
-/// The maximum number of unmerged deltas for one log. An audit or a replay makes up for dropped ones.
+/// The maximum number of unmerged deltas for one log. Dropped ones are recovered by an audit, or from the checkpoints.
 const MAX_DELTAS: usize = 8;
 
 /// The reports since the last [`Journal::take`].
 #[derive(Debug, Default)]
 pub struct Reports {
-    /// By the subject of the log's replica.
+    /// By the state stream subject of the log's checkpoints.
     pub deltas: HashMap<String, Vec<Delta>>,
     /// The destination's first and last sequence and message count, and when a session polled them.
     pub polled: Option<((u64, u64, u64), Instant)>,
@@ -25,10 +28,10 @@ pub struct Reports {
     pub needs_audit: bool,
 }
 
-/// Shared between the sessions and the task that posts the subscription's statements.
 #[derive(Debug, Default)]
 pub struct Journal {
     reports: Mutex<Reports>,
+    /// The author's pending requests for an audit.
     pub audits: AuditQueue,
     pub changed: Notify,
 }

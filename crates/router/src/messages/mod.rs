@@ -1,7 +1,8 @@
 //! Replicates JetStream messages.
 //!
-//! The [`publisher`] signs a source stream into a log, the [`subscriber`] writes a log into a destination stream, and the
-//! [`forwarder`] serves it from there to other subscribers.
+//! The [`publisher`] signs the digests of a source stream's messages into an append-only log. The [`subscriber`] verifies
+//! another node's log and writes its messages into a destination stream. The [`forwarder`] serves them from there to
+//! further subscribers. [`receipts`] and [`verify`] show what has arrived, and [`consumers`] moves consumers between sites.
 
 pub mod consumer_state;
 pub mod consumers;

@@ -1,4 +1,7 @@
-//! Signs omissions on request, so that a replica can prove that the records it lacks have left the source too.
+//! Signs *omissions* when a forwarding node requests them. An omission lists the messages of one signed log entry (an
+//! *operation*) that this node's source stream does not hold under a filter.
+//!
+//! Subscribers do not trust a forwarder, so it needs one to skip a message that it lacks, such as an overwritten KV value.
 
 use std::collections::BTreeSet;
 
@@ -51,8 +54,8 @@ pub async fn sign(
     Some(encode_list(&signed))
 }
 
-/// The stream that holds a log's records at their own sequences, and the log's filter. `None` for a queue, whose messages
-/// leave once any subscriber has them.
+/// The stream that holds a log's messages at their original sequences, and the log's filter. `None` for a work-queue or
+/// interest stream, whose messages leave once any subscriber has them, and for messages that a failback has copied back.
 fn source_of(publication: &Publication, log: LogId) -> Option<(SourceStream, Filter)> {
     let logs = publication.logs().borrow().clone();
     let live = logs.live.as_ref().filter(|live| !live.source.is_queue())?;

@@ -14,7 +14,7 @@ pub struct PruneGuard {
 }
 
 impl PruneGuard {
-    /// Replaces the previous hold, and returns how many of these destination sequences are not confirmed.
+    /// Starts a prune of these destination sequences, and drops the previous hold. Returns how many are not confirmed.
     pub fn start(&mut self, created: u64, removable: &Ranges) -> u64 {
         let confirmed =
             if self.created == created { self.confirmed.intersection(removable) } else { Ranges::default() };

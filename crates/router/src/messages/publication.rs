@@ -1,4 +1,8 @@
-//! A stream publication: its settings, and the state that its worker shares with sessions, commands and status.
+//! A *publication* offers the messages of one source stream that match a filter to other nodes. This is its settings, and
+//! the state that its worker shares with subscribers' sessions, commands and the status.
+//!
+//! The worker signs the messages into a *live* log. If that cannot continue, as after a restore, it is closed and a new
+//! one starts. The *forwarding grant* is a signed statement of who may read the logs, which forwarding nodes enforce.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -31,7 +35,6 @@ use live_log::LiveLog;
 pub mod lineage;
 pub mod live_log;
 
-/// The logs of one publication.
 #[derive(Clone, Debug, Default)]
 pub struct Logs {
     /// The closed logs, oldest first.
@@ -62,7 +65,9 @@ pub struct Publication {
     pub readership: Readership,
     /// The maximum number of subscribers that this node serves itself, if replicas can serve the rest.
     max_direct: AtomicU32,
+    /// Sends further subscribers to nodes that forward the logs.
     pub redirects: Redirector,
+    /// The authors of the replicated messages in the source stream. Those messages are not published again.
     pub foreign_authors: ForeignAuthors,
     pub status: EntryStatus,
     pub stop: CancellationToken,
@@ -108,16 +113,16 @@ impl Publication {
         self.max_direct.load(Ordering::Relaxed)
     }
 
-    /// Sets the policy for applications' signatures.
     pub fn set_signatures(&self, signatures: Signatures) {
         *self.signatures.lock() = signatures;
     }
 
+    /// The policy for signatures that applications put on their messages.
     pub fn signatures(&self) -> Signatures {
         *self.signatures.lock()
     }
 
-    /// The durable consumers that subscribers may follow.
+    /// The durable consumers of which subscribers may keep standby copies.
     pub fn consumers(&self) -> ConsumerPatterns {
         self.consumers.lock().clone()
     }
@@ -149,7 +154,7 @@ impl Publication {
 
     pub fn set_grant(&self, grant: Arc<SignedGrant>) {
         *self.grant.lock() = Some(grant);
-        // Wake the watches, so that they send it at once.
+        // Wake the tasks that stream the log list to subscribers, so that they send the grant at once.
         self.logs.send_modify(|_| ());
     }
 

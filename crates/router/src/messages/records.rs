@@ -1,4 +1,7 @@
-//! The small JSON records that stream publishers and subscribers keep in the state stream, and their subjects.
+//! The small JSON records that stream publishers and subscribers keep in rhio's state stream, and the subject of each.
+//!
+//! A stream's `id` is the first `Created` time under which rhio saw it. A *queue* is a stream with work-queue or interest
+//! retention. Subjects are hashes of their inputs, so changing a format string here orphans the stored records.
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -9,7 +12,7 @@ use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 
-/// A [`Position`] as stored.
+/// A message's sequence and timestamp in its source stream, as JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredPosition {
     seq: u64,
@@ -37,7 +40,7 @@ pub(crate) struct Rejection {
     pub sent: StoredPosition,
 }
 
-/// The id that a stream's `Created` time stands for.
+/// Maps a stream's new `Created` time, as after a restore, to its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Alias {
     /// The first `Created` time under which the stream was seen.
@@ -75,17 +78,17 @@ pub(crate) fn destination_alias(stream: &str, created: u64) -> StateSubject {
     StateSubject::Alias(key(&format!("destination {stream} {created}")))
 }
 
-/// Where a publication's stream holds returned messages.
+/// Where a source stream holds this node's own messages that were copied back from a subscriber.
 pub(crate) fn returned(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Returned(key(&format!("{stream} {id} {filter}")))
 }
 
-/// What a subscription was [sent](rhio_core::messages::queue::sent::Sent) of a queue's log.
+/// Which messages of a queue's log were sent to one subscription of a peer.
 pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) -> StateSubject {
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
 
-/// What a queue's format 1 log lists. That applies to all its subscribers, so the subject has the author's key instead.
+/// What a queue's log in the old format 1 lists. That applies to all subscribers, so the subject has the author's key.
 pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer: log.author, subjects: key("") }
 }
@@ -101,22 +104,22 @@ pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject 
     StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.incarnation())))
 }
 
-/// The [intents](rhio_core::messages::subscriber::intent) of an exclusive destination stream.
+/// The write-ahead records of a destination stream with `exclusive`, which assign its next sequences to messages.
 pub(crate) fn intents(stream: &str, id: u64) -> StateSubject {
     StateSubject::Intents(key(&format!("{stream} {id}")))
 }
 
-/// How far a publication's queue has been [drained](rhio_core::messages::queue::drained::Drained).
+/// Which of a queue's messages have left it because a subscriber stored them.
 pub(crate) fn drained(stream: &str, id: u64, filter: &Filter) -> StateSubject {
     StateSubject::Drained(key(&format!("{stream} {id} {filter}")))
 }
 
-/// The [peaks](rhio_core::messages::identity::peaks) of a log as a subscription has applied it: a list of [`StoredPosition`]s.
+/// The [`StoredPosition`] before each point in a log where the source's clock went back.
 pub(crate) fn peaks(log: LogId, subscription: &str) -> StateSubject {
     StateSubject::Peaks(key(&format!("{log} {subscription}")))
 }
 
-/// `true` if the original rhio has delivered messages of this author into a destination stream.
+/// `true` if the earlier rhio implementation has delivered messages of this author into a destination stream.
 pub(crate) fn original(stream: &str, id: u64, author: PublicKey) -> StateSubject {
     StateSubject::Original(key(&format!("{stream} {id} {author}")))
 }

@@ -1,4 +1,5 @@
-//! The registry of running stream publications and subscriptions, in which peers' requests are looked up.
+//! The node's running stream publications and subscriptions. Configuration reloads replace the lists, and peers' requests
+//! are looked up in them. A publication signs local messages into logs, and a subscription keeps replicas of a peer's logs.
 
 use std::sync::Arc;
 

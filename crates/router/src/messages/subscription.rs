@@ -1,4 +1,7 @@
-//! A stream subscription: its settings, and the state that its worker shares with status, commands and the forwarder.
+//! A *subscription* replicates one peer's (the *author's*) messages under a filter into a local destination stream. This
+//! is its settings, and the state that its worker shares with the status, commands and the forwarder.
+//!
+//! The author lists its messages in signed logs. The subscription keeps a replica of each, whose end is its checkpoint.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -43,7 +46,7 @@ pub struct ResyncReport {
     pub over_limit: u64,
 }
 
-/// The destination discards messages that the source, a queue, has released.
+/// The finding that the destination discards messages which a work-queue or interest source has already deleted.
 #[derive(Clone, Debug)]
 pub struct Discards {
     pub diagnostic: Diagnostic,
@@ -57,6 +60,7 @@ pub struct Subscription {
     pub filter: Filter,
     /// The same subjects in the destination stream.
     pub local_filter: Filter,
+    /// Maps between the two.
     pub subjects: SubjectMap,
     /// The part of `filter` that it writes itself. Overlapping subscriptions write the rest.
     pub scope: Scope,
@@ -74,8 +78,9 @@ pub struct Subscription {
     pub replicas: LogReplicas,
     /// The subscribers that it forwards to.
     pub readership: Readership,
-    /// What its sessions report for receipts.
+    /// What its sessions report for receipts, the signed statements of what the destination stores.
     pub journal: Arc<Journal>,
+    /// Holds back a mass delete of KV keys until an operator confirms it.
     pub prune_guard: Mutex<PruneGuard>,
     shared: Mutex<Shared>,
 }
@@ -152,7 +157,7 @@ impl Subscription {
         self.shared.lock().create.clone()
     }
 
-    /// The source's durable consumers that it follows.
+    /// The source's durable consumers of which it keeps standby copies.
     pub fn consumers(&self) -> ConsumerPatterns {
         self.shared.lock().consumers.clone()
     }
@@ -162,7 +167,7 @@ impl Subscription {
         self.shared.lock().missing == Missing::Skip
     }
 
-    /// The peer that it replicates from.
+    /// The peer that it replicates from: the author, or a node that forwards its logs.
     pub fn provider(&self) -> Option<PublicKey> {
         self.shared.lock().provider
     }
@@ -171,7 +176,6 @@ impl Subscription {
         self.shared.lock().provider = provider;
     }
 
-    /// How the destination discards a queue's messages, if it does.
     pub fn discards(&self) -> Option<Discards> {
         self.shared.lock().discards.clone()
     }
@@ -245,7 +249,8 @@ impl Subscription {
         log.filter().and_then(|filter| self.to_local(filter)).unwrap_or_else(|| self.local_filter.clone())
     }
 
-    /// These watermarks, and those for the subjects that overlapping subscriptions write, in local subjects.
+    /// Translates watermarks, the source positions up to which subjects are not written, to local subjects. Adds those
+    /// that exclude the subjects of overlapping subscriptions.
     pub fn local_watermarks(&self, floors: &[Floor]) -> Vec<Floor> {
         let to_local = |floor: Floor| Some(Floor { filter: self.to_local(&floor.filter)?, ..floor });
         floors.iter().cloned().chain(self.scope.floors()).filter_map(to_local).collect()

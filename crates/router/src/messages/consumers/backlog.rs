@@ -1,6 +1,7 @@
-//! The `consumer-backlog` service: how many messages in a range of a published stream match a shared consumer.
+//! Both sides of the `consumer-backlog` request: how many messages in a range of a published stream match a consumer.
 //!
-//! A consumer's own `num_pending` belongs to no known last sequence while producers run, so it cannot prove a move.
+//! Before `rhio promote` moves a consumer to this site, it checks that the source's whole backlog is here. The consumer's
+//! `num_pending` cannot show that while producers run, because it refers to no known last sequence.
 
 use std::time::Duration;
 
@@ -36,11 +37,11 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 struct Response {
     count: u64,
-    /// The last sequence that it covers.
+    /// The last sequence that `count` includes. The requester continues after it.
     through: u64,
 }
 
-/// Counts the messages between a source consumer's floor and the end of its described stream.
+/// Has the peer count a consumer's messages from its ack floor to the last sequence in `stream`.
 pub async fn count(
     cx: &Context,
     peer: &PublicKey,
@@ -66,7 +67,7 @@ pub async fn count(
     Ok(count)
 }
 
-/// Responds to a reader of a publication that shares the consumer.
+/// Responds only to a peer that may read a publication whose `consumers` setting selects the consumer.
 pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let request: Request = serde_json::from_slice(&body).ok()?;
     let response = Box::pin(respond(cx, &peer, &request)).await;

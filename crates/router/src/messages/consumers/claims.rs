@@ -1,4 +1,8 @@
-//! Gives a role to each consumer that a subscription selects.
+//! The first step of each periodic update for site failover: assigns a role to every consumer that a subscription selects.
+//!
+//! A consumer is `Following` (a paused local copy that rhio moves along with the source's consumer), `Promoted` (handed to
+//! this site's application), `Local` (it belongs to an application or another subscription) or `Unsupported`. The stream's
+//! ownership record stores which subscription manages which consumer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +25,7 @@ use crate::runtime::clock::now_millis;
 const TARGET_TTL_SECONDS: u64 = 10;
 const TARGET_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Claims each selected consumer of either site, and drops the entries of those that are gone at both.
+/// Assigns a role to each selected consumer of either site. Drops the ownership of those that are gone at both.
 pub async fn claim_all(destination: &mut Destination<'_>, cache: &mut Cache) -> Vec<Outcome> {
     check_targets(destination, cache).await;
     let patterns = destination.subscription.consumers();

@@ -1,4 +1,7 @@
-//! Derives a standby consumer's configuration from its source's, which is peer input.
+//! Derives the configuration of a paused standby copy from that of the source site's consumer, which is untrusted input.
+//!
+//! rhio moves such a copy along with the source's ack floor, so that applications can *move* to this site. It marks the
+//! consumers that it controls with a pause until the year 2200 (`is_standby`).
 
 use anyhow::{Context as _, Result, ensure};
 use rhio_core::messages::subject_map::SubjectMap;
@@ -96,7 +99,8 @@ pub fn check_movable(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// The configuration for a stream with so many `replicas`. The error says why the consumer cannot be copied.
+/// The configuration of the copy, in a local stream with this number of `replicas`. `map` translates the source's
+/// subjects to local ones. The error explains why the consumer cannot be copied.
 pub fn derive(source: &ConsumerSnapshot, subscribed: &Filter, map: &SubjectMap, replicas: u64) -> Result<Config> {
     ensure!(!consumers::is_reserved(&source.name), "its name is reserved for rhio");
     let mut config = portable(&source.config);

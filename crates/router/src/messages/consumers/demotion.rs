@@ -1,4 +1,7 @@
-//! `rhio demote`: pauses this site's consumers, so that another site can take over. It needs no peer.
+//! `rhio demote`: pauses this site's consumers, so that another site can take over. It works without a peer.
+//!
+//! A demoted consumer keeps its position until the other site is promoted, and then *follows*: rhio moves it along with
+//! that site's consumer. A *drill* is a forced promotion while the primary site is still active; demoting ends it.
 
 use std::time::Duration;
 
@@ -18,10 +21,10 @@ use crate::messages::describe;
 use crate::messages::description::Description;
 use crate::messages::subscription::Subscription;
 
-/// How long a demotion waits for the other site's roles, which only its notes need.
+/// How long to wait for the other site's consumers. Only the notes in the report depend on them.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Safe to cancel and to repeat.
+/// Demotes the subscription's consumers, or `only` one of them. Safe to cancel and to repeat.
 pub async fn demote(cx: &Context, subscription: &Subscription, only: Option<&str>) -> Result<Move, CommandError> {
     let mut report = begin_move(cx, subscription)?;
     let paused = Box::pin(pause_all(cx, subscription, only, &mut report)).await;
@@ -53,7 +56,7 @@ async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>
         report.notes.extend(is_deleted.then(|| format!("consumer '{name}' is no longer promoted here")));
         !is_deleted
     });
-    // Stored first, or a round would resume a paused consumer that is still recorded as promoted.
+    // Stored first, or the periodic update would resume a paused consumer that is still recorded as promoted.
     destination.save().await?;
     for moved in &mut report.consumers {
         if moved.role == ConsumerRole::Following {
@@ -70,7 +73,7 @@ async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>
             "consumer '{name}' has no leader and was not paused (if it is ephemeral, name the others with --consumer)"
         );
     }
-    // Still under the lock, so that no round replaces a position before it is reported.
+    // Still under the lock, so that the periodic update replaces no position before it is reported.
     let source = timeout(COMPARE_TIMEOUT, Box::pin(describe::fetch(cx, subscription, true))).await;
     let source = source.ok().and_then(Result::ok);
     report.notes.extend(consumers.iter().filter_map(|consumer| note(&destination, source.as_ref(), &consumer.name)));
@@ -95,7 +98,7 @@ fn record_demotion(destination: &mut Destination<'_>, consumer: &ConsumerSnapsho
     Ok(())
 }
 
-/// What becomes of a demoted consumer's position, unless the other site is about to take it.
+/// Explains what happens to a demoted consumer's position. `None` if the other site is about to take it, as expected.
 fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str) -> Option<String> {
     destination.ownership.entries.get(name).filter(|entry| entry.is_demoted)?;
     let position = destination.consumers.get(name)?.position();

@@ -1,4 +1,8 @@
-//! Exclusive access to a destination stream's consumers. Every change to one goes through here.
+//! Locks a destination stream's consumers for site failover. Every change that rhio makes to one goes through here.
+//!
+//! A consumer is *active* (an application uses it), *demoted* (paused where its application left it) or a *copy* (paused,
+//! and moved along with the source site's consumer). `is_standby` means that rhio has paused it. The ownership record in
+//! rhio's state stream has each consumer's subscription, role and *term*, a number that grows with each promotion.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +32,7 @@ const APPLY_POLL: Duration = Duration::from_millis(20);
 pub struct Destination<'a> {
     pub cx: &'a Context,
     pub subscription: &'a Subscription,
-    /// The subscription's name in the record.
+    /// The subscription's key in the ownership record.
     pub key: String,
     /// Opened after the consumers were listed, so no valid position is beyond its end.
     pub stream: SourceStream,
@@ -37,6 +41,7 @@ pub struct Destination<'a> {
     /// Selected names whose state is unknown. rhio manages none of them.
     pub unavailable: Vec<String>,
     pub ownership: Ownership,
+    /// The record as it was last read or written.
     stored: Option<Ownership>,
     guard: RecordGuard<'a, Ownership>,
     record: &'a StreamRecord,
@@ -75,7 +80,7 @@ impl<'a> Destination<'a> {
         })
     }
 
-    /// A local consumer beside the source's.
+    /// Pairs a local consumer with the source's. `is_fresh` is false if `source` is from a cached snapshot.
     pub fn candidate(&self, name: &str, source: Site, is_fresh: bool) -> Option<Candidate> {
         let is_one_way = self.ownership.entries.get(name).is_some_and(|entry| entry.is_one_way);
         Some(Candidate { local: self.site(name)?, source, is_shared: !is_one_way, is_fresh })
@@ -107,7 +112,7 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
-    /// Assigns a consumer to this subscription, in memory.
+    /// Assigns a consumer to this subscription, and returns its entry. [`Self::save`] stores that.
     pub fn own(&mut self, name: &str) -> Result<&mut Entry> {
         let entries = &mut self.ownership.entries;
         ensure!(
@@ -130,7 +135,7 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
-    /// Suspends the settings that would act on a paused consumer, as its role requires.
+    /// Disables the settings that NATS applies even to a paused consumer: `inactive_threshold` and heartbeats.
     pub async fn suspend(&mut self, name: &str) -> Result<()> {
         match self.site(name).map(|site| site.role) {
             Some(Role::Demoted) => self.set_mode(name, Mode::Demoted).await,
@@ -148,7 +153,8 @@ impl<'a> Destination<'a> {
         self.configure(name, &config, mode).await
     }
 
-    /// Creates or updates a paused consumer. After a crash while one is re-created, the next round finds its position again.
+    /// Creates or updates a paused consumer, or re-creates it if NATS cannot update it. After a crash in between, the next
+    /// periodic update finds its position again.
     pub async fn configure(&mut self, name: &str, config: &Config, mode: Mode) -> Result<()> {
         let Some(local) = self.consumers.get(name) else { return self.apply(name, Change::Create(config, mode)).await };
         if local.can_update(config, mode) {
@@ -161,7 +167,8 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
-    /// Changes a consumer and waits until the change shows. Only a consumer on standby is moved, updated or deleted.
+    /// Changes a consumer and polls until NATS reports the change. Only one that rhio has paused is reset, updated or
+    /// deleted.
     pub async fn apply(&mut self, name: &str, change: Change<'_>) -> Result<()> {
         let client = &self.cx.client;
         let stream = self.subscription.stream.as_str();

@@ -1,4 +1,8 @@
-//! The `stream-locate` service: at which sequences a published stream holds messages, whoever wrote them first.
+//! Both sides of the `stream-locate` request: at which sequences does the peer's published stream hold these messages?
+//!
+//! A standby site needs that to compare its messages with the peer's ack floors, because sequences differ between sites.
+//! A message is identified by its *author*, the node that first published it, and its sequence and timestamp there. The
+//! responder scans its stream's headers once to build an index, and extends that with each request.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -30,7 +34,7 @@ use crate::replication::services;
 
 /// Most messages in a request.
 pub const MAX_MESSAGES: usize = 4096;
-/// Most indexes in memory. Between requests, each keeps only its zone map.
+/// The maximum number of indexes. Between requests, each keeps only the timestamp range of each block of messages.
 const MAX_INDEXES: usize = 32;
 /// After this long, the remaining messages are reported as unknown.
 const WORK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,7 +45,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 pub struct Query {
     pub seq: u64,
     pub time: u64,
-    /// Its subject at the node that is asked.
+    /// Its subject at the responding node.
     pub subject: String,
     pub author: String,
 }
@@ -54,7 +58,8 @@ impl Query {
 
 #[derive(Serialize, Deserialize)]
 struct Request {
-    /// A live log of the stream. It ties the answer to the snapshot that named it.
+    /// The id of the signed log that the peer is writing for the stream. A reused sequence would start a new log, so this
+    /// keeps the response comparable with the ack floors that the requester has.
     log: LogId,
     messages: Vec<Query>,
 }
@@ -66,7 +71,7 @@ enum Response {
     Located(Vec<Location>),
 }
 
-/// Messages that the stream has stored at some time, according to a log or a checkpoint.
+/// A range of one author's messages that the stream has held at some time, according to a log or a checkpoint.
 struct Coverage {
     author: String,
     filter: Filter,
@@ -95,7 +100,7 @@ pub async fn request(cx: &Context, peer: &PublicKey, log: LogId, messages: Vec<Q
     }
 }
 
-/// Answers a reader of a publication that shares consumers.
+/// Responds only to a peer that may read a publication with a `consumers` setting.
 pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let response = match admit(cx, &peer, &body) {
         Some((publication, request)) => {
@@ -127,10 +132,10 @@ fn admit(cx: &Context, peer: &PublicKey, body: &[u8]) -> Option<(Arc<Publication
     (is_live && shares_consumers && publication.readership.admits(peer)).then_some((publication, request))
 }
 
-/// Fills in `locations`. It may be cancelled anywhere, and the next request continues the survey.
+/// Fills in `locations`. It may be cancelled anywhere, and the next request continues the indexing.
 async fn locate(cx: &Context, publication: &Publication, request: &Request, locations: &mut [Location]) -> Result<()> {
     let mut indexes = cx.consumers.indexes.lock().await;
-    // Read before the stream's end, so that the survey includes every covered message that still exists.
+    // Read before the stream's end, so that the index includes every covered message that still exists.
     let coverage = coverage(cx, &publication.stream).await?;
     let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
     let Some(source) = select(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };

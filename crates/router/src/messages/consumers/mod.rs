@@ -1,4 +1,8 @@
-//! Keeps paused copies of a source's durable consumers at their translated positions, and promotes or demotes them.
+//! Site failover for JetStream consumers; see `docs/design/site-failover.md`.
+//!
+//! A standby site keeps a paused copy of each selected durable consumer of the source. [`run`] periodically translates the
+//! source's ack floors into local sequences, and resets the copies to them. [`promote`] hands the copies to this site's
+//! applications, and [`demote`] pauses the consumers of the site that they leave.
 
 pub mod backlog;
 mod claims;

@@ -1,4 +1,7 @@
-//! What a round has found for one consumer.
+//! The result of one periodic update (a *round*) for one consumer, and the advice for conflicts between the two sites.
+//!
+//! A standby site keeps a paused copy of each source consumer, and scans its own stream to translate the source's ack
+//! floor into a local position. A *drill* is a forced promotion of the copy while the source is still active.
 
 use anyhow::{Context as _, Result};
 use rhio_api::model::ConsumerRole;
@@ -31,22 +34,22 @@ pub struct Outcome {
     pub name: String,
     pub role: ConsumerRole,
     pub reason: Option<String>,
-    /// Another subscription manages it.
+    /// Another subscription manages the consumer.
     pub is_taken: bool,
-    /// It is paused here, and has no position of its own.
+    /// It is paused here, and no application has left it at its position.
     pub is_copy: bool,
-    /// It cannot follow, but a promotion can create it at the end of the stream.
+    /// Its deliver policy is `new`, so it cannot be kept as a copy. A promotion can create it at the end of the stream.
     pub starts_at_end: bool,
     pub source: Option<Source>,
-    /// Its roles at the end of the round, if it exists at both sites.
+    /// Its role at each site after the round, if it exists at both.
     pub candidate: Option<Candidate>,
-    /// The scan, if its position has been applied.
+    /// The forward scan, if the copy was moved to its position.
     pub cursor: Option<Cursor>,
     pub lookback: Option<Lookback>,
 }
 
 impl Outcome {
-    /// The scan, if it has applied the whole snapshot.
+    /// The forward scan, if it has passed everything that the source has acknowledged.
     pub fn completed(&self) -> Option<&Cursor> {
         self.cursor.as_ref().filter(|cursor| cursor.is_complete())
     }

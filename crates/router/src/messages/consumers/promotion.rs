@@ -1,4 +1,8 @@
-//! `rhio promote`: compares each consumer with its source, then hands it to this site's applications.
+//! `rhio promote`: resumes this site's paused copies of the source's consumers, so that applications can move here.
+//!
+//! A planned promotion retries until nothing *blocks* it: the source is *drained* (idle and fully replicated), and each
+//! copy has a *proof*, a comparison of both sites' pending messages that finds none skipped or replayed. `--force` skips
+//! those checks, and falls back to the last stored snapshot of the source's consumers. A dry run only reports.
 
 mod drain;
 mod proof;
@@ -33,14 +37,14 @@ use crate::runtime::progress::Progress;
 use crate::status::diagnostic::ErrorCode;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a planned promotion waits for an author that does not reply.
+/// How long a planned promotion waits for a source site that does not reply.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 const FORCED_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long one attempt waits for the messages that its snapshot describes.
 const REPLICATION_WAIT: Duration = Duration::from_secs(10);
 /// Attempts that must agree before a refusal, and the most that a dry run makes. Both streams may be changing.
 const CONFIRMATIONS: usize = 3;
-/// Blockers in one error message.
+/// The maximum number of blockers in one error message.
 const MAX_LISTED: usize = 3;
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -61,10 +65,10 @@ struct Promotion<'a> {
     subscription: &'a Subscription,
     options: &'a PromoteOptions,
     deadline: Instant,
-    /// When the author last replied.
+    /// When the source last replied.
     reached: Instant,
     quiet: QuietPeriod,
-    /// The consumers that it has seen demoted at the source.
+    /// The consumers that this command has seen paused by `rhio demote` at the source.
     demoted: BTreeSet<String>,
     /// An error that ends the command at once.
     refusal: Option<CommandError>,
@@ -89,8 +93,8 @@ pub async fn promote(
     Ok(promotion.report)
 }
 
-/// Counts as missing what a consumer still needs, even if the destination's retention explains its absence.
-/// The result is unknown if a backlog could not be compared.
+/// Adds to the result of `rhio verify` the missing messages that a consumer still needs, even if the destination's
+/// retention explains their absence. The result is inconclusive if a backlog could not be compared.
 pub async fn verify_backlog(
     cx: &Context,
     subscription: &Subscription,
@@ -100,7 +104,7 @@ pub async fn verify_backlog(
     let options = PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT };
     let Ok(mut check) = Promotion::new(cx, subscription, &options) else { return verification };
     if cx.replication.links.get(&subscription.author).is_some() {
-        // Any other blocker of a move is no difference between the streams.
+        // Only the shortfalls matter here. Other blockers are not differences between the streams.
         let _ = Box::pin(check.run(progress)).await;
     } else {
         check.uncompared = Some("the source is not connected".to_owned());
@@ -259,7 +263,7 @@ impl<'a> Promotion<'a> {
         self.deadline.saturating_duration_since(Instant::now()).max(SCAN_BUDGET)
     }
 
-    /// Replaces the snapshot, or returns why that failed.
+    /// Fetches a new snapshot of the source's consumers. On failure, falls back to the stored one and returns the reason.
     async fn refresh(&mut self, cache: &mut Cache) -> Result<Option<String>> {
         let timeout = if self.options.force { FORCED_FETCH_TIMEOUT } else { FETCH_TIMEOUT };
         let Err(error) = snapshot::refresh(self.cx, self.subscription, cache, timeout).await else {
@@ -279,7 +283,7 @@ impl<'a> Promotion<'a> {
         Ok(Some(message))
     }
 
-    /// Why the backlogs cannot be compared yet.
+    /// The reasons why the source is not drained yet.
     async fn undrained(&mut self, cache: &Cache) -> Result<Vec<String>> {
         let mut reasons = Vec::from_iter(cache.snapshot.as_ref().and_then(snapshot::problem).map(|it| it.to_string()));
         if !self.options.force {
@@ -370,7 +374,7 @@ impl<'a> Promotion<'a> {
         if self.options.force {
             return Vec::new();
         }
-        // A leaderless consumer is missing from the snapshot, so no case shows that it needs a drain.
+        // A consumer without a leader is missing from the snapshot, so no check shows that it needs a drain.
         let awaited = if cases.iter().any(needs_drain) { undrained } else { leaderless.as_slice() };
         let mut blockers: Vec<_> = awaited.iter().map(|text| Blocker { text: text.clone(), is_final: false }).collect();
         let is_judged = |case: &&Case<'_>| undrained.is_empty() || case.plan() != Some(Plan::Prove);
@@ -378,7 +382,7 @@ impl<'a> Promotion<'a> {
         blockers
     }
 
-    /// Stores the promotion, then resumes the consumers. After a crash in between, the next round resumes them.
+    /// Stores the promotion, then resumes the consumers. After a crash in between, the periodic update resumes them.
     async fn commit(
         &mut self,
         destination: &mut Destination<'_>,
@@ -420,7 +424,7 @@ fn leaderless(cache: &Cache) -> Option<String> {
     Some(format!("consumer '{name}' has no leader at the source, so its position is unknown"))
 }
 
-/// Whether its move depends on the source standing still.
+/// Whether the consumer may move only while the source is idle.
 fn needs_drain(case: &Case<'_>) -> bool {
     case.plan() == Some(Plan::Prove) || case.outcome.starts_at_end
 }

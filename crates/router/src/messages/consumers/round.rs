@@ -1,4 +1,8 @@
-//! One pass over a subscription's consumers: claim, create or update, scan, and reset.
+//! One periodic update (a *round*) of the paused local copies of a source site's consumers, from a snapshot of those.
+//!
+//! It assigns roles, creates or updates each copy, and scans the local stream: backwards for messages that the source has
+//! not acknowledged, then forwards past those that it has. It then resets the copy to that position. A *demoted* consumer
+//! keeps its own position until it has a successor. A *drill* is a forced promotion that was only a test.
 
 use std::time::Duration;
 
@@ -21,12 +25,13 @@ pub const SCAN_BUDGET: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Default)]
 pub struct Options<'a> {
-    /// The snapshot has just been fetched.
+    /// The snapshot has just been fetched. Otherwise the source is unreachable, and the snapshot is the last known one.
     pub is_fresh: bool,
     /// Every message that the snapshot describes has been replicated.
     pub is_replicated: bool,
     /// The promotion that the round is part of.
     pub promotion: Option<Promoting<'a>>,
+    /// How long the round may scan.
     pub budget: Duration,
 }
 
@@ -83,7 +88,7 @@ pub async fn run(destination: &mut Destination<'_>, cache: &mut Cache, options: 
     Ok(outcomes)
 }
 
-/// Lets each active consumer record a later promotion of the other site.
+/// Records for each active consumer that the other site was promoted later, which shows in a higher term number.
 fn record_challenges(destination: &mut Destination<'_>, outcomes: &[Outcome]) -> Result<()> {
     for outcome in outcomes.iter().filter(|it| matches!(it.role, ConsumerRole::Local | ConsumerRole::Promoted)) {
         let Some(source) = outcome.source.as_ref().filter(|_| !outcome.is_taken) else { continue };
@@ -154,7 +159,7 @@ async fn start(
     Ok(Some((cursor, Some(lookback))))
 }
 
-/// Gives up the consumer's own position, and undoes what a drill has consumed.
+/// Gives up the consumer's own position, and rewinds it to before what a drill has consumed.
 async fn become_copy(destination: &mut Destination<'_>, source: &Source) -> Result<()> {
     let name = source.consumer.name.as_str();
     let entry = destination.own(name)?.clone();
@@ -212,7 +217,7 @@ async fn prepare(
     Ok((cursor, needs_reset || needs_config))
 }
 
-/// Keeps a paused consumer from expiring or sending, and moves it to where its scan has stopped.
+/// Keeps a paused consumer from expiring or sending heartbeats, and moves it to where its scan has stopped.
 async fn settle(destination: &mut Destination<'_>, outcome: &mut Outcome) -> Result<()> {
     if !outcome.is_taken {
         destination.suspend(&outcome.name).await?;

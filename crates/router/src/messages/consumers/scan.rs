@@ -1,4 +1,8 @@
-//! Advances cursors over the destination's headers.
+//! Scans a destination stream's headers to translate the source site's ack floors into local sequences, for site failover.
+//!
+//! Each message is *located*, which gives its sequence at the source: from rhio's `X-Rhio-Source` header where that is
+//! comparable, and otherwise with a `stream-locate` request. The messages are passed to one cursor per consumer, which
+//! stops at the first that is not known to be acknowledged.
 
 use std::time::Duration;
 
@@ -19,7 +23,7 @@ use crate::messages::description::DescribedStream;
 use crate::messages::provenance::{position_in, source_position};
 use crate::messages::subscription::Subscription;
 
-/// Cursors at most this many sequences apart share a walk.
+/// Cursors at most this many sequences apart share one read of the stream.
 const MAX_GAP: u64 = 4096;
 /// The first batch is small, because a cursor often stops at its first message.
 const FIRST_BATCH: usize = 64;
@@ -36,7 +40,7 @@ pub struct Scanner<'a> {
     author: String,
     /// Only messages with a later source timestamp carry a sequence that is comparable with the snapshot's floors.
     comparable_after: u64,
-    /// The log to name in locate requests. `None` for a stale snapshot.
+    /// The id of the source's current signed log, for locate requests. `None` if the source is unreachable.
     log: Option<LogId>,
 }
 
@@ -44,6 +48,7 @@ struct Message {
     seq: u64,
     subject: Bytes,
     location: Location,
+    /// The request that can resolve an unknown location.
     query: Option<Query>,
 }
 
@@ -115,7 +120,7 @@ impl<'a> Scanner<'a> {
     /// Extends a backward scan to sequence `first`. Returns whether the source has located every message.
     async fn check_window(&self, first: u64, lookback: &mut Lookback, cursor: &mut Cursor) -> Result<bool> {
         let mut walk = self.destination.stream.walk(&Filter::parse(">")?, (first, lookback.checked - 1), true);
-        // Messages outside the filters also show where the floor is.
+        // Messages outside the consumer's filters also show where the ack floor is.
         let mut all = Cursor::new(Vec::new(), cursor.floor, first);
         let selected = Cursor::new(cursor.filters.clone(), cursor.floor, first);
         let mut is_acknowledged = true;
@@ -187,7 +192,7 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// Asks the source about the messages that a cursor needs. Without an answer they stay unknown.
+    /// Requests from the source the locations that a cursor needs. Without a response they stay unknown.
     async fn locate<V: Visitor>(&self, batch: &mut [Message], cursors: &[&mut V]) {
         let mut queries = Vec::new();
         let mut slots = Vec::new();
@@ -207,8 +212,9 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// A source that has lost its tail starts a new log and reuses sequences. So floors say nothing about the messages of
-/// earlier logs, nor about any message once a later log has replaced a `live` one.
+/// The source timestamp after which header sequences are comparable with ack floors. A source that has lost its newest
+/// messages reuses their sequences and starts a new signed log. So the messages of earlier logs are not comparable, and
+/// none is once a later log has replaced a `live` one, that is, one which was open in the snapshot.
 fn comparable_after(subscription: &Subscription, incarnation: &str, live: &[LogId]) -> u64 {
     let held = subscription.replicas.all().into_iter().filter(|held| held.descriptor.incarnation() == incarnation);
     let (current, others): (Vec<_>, Vec<_>) = held.partition(|held| live.contains(&held.log));

@@ -1,4 +1,6 @@
-//! Fetches the source's consumers, and stores the last snapshot for when the source is gone.
+//! Fetches snapshots of the source site's streams and consumers, from which a standby site updates its paused copies.
+//!
+//! The last snapshot is stored in rhio's state stream, so that a forced promotion can use it when the source is gone.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// A cluster takes 4 s to list consumers while one of them is unavailable.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(7);
-/// Bytes of `max_payload` that are left for a record's headers.
+/// The bytes of `max_payload` that are reserved for the stored record's headers.
 const HEADER_ROOM: usize = 1024;
 
 /// Replaces the cached snapshot with a fresh one.
@@ -52,6 +54,7 @@ pub async fn track_replication(subscription: &Subscription, cache: &mut Cache, w
     if let Some(earlier) = cache.awaited.take_if(is_applied) {
         cache.replicated = Some(earlier.time);
     }
+    // A snapshot with messages that the source has not signed yet can never be found replicated.
     let is_signed = snapshot.description.streams.iter().all(|stream| stream.unsigned == Some(0));
     if is_signed && cache.awaited.as_ref().is_none_or(|earlier| age(earlier.time) > MAX_AGE_SECONDS) {
         cache.awaited = Some(snapshot.clone());

@@ -1,4 +1,8 @@
-//! Turns a round's outcomes into status.
+//! Computes the failover status of each consumer after a periodic update (a *round*) of a subscription's consumers.
+//!
+//! A `Following` consumer is a paused copy that rhio moves along with the source site's. It is *ready* if it could be
+//! promoted. Its *shortfall* is the number of the source's pending messages that it lacks, and it is *pinned* by a message
+//! that it cannot pass, because the source does not have it or has not located it yet.
 
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
 use rhio_core::messages::consumers::cursor::Stop;
@@ -12,7 +16,7 @@ use super::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
 use crate::runtime::clock::now_millis;
 
-/// Replaces the subscription's rows. `is_replicated` says that every message of the snapshot is here.
+/// Replaces the status of all consumers. `is_replicated` means that every message of the source's snapshot is here.
 pub fn show(destination: &Destination<'_>, cache: &Cache, outcomes: &[Outcome], is_fresh: bool, is_replicated: bool) {
     let follower = destination.cx.consumers.follower(destination.subscription.status.id());
     let mut view = follower.view.lock();
@@ -51,7 +55,7 @@ pub fn unmatched(destination: &Destination<'_>, outcomes: &[Outcome]) -> Vec<Str
 
 struct Round<'a> {
     destination: &'a Destination<'a>,
-    /// The snapshot's time.
+    /// When the snapshot of the source's consumers was requested, in milliseconds since the Unix epoch.
     time: Option<u64>,
     is_fresh: bool,
     is_replicated: bool,

@@ -1,4 +1,5 @@
-//! Runs rounds for every subscription with `consumers`.
+//! The background task of site failover. For every subscription with `consumers`, it runs a *round* every two seconds:
+//! it fetches a snapshot of the source site's consumers, and moves their paused local copies to the same positions.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a round waits for the messages that its snapshot counts, to compare the backlogs.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
-/// Rounds that scan at once.
+/// The maximum number of concurrent rounds.
 const MAX_ROUNDS: usize = 8;
 
 /// Never returns.
@@ -52,7 +53,7 @@ pub async fn run(cx: Arc<Context>) {
 /// Returns the subscription's id once it has stopped or selects no consumers.
 async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Semaphore) -> String {
     let follower = cx.consumers.follower(subscription.status.id());
-    // Keeps the record in memory between rounds.
+    // Keeps the stream's ownership record in memory between rounds.
     let _record = cx.consumers.record(&subscription.stream);
     loop {
         let next = Instant::now() + ROUND_INTERVAL;

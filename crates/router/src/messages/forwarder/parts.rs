@@ -1,4 +1,8 @@
-//! Reads a forwarded log's records from the local subscriptions. Each has the part that matches its filter.
+//! Reads the messages (*records*) of another author's log back from local destination streams, to forward them to a peer.
+//!
+//! Several subscriptions may replicate one log, and each stores the [`Part`] that matches its filter. An *operation* is a
+//! signed log entry that lists record digests. An *omission* is the author's signed list of the records that it left out
+//! of an operation for a filter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +25,7 @@ use crate::messages::subscription::Subscription;
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::session_error::SessionError;
 
-/// How long to wait for an operation that another subscription already has.
+/// How long to wait for an operation that another local subscription already has.
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One subscription's part of the log.
@@ -32,7 +36,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// `None` if the destination stream is gone.
+    /// `covered` is the log's filter. Returns `None` if the destination stream is gone.
     pub(super) async fn open(
         cx: &Context,
         subscription: Arc<Subscription>,
@@ -48,7 +52,7 @@ impl Part {
         }
     }
 
-    /// The last committed operation.
+    /// The last operation that the subscription has checkpointed.
     pub(super) fn last(&self) -> Option<OpSeq> {
         self.replica.end().borrow().head.map(|head| head.seq)
     }

@@ -1,14 +1,16 @@
 //! The identity of a publication's source stream, and the messages that a failback has copied back into it.
+//!
+//! In a *failback*, a site that has lost its stream refills a new one from a subscriber's copy. These *returned* messages
+//! have new sequences, but the signed logs list them under those of the earlier stream *incarnation*.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use serde::{Deserialize, Serialize};
 
-/// The identity of a source stream, and the returned messages in it.
 #[derive(Clone, Debug, Default)]
 pub struct Lineage {
     /// The `Created` time that NATS reports.
     pub created: u64,
-    /// The stream's id in logs.
+    /// The stream's id in signed logs: its first `Created` time, which a restore does not change.
     pub id: u64,
     pub returned: Vec<Returned>,
 }

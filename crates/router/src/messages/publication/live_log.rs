@@ -1,4 +1,8 @@
-//! The log that a publication is writing: its durable end, and a ring buffer of recent batches that sessions send from.
+//! The signed log that a publication is currently writing, shared between its signer and its subscribers' sessions.
+//!
+//! Each log entry (an *operation*) lists the digests of a batch of messages (*records*). Recent batches stay in a ring
+//! buffer, so that sessions can send them without reading the source stream again. A *queue* is a source with work-queue or
+//! interest retention, whose messages are acknowledged once a subscriber has committed them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +31,6 @@ const MAX_SEND_AGE: Duration = Duration::from_secs(5);
 const BATCH_OVERHEAD: usize = 512;
 const RECORD_OVERHEAD: usize = 96;
 
-/// A signed batch in the ring.
 #[derive(Debug)]
 pub struct CachedBatch {
     pub operation: Arc<Operation>,
@@ -130,7 +133,6 @@ impl LogProgress {
     }
 }
 
-/// A log that is being written.
 #[derive(Debug)]
 pub struct LiveLog {
     pub descriptor: LogDescriptor,
@@ -175,7 +177,7 @@ impl LiveLog {
         self.progress.subscribe()
     }
 
-    /// Adds a batch that the state stream has acknowledged, and wakes the sessions.
+    /// Adds a batch whose operation is durably stored, and wakes the sessions.
     pub fn release(&self, batch: SignedBatch, is_signing: bool) {
         let recent = Arc::new(CachedBatch::new(batch));
         let tail = Tail::after(&recent.operation);
@@ -279,7 +281,6 @@ impl LiveLog {
         self.committed.send_modify(|committed| committed.record(commit));
     }
 
-    /// What subscribers have committed.
     pub fn committed(&self) -> watch::Receiver<Committed> {
         self.committed.subscribe()
     }

@@ -1,4 +1,5 @@
-//! The errors that end a publisher's session, and their error codes.
+//! The errors that stop the task which signs a source stream into a log, and their error codes. The task then restarts.
+//! The *state stream* is the JetStream stream in which rhio stores that log.
 
 use rhio_core::messages::publisher::ingest::recovery::Recovery;
 use rhio_nats::source::SourceError;
@@ -19,10 +20,10 @@ pub enum PublishError {
     /// The NATS connection is blocked.
     #[error("timeout sending an acknowledgement to NATS")]
     AckTimeout,
-    /// The publication has `consumers`, and its source is a work queue.
+    /// The publication shares `consumers` for site failover, and its source is a work queue.
     #[error("{0}")]
     ConsumersOnQueue(String),
-    /// The end of the log has to be recovered.
+    /// The end of the log has to be determined again, for example after a NATS restart.
     #[error(transparent)]
     Recover(#[from] Recovery),
 }

@@ -1,8 +1,9 @@
-//! Publishes the messages that a failback has copied back from a subscriber's stream.
+//! Publishes the messages that a *failback* has copied back from a subscriber's stream, after this site lost its own.
+//! It runs before a publication starts to sign.
 //!
-//! Such a *returned* message carries this node's own key. It is published at the position in its `X-Rhio-Source` header, so
-//! that subscribers who have it skip it. Those positions do not continue the present stream's, so returned messages are in
-//! closed logs ahead of the live one.
+//! Such a *returned* message carries this node's own key. It is signed at its position in the earlier stream
+//! (*incarnation*), from its `X-Rhio-Source` header, so that subscribers who have it skip it. Those positions do not
+//! continue the present stream's, so returned messages get closed logs of their own, ahead of the live log.
 
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
@@ -39,7 +40,7 @@ pub(super) async fn prepare(
     logs: &[KnownLog],
 ) -> Result<Lineage, PublishError> {
     let mut lineage = Lineage { created: source.created(), id: source.id(), returned: Vec::new() };
-    // A queue would never drop them, because only the live log acknowledges.
+    // A work-queue or interest stream would never drop them, because only the live log acknowledges messages.
     let Some(oldest) = source.oldest().filter(|_| !source.is_queue()) else { return Ok(lineage) };
     let subject = records::returned(&publication.stream, source.id(), &publication.filter);
     let (handle, known) = cx.state.record::<Vec<Returned>>(&subject).await?;
@@ -98,15 +99,15 @@ struct Backfill<'a> {
     logs: Vec<KnownLog>,
 }
 
-/// A log that is being signed.
 struct Signing {
     signer: Signer,
+    /// The state stream sequence of the log's last append.
     state_seq: u64,
     last: Position,
 }
 
 impl Backfill<'_> {
-    /// The tails of the logs that may list these messages.
+    /// The last position of each log that may list these messages.
     fn tails(&self, returned: &Returned) -> Vec<Position> {
         self.logs.iter().filter(|log| returned.is_in(&log.descriptor)).map(|log| log.through).collect()
     }
@@ -114,6 +115,7 @@ impl Backfill<'_> {
     /// Scans the stream's headers. Returns the returned messages by incarnation, and whether the logs list them all.
     async fn scan(&self) -> Result<Vec<(Returned, bool)>, PublishError> {
         let me = self.cx.me.to_string();
+        // For each incarnation: its messages, its logs' tails, its first position, and whether all are listed.
         let mut incarnations: Vec<(Returned, Vec<Position>, Position, bool)> = Vec::new();
         let mut walk = self.source.walk(&self.publication.filter, (1, self.source.range().1.0), true);
         while let Some(message) = walk.next().await.map_err(SourceError::from)? {

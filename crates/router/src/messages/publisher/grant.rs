@@ -1,5 +1,7 @@
-//! Issues a publication's forwarding grant: who may read it, until when replicas may forward it, which logs it has, and
-//! which of their records the source still retains.
+//! The task that keeps a stream publication's *forwarding grant* up to date.
+//!
+//! The grant is a signed statement for the nodes that forward the publication (*replicas*). Its *terms* are who may read
+//! it, until when it may be forwarded, which signed logs it has, and which of their messages the source still retains.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -100,7 +102,7 @@ async fn terms(
     for closed in &logs.closed {
         let is_of_this_stream = created(&closed.descriptor) == live.source.id();
         let returned = logs.lineage.returned_in(&closed.descriptor).filter(|returned| returned.last >= first.0);
-        // Of an earlier stream incarnation, only returned messages are left.
+        // Of a stream that was deleted, only the messages that a failback has copied back (`returned`) are left.
         let (from, to) = if let Some(returned) = returned {
             let from = SourceSeq(returned.from);
             (if is_of_this_stream { from.min(first) } else { from }, SourceSeq(u64::MAX))
@@ -135,7 +137,7 @@ async fn retained_end(
     Ok(to)
 }
 
-/// The terms of a log whose records from `from` through `to` the source retains.
+/// The terms of a log whose records from `from` through `to` the source retains. `closed` has the head of a closed log.
 async fn log_terms(
     cx: &Context,
     descriptor: &LogDescriptor,

@@ -1,5 +1,7 @@
-//! Recognises a source stream whose `Created` time has changed, as after a restore, by comparing it with the signed
-//! logs.
+//! Recognises a source stream whose `Created` time has changed, as after a restore, so that its signed log can continue.
+//!
+//! A stream's *id* is the first `Created` time under which it was published. When a publication starts, samples of the
+//! stream are compared with this node's logs. On a match, an *alias* from the new time to the id is stored.
 
 use std::cmp::Reverse;
 
@@ -48,7 +50,7 @@ impl KnownLog {
 pub(super) struct StreamHead {
     /// A sample of those that were published locally.
     local: Vec<Position>,
-    /// Whether any carries this node's own key.
+    /// Whether any carries this node's own key, so that it was copied back from a subscriber.
     pub has_returned: bool,
 }
 

@@ -1,6 +1,7 @@
-//! Recovers whole logs that the state stream has lost, as after NATS was restored from a backup.
+//! Recovers whole signed logs that rhio's state stream has lost, as after NATS was restored from a backup.
 //!
-//! Their subscribers still have them. Without recovery, a later subscriber would miss their messages unnoticed.
+//! It runs when a publication starts on another NATS server run. Subscribers still have those logs, and return them on
+//! request. Without that, a later subscriber would miss their messages unnoticed. A log's *epoch* orders it by age.
 
 use std::time::Duration;
 
@@ -161,6 +162,7 @@ async fn query_logs(
     loop {
         match reader.next().await? {
             Some(Frame::Logs(logs)) => return Ok(logs),
+            // The peer may send forwarding grants first.
             Some(Frame::Charter(_)) => {}
             _ => return Ok(Vec::new()),
         }

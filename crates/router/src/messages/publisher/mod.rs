@@ -1,8 +1,8 @@
-//! Signs a source stream into a log and serves that log.
+//! Signs the digests of a source stream's messages into an append-only log, and serves that log to subscribers.
 //!
-//! The [`worker`] runs one [`session`] after another. A session appends operations to the state stream and caches each durable
-//! batch in a ring; [`rhio_core::messages::publisher::ingest`] decides what it signs, acknowledges and counts as lost. [`served_log`] sends from
-//! the ring, or re-reads the source stream for a subscriber that is further behind.
+//! The [`worker`] runs one [`session`] after another. A session stores signed batches in rhio's state stream and caches
+//! them in a ring buffer; [`rhio_core::messages::publisher::ingest`] decides what it signs, acknowledges and counts as
+//! lost. [`served_log`] sends from the ring, or reads the source stream again for a subscriber that is further behind.
 
 pub mod error;
 pub mod failback;

@@ -1,4 +1,5 @@
-//! Prunes an author's logs: drops the operations whose messages have left the source stream.
+//! Prunes this node's signed logs in rhio's state stream. Each log entry (an *operation*) lists a batch of source messages,
+//! and is dropped once those have left the source stream. It runs periodically, and at the start if the state stream is full.
 
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::messages::publisher::signer::Tail;
@@ -41,6 +42,7 @@ pub(super) async fn prune_log(
     first_retained: SourceSeq,
     head: OpSeq,
 ) -> Result<(), PublishError> {
+    // The state stream sequence, number and last source sequence of the first stored operation from `seq` on.
     let read = async |seq: OpSeq| -> Result<Option<(u64, OpSeq, SourceSeq)>, PublishError> {
         let Some(stored) = state.find(subject, seq).await? else { return Ok(None) };
         let operation = stored.operations(state)?.into_iter().next();

@@ -1,5 +1,8 @@
-//! The IO for publishing a work-queue or interest stream; [`rhio_core::messages::queue`] makes the decisions. It also
-//! checks and reports stranded messages, which no subscriber is known to have stored.
+//! The IO for publishing a *queue*: a stream with work-queue or interest retention. [`rhio_core::messages::queue`] decides.
+//!
+//! rhio acknowledges a queued message once a subscriber has stored it; the queue is then *drained* up to there. A message
+//! is *stranded* if subscribers have passed it and none is known to have stored it. It stays queued until a *receipt*, a
+//! subscriber's signed statement of what it stores, covers it, or an operator deletes it.
 
 use std::sync::Arc;
 
@@ -24,7 +27,7 @@ use crate::messages::records;
 use crate::replication::receipts::chain::ChainCheck;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// The state stream and the queue, in which a redelivered message is looked up.
+/// Looks up a redelivered message in the signed logs, which are in rhio's state stream, and in the queue.
 pub(super) struct Streams {
     pub state: Arc<StateStore>,
     pub live: Arc<LiveLog>,

@@ -1,7 +1,8 @@
-//! Finds the log to continue after a start or a failure, and reclaims lost operations from subscribers.
+//! Finds the signed log that a publication continues after a start or a failure, or starts a new one.
 //!
-//! [`rhio_core::messages::publisher::signer::find_log`] decides. This module gives it access to the state stream, the
-//! source stream and the subscribers.
+//! If rhio's state stream has lost the newest log entries (*operations*), they are *reclaimed* from subscribers first,
+//! because signing others under the same numbers would fork the log. [`signer::find_log`] decides. This module gives it
+//! access to the state stream, the source stream and the subscribers.
 
 use std::time::Duration;
 
@@ -87,8 +88,9 @@ pub async fn find_log(
     Ok(found)
 }
 
-/// Whether the source replaces messages and was restored to before its log's end. It may hold values again that no log lists,
-/// so the logs are compacted: subscribers that are past those values skip them, and new ones get them.
+/// Whether a source with per-subject limits or rollups was restored to before its log's end. It may then hold old values
+/// that no log lists any more, so the logs are compacted: subscribers that are past those values skip them, and new ones
+/// get them.
 ///
 /// The `Created` time is no evidence: up to NATS 2.12 a restore keeps it.
 async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &Source) -> Result<bool, PublishError> {
@@ -125,6 +127,7 @@ impl OwnLogs for Logs<'_> {
         own_end(self.cx, log).await
     }
 
+    /// The position that `note` has stored, unless NATS has restarted since and so may have lost the log's end.
     async fn noted(&self, log: LogId) -> Result<Option<Position>, PublishError> {
         let noted = self.cx.state.log_storage(log).await?;
         Ok(noted.filter(|(server, _)| *server == self.server).map(|(_, after)| after))

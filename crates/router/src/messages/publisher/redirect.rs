@@ -1,5 +1,8 @@
-//! Redirects a stream's subscribers to replicas when the author is at its fan-out limit.
-//! [`rhio_core::sources::redirect`] decides.
+//! Redirects a stream's subscribers to *replicas*, other subscribers that forward it, when the publishing node already
+//! serves `max_direct` subscribers itself. It runs while a subscriber watches the log list.
+//!
+//! The subscriber gets the replicas' addresses, their signed *advertisements* of how much they hold, and then a refusal.
+//! [`rhio_core::sources::redirect`] chooses the replicas.
 
 use std::sync::Arc;
 
@@ -54,6 +57,7 @@ impl RedirectCheck {
         let targets: Option<Vec<_>> = publications.iter().map(|of| replicas(cx, of, peer, filter)).collect();
         let Some(targets) = targets.filter(|targets| !targets.is_empty()) else { return Ok(false) };
 
+        // The replicas need time to receive the signed grant that admits this subscriber.
         let delays = publications.iter().filter_map(|of| of.grant()).map(|grant| grant_delay(&grant));
         tokio::time::sleep(delays.max().unwrap_or_default()).await;
         for (publication, (log, replicas)) in publications.iter().zip(targets) {
@@ -87,7 +91,7 @@ fn replicas(
     reader: PublicKey,
     filter: &Filter,
 ) -> Option<(LogId, Vec<PublicKey>)> {
-    // A queue deletes a message once its direct subscribers have it.
+    // A work-queue or interest stream deletes a message once its direct subscribers have it.
     let live = publication.logs().borrow().live.clone().filter(|live| !live.source.is_queue())?;
     let whole = live.progress().borrow().tail.total;
     let readership = &publication.readership;

@@ -1,5 +1,8 @@
-//! Persists which of a queue's messages were [sent](rhio_core::messages::queue::sent) to a subscriber, so that a
-//! reconnect or restart acknowledges only those.
+//! Persists which messages of a *queue* (a work-queue or interest stream) were sent to a subscriber, before they are sent.
+//!
+//! A subscriber acknowledges only a position in the signed log, and may have passed messages without storing them: those
+//! below a *watermark* that it sent with its request (a *pull*), or those that it skipped. So only messages that were
+//! [sent](rhio_core::messages::queue::sent) are acknowledged at the queue. Others need a *receipt*, a signed statement.
 
 use std::sync::Arc;
 
@@ -34,7 +37,7 @@ pub(super) struct Request<'a> {
     pub wanted: Option<Wanted>,
 }
 
-/// Records what a queue's format 1 logs list, before a new log replaces them.
+/// Records what a queue's logs in the old storage format 1 list, before a new log replaces them.
 ///
 /// The new log lists the messages in flight again, and subscribers pass them by their watermarks. Format 1 had no replicas and
 /// no skips, so a subscriber was sent every listed message below its watermark.
@@ -72,6 +75,7 @@ pub(super) struct SentStore {
     wanted: Wanted,
     /// No other node can have forwarded the log.
     is_only_reader: bool,
+    /// For a subscriber that cannot report skipped messages: where this pull started. Earlier ones need a receipt.
     trusted_from: Option<LogOffset>,
     subject: StateSubject,
     handle: Mutex<RecordHandle>,
@@ -111,7 +115,7 @@ impl SentStore {
                 (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
             }
         }
-        // A release with receipts and without the notice confirms its earlier pulls by receipt.
+        // Some releases sign receipts but cannot report skipped messages. Only a receipt confirms their earlier pulls.
         let needs_receipt = has_other_readers
             && connection.supports(receipts::CAPABILITY).await
             && !connection.supports(skipped::CAPABILITY).await;

@@ -1,5 +1,8 @@
-//! Serves a publication's log to one subscriber. Recent batches come from the ring, and older records are read from the
-//! source stream again and checked against their signed digests.
+//! Serves one of this node's signed logs, with its messages, to one subscriber.
+//!
+//! Each log entry (an *operation*) lists the digests of a batch of messages (*records*). Recent batches come from a ring
+//! buffer. Older records are read from the source stream again and checked against their digests. An *omission* is a signed
+//! list of the records that the subscriber's filter leaves out. A *queue* is a work-queue or interest stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,11 +67,11 @@ pub struct ServedMessages {
     progress: watch::Receiver<LogProgress>,
     /// `None` if the log's stream no longer exists, so that all its records are gone.
     source: Option<SourceStream>,
-    /// The records of a closed log that a failback has copied back.
+    /// The records of a closed log that were copied back from a subscriber, and so have other sequences now.
     returned: Option<ForwardedRecords>,
     /// The cached result of [`Self::first_retained`], and when it was read.
     first_retained: Mutex<Option<(SourceSeq, Instant)>>,
-    /// Set for a queue.
+    /// For a queue: the stored record of which messages this subscriber was sent.
     sent: Option<SentStore>,
 }
 

@@ -1,7 +1,7 @@
-//! Distinguishes replicated messages from an application's own messages that carry copied `X-Rhio-` headers.
+//! Distinguishes replicated messages in a source stream from an application's own messages with copied `X-Rhio-` headers.
 //!
-//! Neither is published, or messages could loop. An application that forwards received headers does not expect that, so
-//! its messages are reported.
+//! rhio adds those headers (its *stamp*) to what it replicates, and never publishes a stamped message, or messages could
+//! loop. An application that forwards the headers that it received does not expect that, so its messages are reported.
 
 use std::collections::HashMap;
 
@@ -43,6 +43,7 @@ impl Stamps {
             return Ok(false);
         }
         let Some((_, stamped)) = headers::restore(&message.headers) else {
+            // An incomplete stamp was copied, unless it is from the earlier rhio implementation.
             return Ok(original::author(&message.headers).is_none());
         };
         if !self.is_subscribed(cx, &publication.stream, &message.subject).await? {

@@ -1,4 +1,5 @@
-//! The task of one publication: recovers the log, signs until something fails, drains, and starts over.
+//! The task of one stream publication. Each attempt finds the end of the publication's signed log, and signs the source
+//! stream's messages into it until something fails. The supervisor then retries, as `classify_error` decides.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Audits a destination stream for receipts: finds which records of a log replica it holds.
+//! Scans a destination stream to find which messages of an author's signed log it holds.
+//!
+//! The result goes into *receipts*, a subscriber's signed statements of what it stores. An audit runs when checkpoints and
+//! the stream's state no longer show that. Each log entry (an *operation*) lists the source positions of a batch of messages.
 
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};
@@ -70,7 +73,7 @@ pub async fn run(
     let mut next = OpSeq(from.operation);
     while let Some(commit) = commits.next().await? {
         for operation in commit.operations(state)? {
-            // A rewind repeats operations.
+            // After recovery has rewound the checkpoint, the replica has some operations twice.
             if !(next..end).contains(&operation.seq()) {
                 continue;
             }

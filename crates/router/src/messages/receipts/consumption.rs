@@ -1,5 +1,5 @@
-//! Distinguishes the consumption of a work queue from a purge. A consumed message was delivered first, so removals that
-//! exceed the deliveries are a purge.
+//! Distinguishes the consumption of a destination work queue from a purge, so that this node does not confirm purged
+//! messages to their author. A consumed message was delivered first, so removals that exceed the deliveries are a purge.
 
 use rhio_nats::source::deliveries::Deliveries;
 

@@ -1,4 +1,8 @@
-//! Reads which of a source stream's sequences one of this node's logs lists, to compare them with receipts.
+//! Reads which of a source stream's sequences one of this node's signed logs lists.
+//!
+//! A wait for replication compares them with the subscribers' *receipts*, their signed statements of what they store. Each
+//! log entry (an *operation*) lists a batch of messages and has a running count. Where the count grows as fast as the
+//! sequences, the range is *dense*, and its operations need not be read.
 
 use anyhow::Result;
 use rhio_core::id::{LogId, SourceSeq};

@@ -1,5 +1,8 @@
-//! The task that tracks which source sequences of each log the destination stream holds (its [`Coverage`]), and posts
-//! that to be signed as receipts.
+//! The task that keeps a subscription's *receipts* up to date: its signed statements of which source messages it stores.
+//!
+//! For each of the author's logs it tracks a [`Coverage`], the source sequences that the destination stream holds, and
+//! *posts* that to be signed. Each checkpoint adds a [`Delta`], and the stream's [`Extent`] (bounds and message count)
+//! reveals removals. When those are inconclusive, an *audit* scans the stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +37,7 @@ use crate::status::diagnostic::ErrorCode;
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the destination is polled while no session polls it.
 const POLL_INTERVAL: Duration = Duration::from_secs(4);
-/// The minimum interval between two writes of a coverage. An audit or a replay restores what a crash loses.
+/// The minimum interval between two writes of a coverage. After a crash, an audit or the checkpoints restore the rest.
 const STORE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an audit, as a multiple of its duration.
 const AUDIT_PAUSE_FACTOR: u32 = 10;
@@ -351,7 +354,7 @@ fn earlier_end(of: &LogReplica, subscription: &Subscription) -> u64 {
     replicas.iter().map(|other| other.end().borrow().through.time).max().unwrap_or(0)
 }
 
-/// Removes what precedes the destination's oldest message from the coverage.
+/// Removes the sequences before the destination's oldest message from the coverage.
 async fn trim(log: &mut Log, stream: &SourceStream, subscription: &Subscription) -> Result<()> {
     let Some(oldest) = stream.first_under(&subscription.local_filter_of(&log.replica.descriptor)).await? else {
         log.coverage.trim(None);

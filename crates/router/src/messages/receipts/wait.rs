@@ -1,4 +1,7 @@
-//! Waits for receipts: compares a snapshot of a published stream with what its subscribers have signed for.
+//! The publishing node's side of a wait for replication: which of a stream's messages do the given subscribers still lack?
+//!
+//! It takes a snapshot of the stream's sequences. Each evaluation compares those with the sequences that this node's signed
+//! logs list, and with the subscribers' *receipts*, their signed statements of what they store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +25,7 @@ use crate::replication::receipts::audit::Audits;
 use crate::replication::receipts::chain::ChainCheck;
 use crate::runtime::clock::now_nanos;
 
-/// With more holes than this, the stream's headers are read instead of a list of its holes.
+/// With more deleted sequences (holes) than this, the stream's headers are read instead of a list of the holes.
 const MAX_LISTED_HOLES: u64 = 20_000;
 
 /// The bounds of a stream at one moment. With them, another process can resume a wait.
@@ -38,10 +41,12 @@ pub struct Snapshot {
 pub struct StreamWait {
     stream: String,
     pub snapshot: Snapshot,
+    /// The snapshot's sequences, and the rule that decides when they count as replicated.
     pub barrier: MessageBarrier,
     /// The number of messages that left the stream before their sequences were read.
     vanished: u64,
     logs: BTreeMap<LogId, Listed>,
+    /// Checks that a receipt refers to this node's own version of the log.
     chain: ChainCheck,
     stamps: Stamps,
 }

@@ -1,7 +1,8 @@
-//! Runs the attempts to apply one log, with shared or exclusive access to the destination stream.
+//! Locks the destination stream while a subscription replicates one of its author's signed logs.
 //!
-//! Access is shared, except while a log delivers messages that another author's subscription can deliver too. The other
-//! subscriptions of the stream wait meanwhile, and compare their logs with the stream when they resume.
+//! The lock is shared, except while the log delivers *copied history*: messages that another author's subscription can
+//! deliver too, as after a failback. The stream's other subscriptions then stop and wait. When they resume, they compare
+//! their logs with the stream again, so that no message is written twice.
 
 use std::pin::pin;
 use std::time::Duration;

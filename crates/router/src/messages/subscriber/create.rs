@@ -1,4 +1,5 @@
-//! Creates a missing destination stream from its source's configuration.
+//! Creates a subscription's missing destination stream, if it has `create`. The configuration is requested from the
+//! *author*, the node that publishes the source stream. The subjects cover every local entry that uses the stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +83,7 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
     Ok(())
 }
 
+/// How many bytes longer a local subject is than its source subject.
 fn subject_growth(subscription: &Subscription) -> u64 {
     subscription.local_filter.as_str().len().saturating_sub(subscription.filter.as_str().len()) as u64
 }
@@ -106,7 +108,7 @@ async fn has_other_source(
     false
 }
 
-/// The subjects of all entries that use the stream, since it is never updated.
+/// The subjects of all publications and subscriptions that use the stream, because rhio never updates it later.
 fn local_filters(cx: &Context, subscription: &Subscription, source: &DescribedStream) -> Vec<Filter> {
     // A mirror captures no subjects.
     let published = if source.subjects.is_empty() { &source.filters } else { &source.subjects };
@@ -125,7 +127,7 @@ fn local_filters(cx: &Context, subscription: &Subscription, source: &DescribedSt
     filters
 }
 
-/// A filter that starts with a wildcard would capture JetStream's API, so its parts that are in use replace it.
+/// Replaces a filter that starts with a wildcard by its parts that are in use. It would capture JetStream's API.
 fn narrow(filter: &Filter, in_use: Vec<Filter>) -> Vec<Filter> {
     let starts_with_wildcard = matches!(filter.as_str().split('.').next(), Some("*" | ">"));
     if starts_with_wildcard && !in_use.is_empty() { in_use } else { vec![filter.clone()] }

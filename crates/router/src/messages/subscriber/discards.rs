@@ -1,4 +1,7 @@
-//! Reports a destination that discards messages which their source, a queue, has released. Those have no other copy.
+//! Warns when a destination stream can discard messages that come from a *queue*, a work-queue or interest stream.
+//!
+//! The source deletes such a message once it is replicated, so the destination has the only copy. While a subscription
+//! replicates a queue, this task polls the destination's limits and consumers.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -22,7 +25,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Keeps the subscription's diagnostic about discards up to date, for the queues among `logs`.
+/// Keeps the subscription's diagnostic up to date. `logs` lists the peer's signed logs; those of queues are `consumed`.
 pub(super) async fn watch(
     cx: &Context,
     subscription: &Subscription,

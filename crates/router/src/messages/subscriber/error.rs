@@ -1,4 +1,8 @@
-//! The errors that end a session, their classification, and the timeouts that their messages name.
+//! The errors that end the replication of a signed log into a destination stream, their classification, and the timeouts
+//! that their messages name.
+//!
+//! The *author* signed the log. The *provider* is the peer that serves it: the author, or a *replica* that forwards it. An
+//! *operation* is a log entry that lists a batch of messages (*records*). Checkpoints are in rhio's *state stream*.
 
 use std::time::Duration;
 
@@ -32,7 +36,7 @@ pub enum ApplyError {
     /// The destination is missing although `create` is set.
     #[error("{0}")]
     NotCreated(Diagnostic),
-    /// The destination would discard what the source, a queue, then releases.
+    /// The source is a work-queue or interest stream, which deletes what is replicated.
     #[error(
         "destination stream '{0}' has interest retention and no consumer, so it would discard the queue's messages"
     )]
@@ -65,6 +69,7 @@ pub enum ApplyError {
         /// The last source sequence that is applied.
         after: SourceSeq,
     },
+    /// A replica has nothing more, although the author may.
     #[error("replica {0} has no newer messages from the author")]
     Exhausted(PublicKey),
     /// A replica advertises more and does not deliver it.
@@ -89,15 +94,16 @@ pub enum ApplyError {
          at a lower rate"
     )]
     Dropped,
-    /// The author is recovering its log from this node, so nothing may be in flight.
+    /// The session must stop writing, usually because the author is recovering its log from this node.
     #[error("replication is paused while the author recovers lost log entries from this node")]
     Recalled,
     /// The destination's configuration or leader has changed, which may change the write strategy.
     #[error("the destination stream was reconfigured or replaced; restarting the subscription")]
+    // rename: DestinationChanged
     Changed,
     #[error("the destination stream was deleted and recreated; restarting the subscription")]
     Recreated,
-    /// Another message has taken the sequence of a committed one.
+    /// Another message has taken the sequence of a checkpointed one.
     #[error("the destination stream was restored from an older backup; replicating the missing messages again")]
     Overwritten(LocalSeq),
     #[error("the subscription was paused, resumed or resynced")]

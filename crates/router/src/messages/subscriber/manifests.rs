@@ -1,4 +1,7 @@
-//! Reads a log's operations from a provider without acknowledging them, and by default without their payloads.
+//! Reads a peer's signed log to compare it with the destination stream, without acknowledging anything.
+//!
+//! Each log entry (an *operation*) has a *manifest*: the source positions and digests of a batch of messages. A request for
+//! a log (a *pull*) has *watermarks* (`floors`), the positions up to which no payloads are wanted. By default none are.
 
 use std::time::Duration;
 
@@ -16,19 +19,19 @@ use super::error::{ApplyError, STALL_TIMEOUT};
 use crate::replication::client;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 
-/// Bytes that are read per pull. A provider stops 6 MiB ahead of the last acknowledgement, and none is sent here: it would
-/// release the messages of a queue.
+/// The bytes that are read per pull. The peer stops 6 MiB ahead of the last acknowledgement. None is sent here, because
+/// a work queue would then delete its messages.
 const PAGE_BYTES: u64 = 4 << 20;
-/// How often a silent provider's connection is checked.
+/// How often the connection of a silent peer is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A reader of one log.
 pub struct Manifests<'a> {
     connection: &'a Connection,
     descriptor: &'a LogDescriptor,
     filter: &'a Filter,
     floors: Vec<Floor>,
     head: Option<Head>,
+    /// The open pull.
     page: Option<(FrameWriter, FrameReader)>,
 }
 
@@ -55,7 +58,7 @@ impl<'a> Manifests<'a> {
         Ok(self.next_with_slots(grace).await?.map(|(operation, _)| operation))
     }
 
-    /// Like [`next`](Self::next), with the operation's slots, which are not verified.
+    /// Like [`next`](Self::next), with a slot per message that has its payload or marks it absent. Those are not verified.
     pub async fn next_with_slots(
         &mut self,
         grace: Option<Duration>,

@@ -1,7 +1,7 @@
-//! Writes an author's messages into a destination stream.
+//! Verifies another node's signed logs, and writes their messages into a destination stream.
 //!
-//! The [`worker`] runs one [`session`] for each of the author's logs. A session starts with [`recovery`], verifies batches,
-//! passes them to the [`writer`] and commits what the stream has acknowledged. [`stores`] has the rules for KV buckets and
+//! The [`worker`] runs one [`session`] for each log. A session starts with [`recovery`], verifies batches, passes them
+//! to the [`writer`], and checkpoints what the stream has acknowledged. [`stores`] has the rules for KV buckets and
 //! object stores.
 
 mod access;

@@ -1,7 +1,7 @@
-//! Detects a replica that falls behind the author who has redirected the subscriber to it.
+//! Detects a slow *replica*: a forwarding node to which the publishing node (the *author*) has redirected this subscriber.
 //!
-//! The subscriber keeps watching the author's log list. It leaves a replica that lacks a log or does not keep up, because the
-//! waiting messages may expire at the author.
+//! The subscriber keeps watching the heads of the author's signed logs. It leaves a replica that lacks a log or does not
+//! keep up, because the waiting messages may expire at the author.
 
 use std::time::Duration;
 

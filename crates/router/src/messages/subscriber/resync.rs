@@ -1,7 +1,8 @@
-//! Appends the messages that the source holds and the destination has lost, up to the checkpoint.
+//! `rhio resync`: appends the messages that the source holds and the destination stream has lost, up to the checkpoint.
 //!
-//! A resync deletes nothing and moves no checkpoint. It compares the log's manifests with the destination each time it starts,
-//! so it can be interrupted anywhere and writes no message twice.
+//! Each entry (*operation*) of the author's signed log lists a batch of messages (*records*). A resync reads those lists,
+//! looks the messages up in the destination, and pulls payloads only where some are missing. It deletes nothing and moves
+//! no checkpoint, so it can be interrupted anywhere and writes no message twice.
 
 use std::collections::HashSet;
 
@@ -39,7 +40,7 @@ use crate::replication::client;
 use crate::runtime::clock::now_nanos;
 use crate::status::Count;
 
-/// After this many payload bytes without a missing message, the resync returns to reading manifests only.
+/// After this many payload bytes without a missing message, the resync goes back to reading the log without payloads.
 const MAX_UNNEEDED_BYTES: u64 = 8 << 20;
 
 /// One log to resync.
@@ -61,12 +62,14 @@ struct Resync<'a> {
     writer: StreamWriter<'a>,
     /// The destination's messages when the resync started.
     index: Index,
+    /// What still fits into the destination without evicting newer messages.
     budget: Backfill,
-    /// The watermarks of `start` and of the destination's `max_age`.
+    /// The source positions up to which `start` and the destination's `max_age` exclude messages.
     floors: Vec<Floor>,
-    /// The messages that the original rhio has delivered. They are not in the index.
+    /// Recognises the messages that the earlier rhio implementation has delivered. They are not in the index.
     delivered: Delivered,
     original: original::Target<'a>,
+    /// Cancelled when another subscription needs exclusive access to the destination.
     preempted: CancellationToken,
     report: ResyncReport,
     over_budget: u64,
@@ -81,7 +84,7 @@ pub async fn run(
     report: ResyncReport,
 ) -> Result<ResyncReport, ApplyError> {
     let log = target.log;
-    // A queue deletes what this node has committed.
+    // A work-queue or interest source (`consumed`) has deleted what this node has checkpointed.
     let has_any = !log.consumed && !subscription.scope.is_covered();
     let Some(replica) = subscription.replicas.find(log.descriptor.id()).filter(|_| has_any) else { return Ok(report) };
     let committed = replica.end().borrow().head;

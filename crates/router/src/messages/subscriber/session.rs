@@ -1,7 +1,9 @@
-//! Replicates one log: reads the provider's batches, writes the destination, and commits checkpoints.
+//! The event loop that replicates one signed log into a destination stream. [`open`] starts it.
 //!
-//! [`open`] fences earlier writers, recovers and pulls. The loop in this file then passes each [`batch`] to the writer, and
-//! [commits](commit) the operations that the destination has acknowledged.
+//! The *provider*, which is the log's author or a *replica* that forwards it, sends batches: a signed log entry (an
+//! *operation*) with its messages (*records*). The *applier* verifies each, and the writer publishes it. Once the destination
+//! has acknowledged them, operations are *committed* to rhio's state stream as the checkpoint, and acknowledged to the
+//! provider. A *queue* is a stream with work-queue or interest retention.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,7 +66,7 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an interrupted session may take to finish a write, and then to commit. Both fit into the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// The provider's list of the author's logs.
+/// The provider's list of the author's logs, with their heads.
 pub type LogList = watch::Receiver<Vec<LogState>>;
 
 /// One log to replicate.
@@ -75,7 +77,7 @@ pub struct Assignment {
     pub logs: LogList,
     pub provider: Provider,
     pub destination: DestinationIdentity,
-    /// The subscription's `start` skips the messages up to here.
+    /// The subscription's `start` setting skips the messages up to here.
     pub start: Option<Position>,
     /// The source timestamp up to which earlier logs of the same messages were applied.
     pub follows: u64,
@@ -120,7 +122,7 @@ struct Session<'a> {
     /// Acknowledges commits to the provider.
     acks: FrameWriter,
     tracker: Tracker,
-    /// Which absent messages are no loss.
+    /// Decides which absent messages count as lost.
     absence: AbsenceRule,
 
     /// The applier skips the messages that the provider, a replica, lacks, although the author may have them.
@@ -129,7 +131,7 @@ struct Session<'a> {
     renamed: TransformedRecords,
     /// Checks batches while the destination may have their messages from another origin.
     guard: Option<Guard>,
-    /// Where the original rhio may have delivered messages.
+    /// The inputs for recognising messages that the earlier rhio implementation has delivered.
     original: original::Target<'a>,
 
     /// The position of the last accepted record.
@@ -188,7 +190,8 @@ impl Session<'_> {
         let mut committing: Committing = None;
         let mut outcome = self.run(&mut reader, logs, primaries.as_ref(), halt, &mut committing).await;
         if outcome.as_ref().is_err_and(ApplyError::is_checkpoint_refused) {
-            // Only a refused commit leaves every accepted batch sent, and a secondary may not write out of turn.
+            // Only a refused commit leaves every accepted batch sent. No further batch may be written ahead of the
+            // overlapping subscriptions (`primaries`).
             let reader = (self.is_commit_refused && primaries.is_none()).then_some(&mut reader);
             outcome = Box::pin(self.confirm_writes(reader, halt)).await.and(outcome);
         } else if outcome.as_ref().is_err_and(|error| !error.is_local()) {
@@ -410,7 +413,8 @@ impl Session<'_> {
             _ if has_rejected_job => SessionEnd::Rejected,
             end => end,
         };
-        // Intents are exact, whereas a watermark could pass a message that a foreign write has displaced.
+        // An `exclusive` stream has exact write-ahead records. A position could pass a message that a foreign write
+        // displaced.
         let is_trusted =
             !self.subscription.writes.exclusive && self.writer.sink().capabilities().trusts_acks_after(end);
         if let Some(through) = acknowledged.filter(|_| is_trusted) {

@@ -1,8 +1,8 @@
-//! Records that a subscription has skipped messages while a replica served it, and reports that to a queue's author.
+//! Records that a subscription has skipped messages while a forwarding node (a *replica*) served it, and later reports
+//! that to the publishing node (the *author*) if the source is a work-queue or interest stream.
 //!
-//! The author may have sent those payloads in an interrupted session, and would treat the subscriber's position as
-//! proof that they are stored. A replica does not report whether the source is a queue, so this is recorded for every
-//! stream.
+//! The author may have sent those payloads in an interrupted session, and would delete them on the subscriber's next
+//! acknowledgement. A replica does not report the source's retention, so skips are recorded for every stream.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
@@ -17,7 +17,7 @@ use super::error::ApplyError;
 use crate::messages::records::{self, StoredPosition};
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
 
-/// Records a skip in or before this operation. This must precede its commit.
+/// Records a skip in or before this entry of the signed log. This must precede its checkpoint.
 pub async fn store(
     state: &StateStore,
     log: &LogDescriptor,
@@ -30,7 +30,7 @@ pub async fn store(
     state.write_record(record, &StoredPosition::from(through)).await
 }
 
-/// Sends the record, if there is one. This must precede the pull's first acknowledgement.
+/// Sends the last skipped position, if there is one. This must precede the first acknowledgement on `pull`.
 pub async fn notify(
     state: &StateStore,
     log: &LogDescriptor,

@@ -1,4 +1,5 @@
-//! Distinguishes the messages that a destination has replaced by design from those that it has lost.
+//! Distinguishes the messages that a destination stream has replaced by design, through a per-subject limit or a rollup,
+//! from those that it has lost. `rhio verify` and `rhio resync` use it.
 
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, HeaderFlags};
@@ -49,6 +50,7 @@ pub async fn is_lost(
     position: Position,
 ) -> Result<bool, SinkError> {
     let Some(filter) = literal(subject).filter(|_| stream.replaces) else { return Ok(true) };
+    // For KV keys and object metadata only the newest message counts, unless a local application wrote that.
     if is_versioned(subject) {
         let last = cx.client.last_stored(&stream.name, filter.as_str()).await?;
         return Ok(last.is_some_and(|last| is_stray(cx, &stream.name, &last)));

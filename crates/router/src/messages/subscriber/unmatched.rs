@@ -1,4 +1,5 @@
-//! Reports a subscription whose subject matches none of the messages that its author has published, as after a typo.
+//! A task per subscription that reports when its subject matches none of the messages that the peer has published, as
+//! after a typo. It relies on the message counts of the peer's signed logs, which include the unmatched messages.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,9 @@
-//! The worker of one subscription: watches the author's logs, and replicates, resyncs or only observes them.
+//! The task of one stream subscription. It watches the list of the publishing node's (the *author's*) signed logs, and
+//! replicates each in a *session*. While the subscription is paused it only tracks the lag, and on request it *resyncs*:
+//! it restores the messages that the destination has lost.
+//!
+//! The list comes from the *provider*: the author, or a *replica* that forwards its logs. [`Subscriber`] selects the
+//! provider, and retries after errors.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -47,7 +52,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const LAG_INTERVAL: Duration = Duration::from_secs(1);
 /// A resync blocks replication, so it is abandoned after this many failures.
 const MAX_RESYNC_FAILURES: u32 = 8;
-/// Publications whose retry state is kept.
+/// The number of the author's publications above which unused retry states are dropped.
 const MAX_RETRY_STATES: usize = 256;
 
 /// Runs one subscription until it is stopped.
@@ -205,7 +210,7 @@ impl LogConsumer for MessageSubscriber<'_> {
 }
 
 impl MessageSubscriber<'_> {
-    /// Shows position and lag until the subscription is resumed.
+    /// Reports the position and lag of a paused subscription until it is resumed.
     async fn observe(
         &self,
         provider: &Provider,
@@ -290,7 +295,7 @@ impl MessageSubscriber<'_> {
         Err(ApplyError::Command)
     }
 
-    /// The watermark up to which `start` skips a log.
+    /// The position up to which the subscription's `start` setting skips a log.
     async fn start(
         &self,
         worker: &mut WorkerState,
@@ -311,7 +316,7 @@ impl MessageSubscriber<'_> {
         Ok(position.watermark(log))
     }
 
-    /// Starts a session for each log in its turn, until something fails or `requests` change.
+    /// Starts a session for each log once its predecessors are complete, until something fails or `requests` change.
     async fn replicate(
         &self,
         worker: &mut WorkerState,

@@ -1,7 +1,8 @@
-//! Writes one log to its destination stream, by driving the core's [`Writer`] over a NATS connection.
+//! Writes the verified messages (*records*) of one signed log to the destination stream, one batch (*operation*) at a time.
 //!
-//! The core chooses the write mode and tracks the acks. This module adds what depends on the records: it skips oversized
-//! ones, writes keys only if they are newer, and applies removals.
+//! The IO-free [`Writer`] chooses the write mode and tracks the acks. This module drives it over a NATS connection, and adds
+//! what depends on the records: it skips oversized ones, writes contested keys only if they are newer, and applies the
+//! source's *removals*, which are rollups and deletes. A *queue* is a work-queue or interest stream.
 
 use std::slice;
 use std::sync::Arc;
@@ -40,7 +41,6 @@ pub fn count_writers(cx: &Context, subscription: &Subscription) -> u64 {
     all.iter().filter(|other| other.stream == subscription.stream && !other.scope.is_covered()).count().max(1) as u64
 }
 
-/// What a [`StreamWriter`] writes.
 #[derive(Clone, Copy)]
 pub enum Purpose {
     /// The messages after a checkpoint, which has this destination sequence. The author's removals are applied too.
@@ -114,7 +114,7 @@ impl<'a> StreamWriter<'a> {
         self.destination.exclusive.as_deref()
     }
 
-    /// Whether an earlier session's intent shows that a record is stored.
+    /// Whether the write-ahead record of an `exclusive` stream shows that an earlier session has stored this record.
     pub fn is_stored(&self, record: &Outgoing) -> bool {
         self.exclusive().is_some_and(|exclusive| exclusive.stored.contains(record.position, &record.parts.subject))
     }
@@ -137,8 +137,8 @@ impl<'a> StreamWriter<'a> {
         Ok(())
     }
 
-    /// Checks the records' route, finds the removals in the operation's gaps, and probes the limits that the server does
-    /// not report, as far as these records need them.
+    /// Checks that the records' subjects lead to the stream, finds the deletes among the operation's missing messages, and
+    /// probes the limits that the server does not report, as far as these records need them.
     pub async fn prepare(&mut self, write: &Write, store: &StateStore) -> Result<(), ApplyError> {
         self.destination.sink.check_route(&write.records).await?;
         if self.removal.is_some() {
@@ -155,7 +155,7 @@ impl<'a> StreamWriter<'a> {
         Ok(self.destination.sink.probe_control_lines(&stamp, &write.records).await?)
     }
 
-    /// Removes the records that the original rhio has delivered.
+    /// Removes the records that the earlier rhio implementation has delivered before a migration.
     pub async fn skip_delivered(&mut self, write: &mut Write, target: &original::Target<'_>) -> Result<(), ApplyError> {
         self.retry.delivered.remove_from(write, target, &self.destination.sink).await
     }

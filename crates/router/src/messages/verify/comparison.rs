@@ -1,4 +1,7 @@
-//! Runs `rhio verify` for a stream subscription: waits for replication, then runs the source and destination passes.
+//! Runs `rhio verify` for a stream subscription, which compares the destination stream with the source.
+//!
+//! It waits for replication to catch up. The source pass then finds missing and altered messages, and the destination pass
+//! finds extra and reordered ones. Each `Source` is one of the peer's publications that feed the subscription.
 
 use anyhow::{Result, ensure};
 use rhio_api::model::Verification;

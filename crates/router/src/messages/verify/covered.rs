@@ -1,5 +1,7 @@
-//! Checks a receipt for a stream in which newer messages replace older ones. The destination's state cannot distinguish
-//! a replaced message from a lost one, but the source still holds a lost one.
+//! Checks a subscriber's *receipt*, its signed statement of which source sequences it stores (*covers*), against the source.
+//!
+//! It runs when the publishing node waits for replication, if newer messages replace older ones in the destination. The
+//! destination's state cannot distinguish a replaced message from a lost one, but the source still holds a lost one.
 
 use anyhow::Result;
 use rhio_core::messages::verify::content::Fingerprinter;
@@ -12,8 +14,8 @@ use crate::messages::context::Context;
 use crate::messages::provenance::source_position;
 use crate::messages::subscription::Subscription;
 
-/// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's incarnation and a
-/// sequence. `false` if the author cannot list its messages.
+/// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's id and a
+/// sequence. Returns `false` if the publishing node cannot list its messages.
 pub async fn lacks_covered(
     cx: &Context,
     subscription: &Subscription,

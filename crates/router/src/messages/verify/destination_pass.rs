@@ -1,5 +1,8 @@
-//! The second pass of a comparison: walks the destination to find extra and reordered messages, and locally changed
-//! keys.
+//! The second pass of `rhio verify`: scans the destination stream for extra and reordered messages, and locally changed keys.
+//!
+//! The first pass has put the messages that the source listed into [`Matches`]. Any other is *excused* if retention, another
+//! writer or a *seed* (an initial backup or mirror of the source) explains it. Both streams keep changing, so a *suspect*
+//! is confirmed with the publishing node (the *author*) before it is reported.
 
 use std::time::Duration;
 

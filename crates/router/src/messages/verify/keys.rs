@@ -1,4 +1,5 @@
-//! Finds the KV keys that have a value here and no message at the source.
+//! Finds the replicated KV keys that have a value here and no message at the source, as after a missed delete.
+//! `rhio verify` reports them, and `rhio resync --prune` removes them. A [`Source`] queries the publishing node.
 
 use anyhow::Result;
 use rhio_core::messages::verify::content::{is_key, is_tombstone};

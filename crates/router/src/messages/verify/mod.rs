@@ -1,8 +1,9 @@
-//! Compares a destination stream with its source, and prunes the KV keys that the source no longer has.
+//! `rhio verify` and `rhio resync --prune`: compares a destination stream with its source, and prunes the KV keys that the
+//! source no longer has.
 //!
-//! Manifests list what was published, not what the source still holds, so the author's [`server`] lists that. One pass
-//! looks up each listed message in the destination, and a second walks the destination for the rest. Both streams keep
-//! changing, so a suspected difference is confirmed against their current state.
+//! The signed logs list what was published, not what the source still holds, so the publishing node's [`server`] lists that.
+//! One pass looks up each listed message in the destination, and a second scans the destination for the rest. Both streams
+//! keep changing, so a suspected difference is confirmed against their current state.
 
 mod comparison;
 mod covered;

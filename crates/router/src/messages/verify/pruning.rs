@@ -1,8 +1,8 @@
-//! Removes the KV keys that the source no longer has.
+//! `rhio resync --prune`: removes the replicated KV keys that the publishing node (the *author*) no longer has.
 //!
 //! A key is purged only up to the revision that was read before the author was queried, so a concurrent write survives.
-//! No tombstone is written, because a two-way setup would replicate it back. A first pass finds the keys, so that a
-//! mass delete is held before any is removed.
+//! No tombstone is written, because a two-way setup would replicate it back. A first pass finds the keys, so that a mass
+//! delete can be held for an operator's confirmation before any is removed.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rhio_api::CommandError;

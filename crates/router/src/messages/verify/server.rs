@@ -1,4 +1,7 @@
-//! The author's side of `rhio verify`: lists and checks a source stream's messages for a subscriber that may read them.
+//! The publishing node's side of `rhio verify`: responds to `stream-digests` requests from a subscriber with read access.
+//!
+//! It lists the fingerprints of a range of the source stream, checks which of given sequences it still holds, or checks
+//! which KV keys exist. Messages that this node does not publish are left out.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -80,7 +83,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The position at which a message is published, if it is this node's to publish.
+    /// The position at which a message is published. One that was replicated here has none, unless it is this node's own
+    /// and a failback has copied it back (`returned`).
     fn position(&self, message: &Scanned) -> Option<Position> {
         let flags = HeaderFlags::of(&message.headers);
         if !flags.came_through_rhio {

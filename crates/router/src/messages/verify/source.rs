@@ -1,5 +1,8 @@
-//! The subscriber's side of `rhio verify`: queries one of the author's publications, and tracks how much of it is
-//! committed here.
+//! The subscriber's side of `rhio verify`: queries the publishing node (the *author*) about its source stream, and waits
+//! for replication to catch up.
+//!
+//! Progress is read from the local *replicas* of the author's signed logs, which end at what is *committed* (checkpointed).
+//! A stream's *incarnation* is an id that changes when it is re-created.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! The first pass of a comparison: looks up each of the source's messages in the destination, to find missing and
-//! altered ones.
+//! The first pass of `rhio verify`: looks up each of the source's messages in the destination stream, to find missing and
+//! altered ones. The publishing node lists them page by page, each with its position and a fingerprint.
+//!
+//! An absent message is *excused* if retention or the subscription's `start` explains it, and *in flight* if it is after
+//! the checkpoint. Otherwise it is missing, once the source confirms that it still has it.
 
 use anyhow::{Context as _, Result, ensure};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
@@ -34,6 +37,7 @@ struct Pass<'a> {
     retention: Retention<'a>,
     /// The subscription's `start` skips the messages up to here.
     start: Option<Position>,
+    /// The source sequence of the checkpoint.
     committed: u64,
     last_in_flight: u64,
 }
@@ -182,7 +186,8 @@ impl Pass<'_> {
     }
 }
 
-/// Re-reads the destination for each query, because it keeps evicting during a comparison.
+/// Checks whether the destination's own retention explains a missing message. It reads the destination again for each
+/// query, because that keeps evicting during a comparison.
 struct Retention<'a> {
     source: &'a Source<'a>,
     limits: StreamFacts,

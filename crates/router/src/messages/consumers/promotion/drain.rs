@@ -1,4 +1,5 @@
-//! Decides whether the source stands still, and whether all its messages are here.
+//! Checks for a planned `rhio promote` that the source site is drained: its producers and consumers are idle, and all its
+//! messages are replicated here. Each check returns a *blocker*, the message that tells the operator what it waits for.
 
 use std::time::Duration;
 
@@ -15,11 +16,12 @@ use crate::messages::subscription::Subscription;
 /// How long the source must be unchanged to count as drained.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
-/// What must stand still at the source.
+/// The counters at the source that must not change.
 #[derive(Default, PartialEq)]
 struct Activity {
+    /// The last published sequence of each stream.
     published: Vec<u64>,
-    /// The name, role, floor and last delivery of each consumer that could move.
+    /// The name, role, ack floor and last delivered sequence of each consumer that could move.
     consumers: Vec<(String, Site, u64, u64)>,
 }
 
@@ -27,7 +29,8 @@ impl Activity {
     fn of(cache: &Cache, only: Option<&str>) -> Self {
         let mut activity = Self::default();
         for stream in cache.streams() {
-            // Other applications still need the producers. A 0.4 source cannot count a growing backlog.
+            // When only one consumer moves, producers may keep running. But rhio 0.4, which sends no `terms`, cannot count
+            // a growing backlog.
             if only.is_none() || stream.terms.is_none() {
                 activity.published.push(stream.last_published);
             }
@@ -47,7 +50,7 @@ impl Activity {
 pub struct QuietPeriod(Option<(Activity, Instant, &'static str)>);
 
 impl QuietPeriod {
-    /// Takes a fresh snapshot. Returns a blocker until the source has been unchanged for long enough.
+    /// Compares the snapshot in `cache`, which must be new, with the last. Returns a blocker until the source is idle.
     pub fn observe(&mut self, cache: &Cache, only: Option<&str>) -> Option<String> {
         let activity = Activity::of(cache, only);
         let blocker = match &self.0 {
@@ -65,7 +68,7 @@ impl QuietPeriod {
     }
 }
 
-/// Names a subscription from this author into the stream that still lacks messages at the `deadline`.
+/// Waits for every subscription from the same peer into this stream. Returns a blocker if one is behind at the `deadline`.
 pub async fn unreplicated(
     cx: &Context,
     subscription: &Subscription,

@@ -1,4 +1,7 @@
-//! Compares the messages that are pending at the source with those that are pending here.
+//! Compares a consumer's backlog at the source site with that of its paused local copy, for `rhio promote`.
+//!
+//! It scans the local stream from the copy's position and looks up each message at the source. The result, a [`Proof`],
+//! counts the messages that a promotion would skip or replay. A *drill* is a forced promotion that was only a test.
 
 use std::collections::HashMap;
 
@@ -18,9 +21,9 @@ use crate::messages::description::DescribedStream;
 /// Where the size of the source's backlog comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Backlog {
-    /// The snapshot. It is exact if the source is drained.
+    /// The counts in the last snapshot of the source's consumers. They are exact if the source is idle.
     Reported,
-    /// The source counts it, or else the snapshot.
+    /// A `consumer-backlog` request to the source, with the snapshot as a fallback.
     PreferCounted,
     /// The source must count it, because producers may be running.
     Counted,
@@ -45,7 +48,7 @@ pub async fn measure(
             is_fresh = outcome.candidate.is_some_and(|candidate| candidate.is_fresh);
             let counted = Box::pin(counted(destination, stream, source, backlog, count_by)).await?;
             let filters = config::filters(&local.config)?;
-            // Not from its floor: it may have acknowledged messages above that.
+            // Not from its ack floor, because it may have acknowledged messages above that.
             let next = local.delivered.saturating_add(1);
             let mut tally = Tally::new(filters, source.consumer.floor(), next, stream.last_seq);
             if let Some(entry) = destination.ownership.entries.get(&outcome.name) {
@@ -65,7 +68,7 @@ pub async fn measure(
     Ok(proofs)
 }
 
-/// The source's count of its backlog; `None` if the snapshot's has to do.
+/// Has the source count the consumer's backlog. `None` if the snapshot's count is to be used.
 async fn counted(
     destination: &Destination<'_>,
     stream: &DescribedStream,
@@ -73,7 +76,7 @@ async fn counted(
     backlog: Backlog,
     deadline: Instant,
 ) -> Result<Option<u64>> {
-    // A 0.4 source cannot count.
+    // rhio 0.4, which sends no term, does not support the request.
     if backlog == Backlog::Reported || site.term.is_none() {
         return Ok(None);
     }
@@ -83,7 +86,7 @@ async fn counted(
     }
 }
 
-/// Makes the next round search the whole stream for a copy's missing backlog. Returns whether that search is still to come.
+/// Extends a copy's backward scan to the whole stream, to find missing backlog. Returns whether that scan is unfinished.
 pub fn search_whole_stream(cache: &mut Cache, outcome: &Outcome) -> bool {
     let Some((lookback, cursor)) = cache.lookbacks.get_mut(&outcome.name).zip(outcome.cursor.as_ref()) else {
         return false;

@@ -1,4 +1,6 @@
-//! The positions, counts and notes that `rhio promote` prints.
+//! Builds the report of `rhio promote`, which hands paused copies of the source site's consumers to local applications.
+//!
+//! For each consumer it gives the next sequence, the backlog, and how many messages may be replayed or skipped.
 
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::messages::consumers::roles::Relation;
@@ -18,6 +20,7 @@ const UNREPLICATED: &str = "the source has messages that are not replicated yet;
 pub struct Reporter<'a> {
     pub destination: &'a Destination<'a>,
     pub cache: &'a Cache,
+    /// False if the source is unreachable, so that the snapshot in `cache` is old.
     pub is_fresh: bool,
     pub dry_run: bool,
     pub force: bool,
@@ -48,7 +51,7 @@ impl Reporter<'_> {
         let action = case.action(self.force);
         let role = match outcome.role {
             _ if action != Action::Leave => ConsumerRole::Promoted,
-            // It could not be created.
+            // It was meant to be a copy, but could not be created.
             ConsumerRole::Following => ConsumerRole::Unsupported,
             role => role,
         };
@@ -70,7 +73,7 @@ impl Reporter<'_> {
         moved
     }
 
-    /// Says where the backlog of a consumer that cannot follow starts, so that it can be read by hand.
+    /// A note on where the backlog of an unsupported consumer starts, so that the operator can read it by hand.
     async fn lost_backlog(&self, case: &Case<'_>, moved: &mut MovedConsumer, deadline: Instant) -> Option<String> {
         let source = case.outcome.source.as_ref().filter(|_| case.outcome.role == ConsumerRole::Unsupported)?;
         let found = Box::pin(proof::find_backlog(self.destination, self.cache, source, self.is_fresh, deadline)).await;

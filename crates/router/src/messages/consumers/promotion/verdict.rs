@@ -1,4 +1,8 @@
-//! What `rhio promote` does with each consumer, and what it says about it. No IO.
+//! Decides what `rhio promote` does with each consumer, what blocks that, and which notes the operator gets. No IO.
+//!
+//! A paused local consumer *follows* if rhio moves it along with the source site's consumer. A [`Proof`] counts the
+//! messages that a promotion would skip or replay. A *drill* is a forced promotion while the source is still active.
+//! Each promotion starts a new numbered *term*, which shows whose position is newer.
 
 use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::promotion::{Candidate, Plan, Proof};
@@ -8,10 +12,8 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use crate::messages::consumers::config;
 use crate::messages::consumers::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 
-/// What a promotion does with a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Nothing.
     Leave,
     /// Makes it active. With a kind, it starts a new term.
     Activate(Option<PromotionKind>),
@@ -22,7 +24,7 @@ pub enum Action {
 /// Why a consumer cannot move.
 pub struct Blocker {
     pub text: String,
-    /// Waiting does not cure it.
+    /// Retrying does not help.
     pub is_final: bool,
 }
 
@@ -76,7 +78,7 @@ impl Case<'_> {
         }
     }
 
-    /// Why a planned promotion could skip or repeat messages. With `is_check`, the application may still be running.
+    /// Why a planned promotion could skip or repeat messages. In a dry run, the application may still be running.
     pub fn blocker(&self, is_check: bool) -> Option<Blocker> {
         let Outcome { name, role, candidate, .. } = self.outcome;
         let blocker = match (self.plan(), candidate) {
@@ -146,7 +148,7 @@ impl Case<'_> {
         }
     }
 
-    /// A following consumer that only one site has.
+    /// The blocker of a following consumer that exists at only one site.
     fn unpaired(&self, is_check: bool) -> Option<Blocker> {
         let Some(local) = self.local else { return Some(wait(format!("is not ready ({}); try again", self.reason()))) };
         (is_check || (self.outcome.is_copy && local.backlog() > 0)).then(|| {

@@ -1,6 +1,8 @@
-//! Passes deliveries to [`Ingest`](rhio_core::messages::publisher::ingest::Ingest), with the reads that its decisions need.
+//! Passes the messages that a publication's NATS consumer (the [`Follower`]) delivers to
+//! [`Ingest`](rhio_core::messages::publisher::ingest::Ingest), which decides whether to sign, skip or reject each.
 //!
-//! Those reads are rare and their futures large, so they are boxed: the future of [`Session::take`] is made for each message.
+//! A message with rhio's headers (`stamped`) is not signed: it was replicated here, or an application copied those headers.
+//! The reads that some decisions need are rare and have large futures. They are boxed to keep the per-message future small.
 
 use futures_util::FutureExt;
 use rhio_core::log::record::Position;
@@ -86,7 +88,7 @@ impl Session {
         Ok(())
     }
 
-    /// Reports that `gone` messages are missing before `next`, if they were the publication's.
+    /// Reports that `gone` messages left the stream unread before `next`, if they were the publication's.
     pub(super) fn report_gap(&mut self, next: Position, gone: u64) {
         if let Some(Gap { count, is_history }) = self.ingest.gap(next, gone) {
             let absence = if is_history { Absence::History } else { Absence::Loss };

@@ -1,5 +1,8 @@
-//! The event loop that signs one log. It reads deliveries from the source stream, appends operations to the state
-//! stream, and acknowledges a queue's messages.
+//! The event loop that signs a source stream into a log, from one recovery to the next error.
+//!
+//! It batches the messages that a NATS consumer (the [`Follower`]) delivers, signs each batch as one *operation*, and
+//! appends that to rhio's state stream. Only then may subscribers get it. If the source is a *queue* (work-queue or interest
+//! retention), the *ledger* holds each message's ack until a subscriber has stored it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -49,7 +52,6 @@ struct Blocked {
     rejections: u32,
 }
 
-/// Signs one log, from a recovery to the next error.
 pub(super) struct Session {
     cx: Arc<Context>,
     publication: Arc<Publication>,
@@ -58,7 +60,7 @@ pub(super) struct Session {
     live: Arc<LiveLog>,
     ingest: Ingest<Ack>,
     stamps: Stamps,
-    /// The sequence of the last message that a failback has copied back.
+    /// The sequence of the last message that was copied back from a subscriber after this site lost its stream.
     last_returned: SourceSeq,
     /// The memory budget for records that wait to be signed.
     memory: Allotment,
@@ -74,7 +76,7 @@ pub(super) struct Session {
     pruned_at: Instant,
     /// The status reports a stalled queue.
     is_stalled: bool,
-    /// The work queue goes to its local workers once the signed jobs have left. Nothing more is signed.
+    /// Set while a work queue is handed over to local workers, which waits for the signed jobs. Nothing more is signed.
     release: Option<Arc<Release>>,
 }
 
@@ -157,7 +159,7 @@ impl Session {
         }
     }
 
-    /// Waits for the append in flight. Returns what the next session must not count again.
+    /// Waits for the append in flight. Returns the losses that the next session must not count again.
     pub async fn drain(mut self: Box<Self>) -> LossHistory {
         if let Some(append) = self.append.take()
             && let Ok(result) = timeout(SEND_TIMEOUT, append).await
@@ -246,7 +248,7 @@ impl Session {
         let now = self.now();
         let acks = self.ingest.ledger.release(&self.live.committed().borrow(), now);
         for ack in acks {
-            // If it is lost, a poll finds the orphan and has it redelivered.
+            // If the ack is lost, a poll notices the unacknowledged message and has it redelivered.
             timeout(SEND_TIMEOUT, self.cx.client.acknowledge(ack)).await.map_err(|_| PublishError::AckTimeout)?;
             failpoint::hit("queue-acknowledged");
         }

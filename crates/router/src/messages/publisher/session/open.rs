@@ -1,4 +1,7 @@
-//! Identifies the source stream, recovers the end of its log, and starts a session there.
+//! Starts the session that signs a publication's source stream, at startup and after each error.
+//!
+//! It identifies the stream, recovers what a restore or failback has changed, finds the end of the signed log, and starts a
+//! NATS consumer (the [`Follower`]) after it. A *queue* is a stream with work-queue or interest retention.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,6 +54,7 @@ impl Session {
         if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
             return Err(Recovery::FailbackDropped.into());
         }
+        // Storage that can be freed later, so that a full account cannot keep the queue from draining.
         if stream.is_queue() {
             cx.state.fill_reserve().await;
         }
@@ -85,7 +89,7 @@ impl Session {
         let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
         let mut ingest = Ingest::new(signer, ledger, &closed, source, losses);
         if after.seq == SourceSeq(0) {
-            // Subscribers treat discarded messages as history only if the first operation reports them.
+            // Subscribers count messages that expired unsigned as a loss, unless the log's first entry reports them.
             let unsealed = ingest.polled(&stream.bounds().await?, false, now_nanos());
             publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
         }

@@ -1,4 +1,8 @@
-//! The periodic work of a session: polls the source stream, maintains a queue's consumer, and prunes the log.
+//! The periodic work of the session that signs a source stream: polls the stream's bounds, reports messages that left it
+//! unsigned, and prunes the signed log's entries (*operations*).
+//!
+//! For a *queue* (work-queue or interest retention) it also maintains rhio's consumer, and checks the *stranded* messages:
+//! those that subscribers have passed, and that none is known to have stored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +73,7 @@ impl Session {
             if let Some(consumer) = consumer.as_ref().filter(|_| redeliver) {
                 consumer.redeliver().await?;
             }
-            // In this order: see `Bounds::check`.
+            // Read the log's end before the stream's bounds, or a message signed in between would look lost.
             let tail = live.progress().borrow().tail;
             let bounds = live.source.bounds().await?;
             let counts = match consumer {

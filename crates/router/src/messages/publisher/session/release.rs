@@ -1,7 +1,8 @@
-//! Leaves a work queue to its local workers when its publication has `consumers`.
+//! Hands a work queue over to its local workers when its publication has `consumers`, which asks for site failover of
+//! those workers. rhio then must not consume the queue's jobs itself.
 //!
-//! A subscriber may have stored any job that a log lists. So rhio keeps its consumer until those jobs have left the queue, and
-//! signs no further one.
+//! A subscriber may have stored any job that a signed log lists. So rhio keeps its consumer until those jobs have left the
+//! queue, and signs no further one.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub(super) fn workers_conflict(publication: &Publication, source: &SourceStream)
     source.is_work_queue().then(|| publication.consumers_conflict(source)).flatten()
 }
 
-/// A release that waits for signed jobs.
+/// A handover that waits for the signed jobs to leave the queue.
 pub(super) struct Release {
     /// The logs that can list the publication's jobs.
     logs: Vec<LogId>,

@@ -1,4 +1,8 @@
-//! Recovers a log's checkpoint with [`rhio_core::messages::subscriber::resume`], and prunes commits that recovery can no longer need.
+//! Finds where a subscription resumes an author's signed log, and prunes the commits that this can no longer need.
+//!
+//! A *commit* is a record in rhio's state stream of the log entries that the destination has stored; the last one is the
+//! *checkpoint*. If the destination has lost messages, recovery rewinds to an earlier commit. [`resume`] decides, and this
+//! module does its IO. A *scope* is a subscription's filter without those of the overlapping subscriptions (*primaries*).
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -44,7 +48,7 @@ pub struct Recovery<'a> {
     pub sink: &'a Sink,
     pub destination: DestinationIdentity,
     pub retry: &'a RetryState,
-    /// Intents record exactly which uncommitted messages were stored.
+    /// The write-ahead records of an `exclusive` stream show exactly which uncommitted messages were stored.
     pub has_intents: bool,
 }
 
@@ -135,7 +139,8 @@ impl LocalStream for Recovery<'_> {
         through: Position,
         committed: u64,
     ) -> Result<bool, ApplyError> {
-        // A commit that wrote nothing may rest on seeded messages, which a restore can have taken away. Repeating it is safe.
+        // A commit that wrote nothing may rely on messages from a backup, which a restore can have removed. Repeating
+        // it is safe.
         if local == LocalSeq(0) && log.same_origin(self.descriptor) {
             return Ok(committed > self.destination.since);
         }
@@ -161,11 +166,13 @@ impl LocalStream for Recovery<'_> {
         Ok(self.sink.find_records((&subscription.local_filter, &covered), &log.incarnation(), after, &floors).await?)
     }
 
+    /// Waits until the servers have stored the writes that they have received.
     async fn rest(&self) -> Result<(), ApplyError> {
         tokio::time::sleep(SETTLE_DELAY).await;
         Ok(self.sink.drain_ingest_queue(&self.subscription.local_filter).await?)
     }
 
+    /// Whether messages after `after` may have been stored and removed again, so that their absence proves nothing.
     async fn drops_soon(&self, after: LocalSeq) -> Result<bool, ApplyError> {
         let capabilities = self.sink.capabilities();
         if self.has_intents {

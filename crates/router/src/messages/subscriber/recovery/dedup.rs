@@ -1,7 +1,9 @@
-//! Finds the part of a log that the destination already has from another origin: a seed, a rotated key or a failback.
+//! Finds the part of a signed log that the destination stream already has from another origin: a backup or mirror of the
+//! source, the same author under an earlier key, or a failback. See `docs/design/stream-identity.md`.
 //!
-//! Before a log is applied, its manifests are compared with the destination's messages and checkpoints. The result is a
-//! watermark in the pull request, so that those payloads are not transferred. See `docs/design/stream-identity.md`.
+//! Before a log is replicated, the message digests in its entries (*operations*) are compared with the destination's
+//! messages and checkpoints. A match is a *twin*. The result is a *watermark* ([`Floor`]) in the request to the peer, up to
+//! which no payloads are transferred. A *rival* is another author's subscription that writes the same subjects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +42,7 @@ pub struct Guard {
     recheck: Recheck,
     /// The first operation that was not compared.
     compared: OpSeq,
-    /// The latest source timestamp of a twin: a message from another origin that may equal one of the log's.
+    /// The latest source timestamp that a twin can have.
     horizon: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     scanned_from: Option<u64>,

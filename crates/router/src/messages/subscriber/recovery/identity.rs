@@ -1,4 +1,7 @@
-//! Recognises a destination stream whose `Created` time has changed, so that its checkpoints still apply.
+//! Recognises a destination stream whose `Created` time has changed, as after a restore, so that its checkpoints still apply.
+//!
+//! When a subscription starts, the stream's content is compared with the furthest checkpoint. The result is stored as an
+//! *alias* from the new `Created` time to the stream's id. A stream that is not recognised is filled from the start.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +21,9 @@ use crate::messages::subscription::Subscription;
 use crate::replication::logs::format1;
 use crate::runtime::clock::now_nanos;
 
-/// Subscriptions per stream id whose checkpoints are read.
+/// The maximum number of subscriptions per stream id whose checkpoints are read.
 const MAX_SUBSCRIPTIONS: usize = 32;
 
-/// The identity of a destination stream.
 #[derive(Clone, Copy, Debug)]
 pub struct DestinationIdentity {
     /// The `Created` time that NATS reports.

@@ -1,4 +1,5 @@
-//! Establishes what the destination already has, so that a session writes no message twice and skips none.
+//! Establishes what a destination stream already has before replication resumes, so that no message is written twice or
+//! skipped. [`checkpoint`] finds the position, and the other modules find what is stored beyond it or is not wanted.
 
 pub mod checkpoint;
 pub mod dedup;

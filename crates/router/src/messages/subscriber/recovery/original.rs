@@ -1,8 +1,8 @@
-//! Skips the records that the original rhio has delivered before a migration. Its messages in the destination, called copies
-//! here, have no source position, so [`Matcher`] recognises them by content.
+//! Skips the messages that the *original* rhio, the implementation that this one replaces, delivered before a migration.
 //!
-//! Only a marker is stored: that the destination has such messages of an author. A process that resumes within that history
-//! matches the log again from its start, to learn which copies are used.
+//! Its messages in the destination (*copies*) have no source position, so [`Matcher`] recognises them by content, in a
+//! sliding window. The author's signed log is matched one entry (*operation*) at a time. Only the fact that copies exist is
+//! stored, so a process that resumes within that history matches the log again from its start, to learn which are used.
 
 use std::collections::VecDeque;
 
@@ -24,10 +24,10 @@ use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::manifests::Manifests;
 use crate::messages::subscription::Subscription;
 
-/// Copies in one window, at 16 bytes each.
+/// The maximum number of copies in one window, at 16 bytes each.
 const MAX_WINDOW: usize = 1 << 21;
 const MIN_WINDOW: usize = 1 << 15;
-/// Copies that the node's subscriptions divide among themselves.
+/// The total window size, which the node's subscriptions divide among themselves.
 const SHARED_WINDOW: usize = 1 << 22;
 /// Operations whose outcome is kept for the next session, which repeats those that were not committed.
 const MAX_RECENT: usize = 2 * rhio_core::messages::subscriber::applier::MAX_STAGED;
@@ -39,12 +39,12 @@ pub struct Target<'a> {
     pub cx: &'a Context,
     pub subscription: &'a Subscription,
     pub log: &'a LogDescriptor,
-    /// The source is a queue, which no longer has what was committed.
+    /// The source is a work-queue or interest stream, which no longer has what was checkpointed.
     pub is_from_queue: bool,
     pub connection: &'a Connection,
     /// The id of the destination stream.
     pub destination: u64,
-    /// The watermarks of the messages that the subscription never wants.
+    /// The source positions up to which the subscription wants no messages.
     pub floors: Vec<Floor>,
     /// Messages that the destination has dropped from its start are wanted again.
     pub is_resync: bool,
@@ -56,6 +56,7 @@ struct Extent {
     first: LocalSeq,
     last: LocalSeq,
     count: u64,
+    /// Bounds the source timestamps of the messages that can have a copy.
     horizon: Horizon,
 }
 

@@ -1,6 +1,7 @@
-//! Stores and loads the [watermarks for a source whose clock went back](rhio_core::messages::identity::peaks).
+//! Stores and loads *peaks*: the position of the last message before each point where a source's clock went back.
 //!
-//! A peak is the last record before such a step back.
+//! A *watermark* ([`Floor`]) keeps a new signed log from repeating what an earlier log of the same stream has delivered. It
+//! covers the messages up to both its sequence and its timestamp, so each peak has to be a watermark of its own.
 
 use rhio_core::id::LogId;
 use rhio_core::log::record::Position;
@@ -13,7 +14,7 @@ use super::checkpoint::Recovery;
 use crate::messages::records::{self, StoredPosition};
 use crate::messages::subscriber::error::ApplyError;
 
-/// Stores an operation's peaks. This must precede its commit.
+/// Stores the peaks of a batch. This must precede its checkpoint.
 pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<Position>) -> Result<(), StateError> {
     let (record, stored) = state.record::<Vec<StoredPosition>>(&records::peaks(log, subscription)).await?;
     let mut stored: Vec<Position> = stored.into_iter().flatten().map(Position::from).collect();

@@ -1,7 +1,7 @@
-//! Records where a destination queue has rejected a write.
+//! Records where a destination work queue or interest stream has rejected a write, for example because it was full.
 //!
-//! Recovery presumes that the jobs before the first one that it finds were consumed. If that one overtook a rejected job, only
-//! this record distinguishes the rejected job from the consumed ones.
+//! After a failure, recovery presumes that the jobs before the first one that it finds in the stream were consumed. If that
+//! one overtook a rejected job, only this record distinguishes the rejected job from the consumed ones.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
@@ -12,7 +12,7 @@ use tracing::debug;
 
 use crate::messages::records::{self, Rejection};
 
-/// The rejection that is not in the state stream yet. Full storage rejects both the job and its record.
+/// The rejection that is not in rhio's state stream yet. Full storage rejects both the job and this record.
 #[derive(Debug, Default)]
 pub struct Rejections(Option<(StateSubject, Rejection)>);
 

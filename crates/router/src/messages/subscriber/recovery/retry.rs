@@ -1,4 +1,7 @@
-//! The state that a failed session passes to the next: why it failed, its limits, and its uncommitted acks.
+//! The in-memory state that a failed replication session passes to the next one: why the destination stream rejected
+//! writes, the reduced write limits, and the messages that were acknowledged but not checkpointed.
+//!
+//! A session replicates one of an author's signed logs, from the author or from a *replica*, a node that forwards it.
 
 use std::time::Duration;
 
@@ -46,7 +49,7 @@ pub struct Acknowledged {
     pub through: Position,
     /// The messages up to there that were lost at the source.
     pub losses: PendingLosses,
-    /// The source sequences up to there that were stored, for receipts.
+    /// The source sequences up to there that were stored. They go into the signed receipts for the author.
     pub stored: Ranges,
 }
 
@@ -82,9 +85,9 @@ pub struct RetryState {
     pub long_subjects: OversizePolicy,
     /// A committed message that a restore has replaced, until recovery has rewound to before it.
     pub overwritten: Option<(LogId, LocalSeq)>,
-    /// Parts of operations that no replica has completely.
+    /// The received parts of batches that no single replica has completely.
     pub pieces: Option<(LogId, PartialOperations)>,
-    /// The messages that the original rhio has delivered.
+    /// Recognises the messages that the earlier rhio implementation has delivered.
     pub delivered: Delivered,
 }
 

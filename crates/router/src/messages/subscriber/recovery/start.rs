@@ -1,4 +1,5 @@
-//! Resolves a subscription's `start` once, and keeps it in the state stream. [`StartPosition`] decides what it skips.
+//! Resolves a subscription's `start` setting, such as `new`, to a fixed position, and keeps that in rhio's state stream so
+//! that a restart skips no further messages. [`StartPosition`] decides what it skips in each of the author's signed logs.
 
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
@@ -20,7 +21,7 @@ fn subject(subscription: &Subscription) -> StateSubject {
     StateSubject::Start(subscription.status.state_key())
 }
 
-/// The stored position; else one that is resolved at `now`. `id` names the subscription's checkpoints.
+/// The stored position, or else one that is resolved at `now` (Unix nanoseconds). `id` names the subscription's checkpoints.
 pub async fn resolve(
     cx: &Context,
     subscription: &Subscription,
@@ -39,7 +40,7 @@ pub async fn resolve(
     Ok(StartPosition::resolve(subscription.start, now, replicated))
 }
 
-/// The position up to which the stored `start` skips the messages of a log whose source is no queue.
+/// The position up to which the stored `start` skips a log's messages. The source must have limits retention.
 pub async fn watermark(
     state: &StateStore,
     subscription: &Subscription,

@@ -1,4 +1,7 @@
-//! The path of one batch: verifies it, filters its records, and passes the rest to the writer.
+//! Handles one batch that a peer has sent: a signed log entry (an *operation*) with its messages (*records*).
+//!
+//! The *applier* verifies the batch. The records that must not be written are then filtered out, and the rest go to the
+//! writer. The *tracker* notes what is stored, for the signed receipts that the log's author gets.
 
 use std::sync::Arc;
 
@@ -21,6 +24,7 @@ use crate::status::Count;
 struct Filtered {
     /// The records that the destination has after the write, including those that it already has.
     stored: Vec<SourceSeq>,
+    /// Which records are written only if they are newer than their key's last value.
     keys: KeyPolicy,
 }
 
@@ -65,7 +69,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Advances the accepted position, and stores where the source's clock went back on the way.
+    /// Advances the accepted position, and stores the *peaks* on the way: the positions after which the source's clock
+    /// went back.
     async fn store_peaks(&mut self, operation: &Operation) -> Result<(), ApplyError> {
         let previous = std::mem::replace(&mut self.accepted, operation.through());
         let found = find_peaks(previous, operation.records().iter().map(|entry| entry.position));
@@ -85,7 +90,7 @@ impl Session<'_> {
         let keys = self.writer.key_policy(self.is_contested());
         self.writer.prepare(write, &self.cx.state).await?;
 
-        // 2. Delivered by the original rhio.
+        // 2. Delivered by the earlier rhio implementation, before a migration.
         self.writer.skip_delivered(write, &self.original).await?;
 
         // 3. Over a limit of the destination.
@@ -100,7 +105,7 @@ impl Session<'_> {
         // 4. Found in the destination by recovery. This also lists the messages that are out of order there.
         self.applier.place_among(write, |record| keys.is_conditional(record) || self.writer.is_stored(record));
 
-        // 5. Stored according to an exclusive stream's intents.
+        // 5. Stored according to the write-ahead records of an `exclusive` stream.
         write.records.retain(|record| !self.writer.is_stored(record));
         Ok(Filtered { stored, keys })
     }

@@ -1,4 +1,7 @@
-//! Commits the operations that the destination has stored, and updates the counters, metrics and receipts.
+//! Checkpoints replication, and then updates the counters, metrics and receipts.
+//!
+//! Once the destination stream has acknowledged all messages of a signed log entry (an *operation*), the entry is appended
+//! to rhio's state stream in a *commit*. Only then is its *head*, its number and hash, acknowledged to the sending peer.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,8 +18,8 @@ use super::{Committing, Session, end_of};
 use crate::messages::subscriber::error::ApplyError;
 use crate::status::Count;
 
-/// The minimum interval between two small commits. Consumers do not wait for a commit, and one for each message would cost the local server
-/// as much as the messages.
+/// The minimum interval between two small commits. Consumers do not wait for a commit, and one per message would cost
+/// the local server as much as the messages do.
 const COMMIT_LINGER: Duration = Duration::from_millis(10);
 
 impl Session<'_> {

@@ -1,5 +1,7 @@
-//! The first step of a session: connects to the destination, and waits until no earlier connection can write the log's
-//! messages. Only then does the stream show what is stored.
+//! The first step in replicating a signed log: connects to the destination stream, and fences earlier writers.
+//!
+//! Each writing connection (a [`Sink`]) holds a named *claim* in NATS, which ends when the connection closes. A new session
+//! waits until no earlier connection has a claim on the log's messages. Only then does the stream show what is stored.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +33,7 @@ pub(super) struct Fenced {
     pub sink: Sink,
     /// `None` unless the subscription is exclusive.
     pub exclusive: Option<Arc<Exclusive>>,
-    /// The subscription's previous ids and scopes, oldest first.
+    /// The ids and filters under which the subscription has stored checkpoints before, oldest first.
     pub earlier: Vec<(String, Scope)>,
     /// An earlier connection has just ended, so its writes may still be in flight.
     pub is_interrupted: bool,
@@ -66,14 +68,15 @@ pub async fn connect(
     Ok(sink)
 }
 
-/// Claims the messages of a log replica for a sink. Returns whether another connection had them.
+/// Takes the claim on a log, named by the subject of its checkpoints. Returns whether another connection had it.
 pub async fn claim(cx: &Context, sink: &mut Sink, replica: &LogSubject) -> Result<bool, ApplyError> {
     let waited = sink.claim(replica.as_str()).await?;
-    // A claim takes a moment to reach other servers. One that is made within the term precedes the successor's by a second.
+    // A claim takes a moment to reach other servers. One that is made under the leader's lease precedes the next leader's
+    // by a second.
     if cx.lease.is_held() { Ok(waited) } else { Err(ApplyError::Recalled) }
 }
 
-/// Fences the earlier writers, and resolves an exclusive write that one of them has left open.
+/// Fences the earlier writers. For an `exclusive` stream, also finds out how much of an interrupted write was stored.
 pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, halt, .. } = opening;
     let destination = assignment.destination.id;

@@ -1,5 +1,8 @@
-//! Delays a batch until its primaries have committed it: the [overlapping](rhio_core::messages::subscriber::overlap)
-//! subscriptions that write a part of its messages.
+//! Keeps overlapping subscriptions from one author into one stream in order.
+//!
+//! Where two subscriptions match a message, only one writes it, which is called the *primary*. A batch, which is one entry
+//! (*operation*) of the author's signed log, waits here until every primary has checkpointed that operation. So each
+//! subscription's checkpoint covers its whole filter.
 
 use std::time::Duration;
 
@@ -16,7 +19,7 @@ use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscription::Subscription;
 
-/// How long a batch waits before the subscription reports that. It is less than the stall timeout, which blames the provider.
+/// How long a batch waits before the subscription reports that. It is less than the stall timeout, which blames the peer.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a primary is resolved again. A reload may replace it, and it may not have opened the log yet.
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,7 +32,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// An operation that does not decode counts as the first. The applier rejects it.
+    /// An operation that does not decode counts as the first. Verification rejects it later.
     pub fn of(batch: &Batch) -> Self {
         let seq = Operation::read_stored(batch.operation.clone()).map_or(OpSeq(0), |operation| operation.seq());
         Self { seq, deadline: Instant::now() + WAIT_TIMEOUT }

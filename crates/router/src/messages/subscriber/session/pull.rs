@@ -1,4 +1,7 @@
-//! The third step of a session: requests the operations after the checkpoint from the provider.
+//! The last step before a signed log is replicated: opens a *pull*, the request for its entries after the checkpoint.
+//!
+//! It goes to the *provider*: the log's author, or a *replica* that forwards it. A pull from a replica waits until that
+//! lists more than the checkpoint. The *applier*, which will verify the batches, builds the request.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,7 +21,6 @@ use crate::messages::subscription::Subscription;
 use crate::replication::client;
 use crate::replication::logs::replica::LogReplica;
 
-/// An open pull.
 pub(super) struct Pulling {
     pub reader: FrameReader,
     /// Acknowledges commits to the provider.
@@ -44,6 +46,7 @@ pub(super) async fn pull(
     let subject = cx.state.copy_subject(subscription.author, log, id);
     let replica = subscription.replicas.register(descriptor, &subject, end_of(checkpoint));
     let mut logs = assignment.logs.clone();
+    // Only a replica has loss bounds.
     if loss_bounds.is_some() {
         tokio::select! {
             more = wait_for_more(opening, &mut logs, checkpoint) => more?,
@@ -52,6 +55,7 @@ pub(super) async fn pull(
         }
     }
     let (mut acks, reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
+    // A work-queue or interest source must learn of skipped messages before it gets an acknowledgement.
     if state.consumed {
         Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, connection, &mut acks)).await?;
     }

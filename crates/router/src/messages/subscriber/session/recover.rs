@@ -1,4 +1,8 @@
-//! The second step of a session: finds the checkpoint, and the watermarks below which nothing is written again.
+//! The second step in replicating a signed log, after earlier writers are fenced: finds what the destination already has.
+//!
+//! That is the checkpoint, and *watermarks* ([`Floor`]): source positions up to which messages are not written, because
+//! something else has delivered them. From these it builds the *applier*, which verifies the batches that the *provider*
+//! (the log's author, or a *replica* that forwards it) sends.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor, LossBounds};
@@ -20,7 +24,6 @@ use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::writer::count_writers;
 use crate::status::AbsenceRule;
 
-/// What recovery has found.
 pub(super) enum Recovered {
     /// The log is closed, and applied up to this checkpoint.
     Complete(Cursor),
@@ -34,7 +37,7 @@ pub(super) struct Resumption {
     pub state_seq: u64,
     pub applier: Applier,
     pub tracker: Tracker,
-    /// Which absent messages are no loss.
+    /// Decides which absent messages count as lost.
     pub absence: AbsenceRule,
     /// Stored messages that a subject transform hides from the applier.
     pub renamed: TransformedRecords,
@@ -42,7 +45,7 @@ pub(super) struct Resumption {
     pub guard: Option<Guard>,
     /// The watermarks of the messages that the subscription never wants.
     pub unwanted: Vec<Floor>,
-    /// `Some` if the provider is a replica.
+    /// Which missing messages count as lost. `Some` only if the provider is a replica.
     pub loss_bounds: Option<LossBounds>,
 }
 
@@ -135,7 +138,7 @@ async fn find_stored(
     if point.cursor.through.time < *follows && point.floors.iter().all(|floor| floor.through.time < *follows) {
         return Err(ApplyError::Changed);
     }
-    // Other origins: a seed, a rotated key or a failback.
+    // Other origins: a backup or mirror, the author's earlier key, or a failback.
     let comparing =
         Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, &provider.connection, logs, recheck));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Recalled)??;

@@ -1,4 +1,8 @@
-//! Tracks which records a session stores, for the subscription's receipts.
+//! Tracks which source messages a replication session stores, for *receipts*: the signed statements that the author gets.
+//!
+//! Each signed log entry (an *operation*) lists a batch of messages (*records*), and yields a [`Delta`] that is reported
+//! once it is checkpointed. A record below a *watermark* is not written, because the destination may have it from elsewhere.
+//! Only an *audit*, a scan of the stream, can then show whether it is stored.
 
 use std::collections::VecDeque;
 
@@ -16,12 +20,12 @@ use rhio_core::wire::Floor;
 pub(super) struct Tracker {
     /// The destination's `Created` time.
     created: u64,
-    /// The watermarks below which the destination may already have records, and the one of `start`.
+    /// The watermarks, and the position up to which the subscription's `start` skips messages.
     floors: Vec<Position>,
     start: Option<Position>,
     /// The records that earlier sessions have stored in a queue and not committed. A watermark skips these records.
     inherited: Ranges,
-    /// The current operation's records that the destination is to have.
+    /// The current operation's records that the destination will have. The session sets them before it writes.
     pub writing: Vec<SourceSeq>,
     spans: Spans,
     /// The last operation that was added.
@@ -36,7 +40,7 @@ impl Tracker {
         Self { created, floors, start, inherited, head: cursor.head, ..Self::default() }
     }
 
-    /// Adds that operation. Once it is committed, the destination has its records except the `superseded` ones.
+    /// Adds the current operation. Once it is committed, the destination has its records except the `superseded` ones.
     pub fn stage(&mut self, write: &Write, mut superseded: Vec<SourceSeq>) {
         let mut stored = std::mem::take(&mut self.writing);
         stored.sort_unstable();

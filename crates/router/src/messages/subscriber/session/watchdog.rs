@@ -1,4 +1,7 @@
-//! A session's periodic checks: reports the lag, schedules polls of the destination, and detects a stall or a slow replica.
+//! The periodic checks while a signed log is replicated: reports the lag, polls the destination stream, and detects a stall.
+//!
+//! The *provider* is the peer that serves the log's entries (*operations*): its author, or a *replica* that forwards it.
+//! A slow replica is left for another peer. An *advertisement* is a node's gossiped statement of how much of a log it has.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -27,7 +30,7 @@ use crate::status::Lag;
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the destination is polled.
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the log replica is pruned.
+/// How often old checkpoints are pruned.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a lag is logged.
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -177,7 +180,7 @@ impl Session<'_> {
         if is_behind || !self.applier.is_idle() {
             watchdog.timer.touch();
         } else if self.provider.is_replica() || self.guard.as_ref().is_some_and(Guard::is_exclusive) {
-            // Advertisements do not wake the session, and rival subscriptions wait for its next check.
+            // Advertisements do not wake the session, and subscriptions that wait for its exclusive lock need its next check.
             watchdog.timer.cancel_backoff();
         }
         self.check_replica(watchdog, is_behind)?;
@@ -230,7 +233,7 @@ impl Session<'_> {
     }
 }
 
-/// Consecutive failed polls.
+/// Decides when consecutive failed polls end an idle session, which has no write that could fail instead.
 #[derive(Default)]
 pub(super) struct PollFailures {
     since: Option<Instant>,

@@ -1,4 +1,6 @@
-//! Decides which records are written only if they are newer than their key's last value. No IO.
+//! Decides which replicated messages (*records*) are written only if they are newer than their subject's last message.
+//!
+//! That gives last-writer-wins for KV keys and object names that several sites write, which are *contested*. No IO.
 
 use rhio_core::id::PublicKey;
 use rhio_core::messages::headers::is_max_age_marker;
@@ -11,7 +13,7 @@ use super::metadata::is_metadata;
 pub struct KeyPolicy {
     /// Local applications or other authors write to the same keys.
     pub is_contested: bool,
-    /// The source is a queue, so its messages are jobs, and none marks an expiry.
+    /// The source is a work-queue or interest stream, so its messages are jobs, and none marks an expiry.
     pub is_from_queue: bool,
     /// Every subject counts as a key.
     pub is_every_subject: bool,

@@ -1,7 +1,7 @@
-//! Recovers KV delete markers that the source has compacted away before they were fetched. No IO.
+//! Reconstructs KV delete markers that the source has compacted away before they were fetched. No IO.
 //!
-//! The signed operation still has the digest of each record, and a marker is only a key and one of a few header blocks. So a
-//! marker for a key of the destination that has this digest is exactly what the author signed.
+//! The author's signed log still has each message's digest, and a marker is only a key and one of a few header blocks. So if
+//! a marker for one of the destination's keys has that digest, it is exactly what the author signed.
 
 use std::collections::HashMap;
 
@@ -25,6 +25,7 @@ const BLOCKS: [&str; 6] = [
 
 /// The possible markers of a set of keys, by digest.
 pub struct Markers {
+    /// Each header block, with the partial hash from which the digest for any subject can be computed.
     proofs: Vec<(&'static str, SubjectProof)>,
     /// In local subjects. Digests cover the author's.
     keys: Vec<Bytes>,

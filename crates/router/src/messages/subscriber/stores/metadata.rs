@@ -70,7 +70,7 @@ impl Metadata {
 pub struct Stored {
     pub subject: String,
     pub seq: u64,
-    /// It came from the subscription's author.
+    /// It was replicated from the node that this subscription reads (the author).
     pub is_authors: bool,
     pub metadata: Metadata,
 }

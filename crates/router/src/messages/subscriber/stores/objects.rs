@@ -1,8 +1,9 @@
-//! Purges the chunks and names that an author's overwrites, deletes and renames make obsolete in a NATS object store.
+//! Purges the chunks and names that replicated overwrites, deletes and renames make obsolete in a NATS object store.
 //!
-//! New metadata is stored without its rollup. The old chunks are purged next, and the old metadata last. So the stream itself
-//! records unfinished work, and a sweep completes it: at the start of a session, and with backoff after a failure. A failure
-//! degrades health and never stops replication.
+//! New metadata is stored without its rollup. The old chunks are purged next, and the old metadata last. So the stream
+//! itself records unfinished work, and a *sweep* completes it: at the start of a session, and with backoff after a
+//! failure. A failure degrades health and never stops replication. Chunks without metadata are an *upload*. They are
+//! purged once a *probe* shows that the publishing node (the *author*) no longer has them.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
@@ -30,7 +31,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The backoff between failed sweeps.
 const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(60));
-/// How long probes may delay one operation.
+/// How long probes may delay one batch of messages (an operation).
 const PROBE_BUDGET: Duration = Duration::from_secs(2);
 /// Maximum metadata messages that a sweep reads.
 const MAX_METADATA: usize = 1 << 20;
@@ -40,7 +41,7 @@ pub struct Store {
     purger: Purger,
     prober: Arc<Prober>,
     status: EntryStatus,
-    /// The source stream's incarnation.
+    /// The source stream's id in `X-Rhio-Source` headers.
     incarnation: String,
     /// The last sweep completed, and nothing failed since. Until then the writer purges nothing.
     pub is_swept: bool,
@@ -198,7 +199,7 @@ impl Store {
         reusing
     }
 
-    /// Probes suspect uploads now, because they may occupy the space that this operation needs.
+    /// Probes the uploads whose metadata may be lost, because they may occupy the space that this operation needs.
     pub async fn free_space(&mut self, operation: OpSeq) {
         let deadline = Instant::now() + PROBE_BUDGET;
         while let Some(left) = deadline.checked_duration_since(Instant::now())
@@ -210,8 +211,8 @@ impl Store {
         }
     }
 
-    /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing`: see
-    /// [`Store::track`]. `later`: the rest of its operation.
+    /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing` means
+    /// that its chunks were not just uploaded. `later` is the rest of its operation.
     pub async fn purge_obsolete(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
         if self.is_swept
             && let Ok(subject) = std::str::from_utf8(&record.parts.subject)

@@ -1,4 +1,7 @@
-//! Confines purges, and the reads that decide them, to the subjects that are subscribed from one author.
+//! Purges subjects of a destination stream, to replicate deletes in KV buckets and object stores.
+//!
+//! A peer's messages decide what is purged. So every purge, and every read that decides one, is confined to the *scope*:
+//! the subjects that are subscribed from that peer.
 
 use std::ops::ControlFlow;
 

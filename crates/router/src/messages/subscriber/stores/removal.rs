@@ -1,7 +1,9 @@
-//! Finds an author's removals in its operations: subject rollups, and KV deletes that the source has compacted away.
+//! Finds the removals to replicate: subject rollups, and KV deletes that the source has compacted away.
 //!
-//! Only a destination with `allow_rollup_hdrs` takes part, and only within the subjects that are both published and subscribed.
-//! `Nats-Rollup: all` is never forwarded, because it would empty the whole stream.
+//! Each entry (*operation*) of the author's signed log lists a batch of messages (*records*). A *gap* is a source
+//! sequence that did not arrive, and may have been a delete marker. Only a destination with `allow_rollup_hdrs` takes
+//! part, and only within the subjects that are both published and subscribed. `Nats-Rollup: all` is never forwarded: it
+//! would empty the stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +86,7 @@ impl Removal {
         let log_filter = log.descriptor.filter()?;
         let scope =
             subscription.to_local(log_filter).filter(|_| sink.allows_rollups() && !subscription.scope.is_covered())?;
-        // In a queue, a missing message was consumed and is no removal of a key or object.
+        // In a work-queue or interest stream, a missing message was consumed and is not the removal of a key or object.
         let part = |subjects: &str| {
             let part = scope.intersection(&Filter::parse(subjects).ok()?)?;
             (sink.captures_any(&part) && !log.consumed && !sink.capabilities().is_queue).then_some(part)
@@ -145,6 +147,7 @@ impl Removal {
         let Some((markers, _)) = &mut self.markers else { return };
         let keys = write.records.iter().map(|record| &record.parts.subject);
         keys.filter(|subject| subject.starts_with(b"$KV.") && is_queryable(subject)).for_each(|key| markers.add(key));
+        // These have the subjects that overlapping subscriptions write.
         let of_primaries = subscription.local_watermarks(&[]);
         let mut received = write.records.iter().map(|record| record.index).peekable();
         for (index, entry) in write.operation.records().iter().enumerate() {

@@ -1,7 +1,8 @@
-//! Tracks the object chunks in the destination that no metadata names yet.
+//! Tracks the chunks in a destination object store that no metadata names yet, so that abandoned ones can be purged.
 //!
 //! They belong to an upload in progress, or to one whose metadata never comes: it was aborted, or the object was overwritten
-//! before its metadata was read. Only the author can distinguish them, so a probe requests the last chunk from it again.
+//! before its metadata was read. Only the publishing node (the *author*) can distinguish them, so a *probe* requests the last
+//! chunk from it again. An *operation* is an entry of the author's signed log, and lists a batch of messages.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 const IDLE: Duration = Duration::from_secs(30);
 /// The backoff between probes of one upload.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
-/// Maximum tracked uploads. The sweep of the next session finds the others.
+/// The maximum number of tracked uploads. The next session finds the others when it scans the store.
 pub const MAX_UPLOADS: usize = 10_000;
 
 /// The last chunk of an upload.
@@ -91,13 +92,13 @@ impl Uploads {
     }
 }
 
-/// Checks whether the author's stream still has a chunk. A replica's response would prove nothing.
+/// Checks whether the author's stream still has a chunk. A forwarding node's response would prove nothing.
 pub struct Prober {
     pub links: Links,
     pub state: Arc<StateStore>,
     pub author: PublicKey,
     pub log: LogId,
-    /// The subject of this node's commits of the log.
+    /// The state stream subject of this node's checkpoints of the log.
     pub commits: LogSubject,
     pub subjects: SubjectMap,
 }
@@ -116,7 +117,7 @@ impl Prober {
             None => self.operation_of(position).await?,
         };
         let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
-        // The watermark keeps the earlier chunks from being sent too.
+        // `floors` keeps the chunks up to this position from being sent too.
         let through = Position { seq: SourceSeq(position.seq.0.saturating_sub(1)), time: position.time };
         let want = Want::Messages { floors: vec![Floor { filter: filter.clone(), through }], filter };
         let (mut writer, mut reader) = stream::open(&connection).await.ok()?;

@@ -1,8 +1,9 @@
-//! Writes the values of keys that others may write concurrently: each only if it is newer than the key's last value.
+//! Writes replicated messages (*records*) to KV keys and object names that others may write concurrently. Each is written
+//! only if it is newer than the key's last value.
 //!
 //! This is a compare-and-set. The write names the message that was read, and the server rejects it if an application has put
 //! another value since. The key is then read again. The same read shows the outcome of a write without a reply, so none is
-//! written twice.
+//! written twice. A *burst* is a group of records in flight, and a *mark* is the number that matches an ack to its record.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -27,10 +28,9 @@ use crate::runtime::clock::now_nanos;
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// The delay before a retry while the stream has no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
-/// How far the clock of the author's server may be ahead: see [`wait_for_clock`].
+/// How far the clock of the source's NATS server may be ahead: see [`wait_for_clock`].
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
-/// The outcome of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
     Stored(LocalSeq),
@@ -106,6 +106,7 @@ impl StreamWriter<'_> {
         records: &[Outgoing],
         keys: KeyPolicy,
     ) -> Result<Option<LocalSeq>, ApplyError> {
+        // The writers of an `exclusive` stream hold a lock for each write.
         let _turn = match self.exclusive() {
             Some(_) => Some(Box::pin(untracked_turn(&mut self.destination)).await?),
             None => None,

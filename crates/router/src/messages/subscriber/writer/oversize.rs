@@ -1,4 +1,7 @@
-//! Skips the messages that exceed a limit of the destination. [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when.
+//! Skips replicated messages (*records*) that exceed a size limit of the destination, so that they do not block the rest.
+//!
+//! [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when to stop retrying one.
+//! Sizes include the *stamp*, the headers that rhio adds.
 
 use std::time::Duration;
 
@@ -51,7 +54,7 @@ impl StreamWriter<'_> {
         if !self.sink().headers_fit(stamp, record, is_conditional) {
             let reason =
                 "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";
-            // A queue would delete it.
+            // A work-queue or interest source would delete a skipped message.
             return (!self.is_from_queue).then(|| reason.to_owned());
         }
         let (limit, reason) = if let Some(len) = self.sink().oversized_control_line(stamp, record) {

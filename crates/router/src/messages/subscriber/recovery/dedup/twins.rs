@@ -1,5 +1,8 @@
-//! Finds twins: the destination's messages, and other logs' checkpointed records, that equal a record of this log but came
-//! from another origin.
+//! Finds *twins*: messages that equal one in the signed log that is about to be replicated, and that reached the
+//! destination stream from another origin, such as a backup or another author. They are found in the stream, or in
+//! other logs' checkpoints.
+//!
+//! Each origin's last twin becomes a *watermark* ([`Floor`]), the source position up to which the log is not written again.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,10 +26,9 @@ use crate::messages::subscriber::recovery::checkpoint::Recovery;
 use crate::messages::subscription::Subscription;
 use crate::replication::logs::format1;
 
-/// The last records of each checkpoint that are compared.
+/// How many of the last messages that each checkpoint lists (its anchors) are compared.
 const ANCHORS: usize = 64;
 
-/// Where a twin is.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Twin {
     /// In the destination.
@@ -57,7 +59,8 @@ pub(super) struct Twins<'a> {
     /// The writers of twins, and the subjects that each replicated.
     origins: Vec<(Writer, Filter)>,
     index: Index,
-    /// The original rhio has delivered some of the author's messages. They have no source position, so they are no twins.
+    /// The earlier rhio implementation has delivered some of the author's messages. Those have no source position, so
+    /// they are not twins.
     pub has_original: bool,
 }
 
@@ -131,6 +134,7 @@ impl<'a> Twins<'a> {
         }
     }
 
+    /// The index in `origins` of this author and filter. Adds them if they are new.
     fn origin(&mut self, author: Option<&[u8]>, filter: &Filter) -> usize {
         let writer = match author {
             None => Writer::Local,
@@ -147,7 +151,7 @@ impl<'a> Twins<'a> {
         self.recovery.subscription.subjects.to_source(&message.subject).unwrap_or_default()
     }
 
-    /// A message vouches only for the subjects that its log replicated.
+    /// A message's index in `origins`. It is evidence only for the subjects that its log replicated.
     fn origin_of(&mut self, message: &Scanned) -> usize {
         let incarnation = source_header(message).map(|(incarnation, _)| incarnation);
         let subject = self.source_subject(message);
