@@ -39,19 +39,19 @@ pub struct ConsumerState {
 #[derive(Default)]
 pub struct Follower {
     /// Locked from a fetch to the end of its round, so that snapshots apply in order.
-    pub cache: tokio::sync::Mutex<Cache>,
-    pub view: Mutex<View>,
+    pub cache: tokio::sync::Mutex<RoundCache>,
+    pub view: Mutex<FollowerStatus>,
 }
 
 /// What one round leaves for the next.
 #[derive(Default)]
-pub struct Cache {
+pub struct RoundCache {
     pub snapshot: Option<Snapshot>,
     /// Whether the state stream has this snapshot's description.
     pub is_stored: bool,
     /// Each consumer's forward scan of the local stream, by name.
     pub cursors: HashMap<String, Cursor>,
-    pub lookbacks: HashMap<String, Lookback>,
+    pub backward_scans: HashMap<String, BackwardScan>,
     /// The time of the last snapshot whose messages have all been replicated.
     pub replicated: Option<u64>,
     /// A later snapshot, whose messages are still being replicated.
@@ -60,7 +60,7 @@ pub struct Cache {
     pub targets: HashMap<String, (u64, Option<String>)>,
 }
 
-impl Cache {
+impl RoundCache {
     pub fn streams(&self) -> &[DescribedStream] {
         self.snapshot.as_ref().map_or(&[], |snapshot| &snapshot.description.streams)
     }
@@ -68,7 +68,7 @@ impl Cache {
 
 /// A backward scan from a consumer's position, for messages that the source holds unacknowledged.
 #[derive(Clone, Default)]
-pub struct Lookback {
+pub struct BackwardScan {
     /// The id of the source stream, which changes when it is re-created. The scan then starts again.
     pub incarnation: String,
     /// The source consumer's last known ack floor. The scan starts again if that decreases.
@@ -114,13 +114,13 @@ pub struct SourceIndex {
     pub key: (LogId, String),
     pub index: Index,
     /// The last sequence in the index.
-    pub surveyed: u64,
+    pub indexed_through: u64,
 }
 
 /// The result of the last round. Times are in milliseconds since the Unix epoch.
 #[derive(Default)]
-pub struct View {
-    pub rows: Vec<Row>,
+pub struct FollowerStatus {
+    pub rows: Vec<ConsumerStatus>,
     /// The subscription's patterns that match no consumer at either site.
     pub unmatched: Vec<String>,
     /// The time of the last snapshot whose messages have all been replicated.
@@ -132,7 +132,7 @@ pub struct View {
 }
 
 /// One consumer's status.
-pub struct Row {
+pub struct ConsumerStatus {
     pub consumer: FollowedConsumer,
     /// The time of the last snapshot that was fully applied.
     pub applied: Option<u64>,
@@ -216,14 +216,14 @@ fn is_old(time: u64) -> bool {
     age(time) > MAX_AGE_SECONDS
 }
 
-impl View {
+impl FollowerStatus {
     /// Whether every consumer is promoted, so that none needs the source.
     fn is_promoted(&self) -> bool {
         !self.rows.is_empty() && self.rows.iter().all(|row| row.consumer.role == ConsumerRole::Promoted)
     }
 
     /// A consumer's status with its current age. Readiness expires, so that it cannot outlast rounds that have stopped.
-    fn current(&self, row: &Row) -> FollowedConsumer {
+    fn current(&self, row: &ConsumerStatus) -> FollowedConsumer {
         let mut consumer = FollowedConsumer { age_seconds: row.applied.map(age), ..row.consumer.clone() };
         let outdated = [(row.applied, "its position"), (self.replicated, "replication")]
             .into_iter()
@@ -235,20 +235,20 @@ impl View {
         consumer
     }
 
-    fn find(&self, code: ErrorCode, problem: &str, has_it: impl Fn(&Row) -> bool) -> Option<Diagnostic> {
-        let FollowedConsumer { name, reason, .. } = &self.rows.iter().find(|row| has_it(row))?.consumer;
+    fn find(&self, code: ErrorCode, problem: &str, applies: impl Fn(&ConsumerStatus) -> bool) -> Option<Diagnostic> {
+        let FollowedConsumer { name, reason, .. } = &self.rows.iter().find(|row| applies(row))?.consumer;
         let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         Some(Diagnostic::new(code, format!("consumer '{name}' {problem}{reason}")))
     }
 
     fn conflict(&self) -> Option<Diagnostic> {
-        let is_doubled = |row: &Row| row.consumer.active == ActiveSite::Both;
-        let is_supported = |row: &Row| row.consumer.role != ConsumerRole::Unsupported;
-        self.find(ErrorCode::ConsumersBothActive, "cannot move", |row| is_doubled(row) && is_supported(row))
+        let is_active_twice = |row: &ConsumerStatus| row.consumer.active == ActiveSite::Both;
+        let is_supported = |row: &ConsumerStatus| row.consumer.role != ConsumerRole::Unsupported;
+        self.find(ErrorCode::ConsumersBothActive, "cannot move", |row| is_active_twice(row) && is_supported(row))
             .or_else(|| self.find(ErrorCode::ConsumersDiverged, "cannot move", |row| row.is_diverged))
             .or_else(|| self.find(ErrorCode::ConsumerBacklogMissing, "cannot move", |it| it.consumer.missing > Some(0)))
             .or_else(|| {
-                let is_stalled = |row: &Row| row.inactive_since.is_some_and(is_old);
+                let is_stalled = |row: &ConsumerStatus| row.inactive_since.is_some_and(is_old);
                 self.find(ErrorCode::ConsumersNotActive, "is paused at both sites", is_stalled)
             })
     }

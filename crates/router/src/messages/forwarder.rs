@@ -34,7 +34,7 @@ use crate::replication::server::{self, CATCH_UP_PRIORITY, EncodedBatch, LogReque
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::Count;
-use parts::{Part, lacking};
+use parts::{Part, still_missing};
 
 mod parts;
 
@@ -42,7 +42,7 @@ mod parts;
 const QUERY_BACKOFF: Duration = Duration::from_secs(10);
 
 /// One subscriber's view of a forwarded log.
-struct Forwarded {
+struct ForwardedLog {
     /// The subscription with the longest replica.
     subscription: Arc<Subscription>,
     /// The replica, with the author's signed grant of who may read it.
@@ -76,20 +76,20 @@ pub async fn serve(
 ) -> Result<(), SessionError> {
     let unavailable = || SessionError::Refused(CloseCode::Unavailable);
     let (first, replica) = replicas.first().ok_or_else(unavailable)?;
-    let covered = replica.descriptor.filter().ok_or_else(unavailable)?.clone();
+    let log_filter = replica.descriptor.filter().ok_or_else(unavailable)?.clone();
     let entering = tokio::time::timeout(RESPONSE_TIMEOUT, cx.replication.recovery.read(first.author)).await;
     let (halt, _forwarding) = entering.map_err(|_| unavailable())?;
     let mut parts = Vec::with_capacity(replicas.len());
     for (subscription, replica) in replicas {
-        parts.extend(Part::open(cx, subscription, replica, &covered).await?);
+        parts.extend(Part::open(cx, subscription, replica, &log_filter).await?);
     }
-    let has_all = |part: &Part| [&filter, &covered].into_iter().any(|all| part.subscription.filter.covers(all));
+    let has_all = |part: &Part| [&filter, &log_filter].into_iter().any(|all| part.subscription.filter.covers(all));
     parts.sort_by_key(|part| !has_all(part));
     let longest = parts.iter().min_by_key(|part| Reverse(part.last())).ok_or_else(unavailable)?;
     let subscription = Arc::clone(&longest.subscription);
-    let source = Forwarded {
+    let source = ForwardedLog {
         granted: GrantedLog::new(&cx.replication, Arc::clone(&longest.replica), subscription.stop.clone()),
-        selection: Selection::new(filter, floors, &covered),
+        selection: Selection::new(filter, floors, &log_filter),
         state: Arc::clone(&cx.state),
         replication: Arc::clone(&cx.replication),
         has_gaps: AtomicBool::new(false),
@@ -106,11 +106,11 @@ pub async fn serve(
 }
 
 /// The indexes of the records that are neither stored nor omitted.
-fn gone(selected: &[Selected]) -> Vec<usize> {
+fn missing_indexes(selected: &[Selected]) -> Vec<usize> {
     selected.iter().enumerate().filter(|(_, slot)| **slot == Selected::Gone).map(|(index, _)| index).collect()
 }
 
-impl Forwarded {
+impl ForwardedLog {
     fn upstream(&self) -> Upstream {
         Upstream { author: self.subscription.author, provider: self.subscription.provider() }
     }
@@ -123,7 +123,7 @@ impl Forwarded {
         records: &[SourceRecord],
         selected: &[Selected],
     ) -> Option<(SignedOmission, Vec<Selected>)> {
-        let missing = gone(selected);
+        let missing = missing_indexes(selected);
         let filter = self.selection.filter();
         let timed_out = &self.granted.replica.query_timed_out;
         if missing.is_empty() || timed_out.lock().is_some_and(|at| at.elapsed() < QUERY_BACKOFF) {
@@ -137,11 +137,11 @@ impl Forwarded {
         let signed = signed?;
         self.has_gaps.store(true, Ordering::Relaxed);
         let slots = self.selection.select_at_replica(operation, records, Some(signed.statement()));
-        (gone(&slots).len() < missing.len()).then_some((signed, slots))
+        (missing_indexes(&slots).len() < missing.len()).then_some((signed, slots))
     }
 }
 
-impl Forwarder for Forwarded {
+impl Forwarder for ForwardedLog {
     fn parts(&self) -> ForwarderParts<'_> {
         let subscription = &*self.subscription;
         ForwarderParts {
@@ -153,7 +153,7 @@ impl Forwarder for Forwarded {
     }
 }
 
-impl ServedLog for Forwarded {
+impl ServedLog for ForwardedLog {
     type PayloadReader = Payloads;
     const PRIORITY: i32 = CATCH_UP_PRIORITY;
 
@@ -197,7 +197,7 @@ impl ServedLog for Forwarded {
             };
             let Some(raw_omission) = raw_omission else { continue };
             let signed = part.verify_omission(operation, raw_omission);
-            let wanted = lacking(operation, &selected, signed.as_ref());
+            let wanted = still_missing(operation, &selected, signed.as_ref());
             records.append(&mut part.records(&self.state, reader, operation, &wanted).await?);
             records.sort_unstable_by_key(|record| record.position);
             omitted = omitted

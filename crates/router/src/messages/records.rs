@@ -26,8 +26,8 @@ impl From<Position> for StoredPosition {
 }
 
 impl From<StoredPosition> for Position {
-    fn from(mark: StoredPosition) -> Self {
-        Self { seq: SourceSeq(mark.seq), time: mark.time }
+    fn from(stored: StoredPosition) -> Self {
+        Self { seq: SourceSeq(stored.seq), time: stored.time }
     }
 }
 

@@ -51,10 +51,10 @@ impl Registry {
 
     /// The publications that overlap a filter: those that this subscriber may read, and those that it may not. A
     /// readable one is omitted if a wider one on the same stream covers it.
-    pub fn matching(&self, filter: &Filter, reader: &PublicKey) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
+    pub fn matching(&self, filter: &Filter, subscriber: &PublicKey) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
         let list = self.publications.borrow();
         let matching = list.iter().filter(|p| p.filter.overlaps(filter)).cloned();
-        let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.readership.admits(reader));
+        let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.readership.admits(subscriber));
         let wider = |p: &Publication| {
             admitted
                 .iter()

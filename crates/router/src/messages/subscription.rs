@@ -271,12 +271,12 @@ impl Subscription {
     }
 
     /// The id of its checkpoints. A re-created stream or another mapping has a new id, and so is filled from the start.
-    pub fn cursor_id(&self, stream_id: u64) -> String {
-        self.cursor_id_under(&self.scope, stream_id)
+    pub fn checkpoint_id(&self, stream_id: u64) -> String {
+        self.checkpoint_id_under(&self.scope, stream_id)
     }
 
-    /// Like [`Self::cursor_id`], for another scope.
-    pub fn cursor_id_under(&self, scope: &Scope, stream_id: u64) -> String {
+    /// Like [`Self::checkpoint_id`], for another scope.
+    pub fn checkpoint_id_under(&self, scope: &Scope, stream_id: u64) -> String {
         let mut text = format!("{} {stream_id} {scope}", self.stream);
         if !self.subjects.is_identity() {
             let (source, local) = self.subjects.prefixes();

@@ -87,11 +87,11 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
     let stream = SourceStream::open(&cx.client, &request.stream, &publication.filter).await?;
     ensure!(!stream.is_queue(), "the stream's retention is not 'limits'");
     let filters = config::filters(&consumer.config)?;
-    let walked = match &filters[..] {
+    let read_filter = match &filters[..] {
         [only] => only.clone(),
         _ => Filter::parse(">")?,
     };
-    let mut walk = stream.walk(&walked, (request.after.saturating_add(1), request.through), true);
+    let mut walk = stream.walk(&read_filter, (request.after.saturating_add(1), request.through), true);
     let mut count = 0;
     while let Some(message) = walk.next().await? {
         count += u64::from(is_selected(&filters, &message.subject));

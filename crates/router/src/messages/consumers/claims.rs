@@ -16,8 +16,8 @@ use rhio_nats::client::inspector::AccountInspector;
 
 use super::config;
 use super::destination::Destination;
-use super::outcome::{Outcome, Source};
-use crate::messages::consumer_state::{Cache, age};
+use super::outcome::{Outcome, SourceConsumer};
+use crate::messages::consumer_state::{RoundCache, age};
 use crate::messages::description::DescribedStream;
 use crate::runtime::clock::now_millis;
 
@@ -26,7 +26,7 @@ const TARGET_TTL_SECONDS: u64 = 10;
 const TARGET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Assigns a role to each selected consumer of either site. Drops the ownership of those that are gone at both.
-pub async fn claim_all(destination: &mut Destination<'_>, cache: &mut Cache) -> Vec<Outcome> {
+pub async fn claim_all(destination: &mut Destination<'_>, cache: &mut RoundCache) -> Vec<Outcome> {
     check_targets(destination, cache).await;
     let patterns = destination.subscription.consumers();
     let all = cache.streams().iter().flat_map(|stream| &stream.consumers).chain(destination.consumers.values());
@@ -37,34 +37,37 @@ pub async fn claim_all(destination: &mut Destination<'_>, cache: &mut Cache) -> 
 }
 
 /// Finds the local streams that capture the delivery subjects of the source's push consumers.
-async fn check_targets(destination: &Destination<'_>, cache: &mut Cache) {
+async fn check_targets(destination: &Destination<'_>, cache: &mut RoundCache) {
     cache.targets.retain(|_, (checked, _)| age(*checked) < TARGET_TTL_SECONDS);
     let consumers = cache.streams().iter().flat_map(|stream| &stream.consumers);
     let targets = consumers.filter_map(|consumer| config::target(&consumer.config));
     let due: BTreeSet<String> = targets.filter(|it| !cache.targets.contains_key(*it)).map(str::to_owned).collect();
-    let survey = AccountInspector::new(&destination.cx.client, TARGET_TIMEOUT);
-    let checks: Vec<_> = due.iter().map(|target| survey.captured_by(target.clone(), TARGET_TIMEOUT)).collect();
+    let inspector = AccountInspector::new(&destination.cx.client, TARGET_TIMEOUT);
+    let checks: Vec<_> = due.iter().map(|target| inspector.captured_by(target.clone(), TARGET_TIMEOUT)).collect();
     let streams = join_all(checks).await;
     cache.targets.extend(due.into_iter().zip(streams).map(|(target, stream)| (target, (now_millis(), stream))));
 }
 
-fn find(streams: &[DescribedStream], name: &str) -> Option<Source> {
+fn find(streams: &[DescribedStream], name: &str) -> Option<SourceConsumer> {
     streams.iter().enumerate().find_map(|(index, stream)| {
         let consumer = stream.consumer(name)?;
-        Some(Source { stream: index, consumer: consumer.clone(), site: stream.site(consumer) })
+        Some(SourceConsumer { stream: index, consumer: consumer.clone(), site: stream.site(consumer) })
     })
 }
 
-fn claim(destination: &mut Destination<'_>, cache: &Cache, name: String) -> Option<Outcome> {
+fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) -> Option<Outcome> {
     let source = find(cache.streams(), &name);
     let local = destination.site(&name).map(|site| site.role);
-    let rival = destination.rival(&name);
-    let claim = destination.ownership.claim(&name, local, source.as_ref().map(|it| it.site.role), rival.is_some());
+    let other_owner = destination.other_owner(&name);
+    let claim =
+        destination.ownership.claim(&name, local, source.as_ref().map(|it| it.site.role), other_owner.is_some());
     let is_unmovable = source.as_ref().is_some_and(|it| config::check_movable(&it.consumer.config).is_err());
     let (role, reason) = match claim {
         Claim::Ignore => return None,
         Claim::Taken if source.is_none() => return None,
-        Claim::Taken => (ConsumerRole::Local, rival.map(|rival| format!("it belongs to subscription '{rival}'"))),
+        Claim::Taken => {
+            (ConsumerRole::Local, other_owner.map(|other_owner| format!("it belongs to subscription '{other_owner}'")))
+        }
         Claim::Deleted => {
             let reason = "it was promoted and then deleted here; run 'rhio demote' here to follow it again";
             (ConsumerRole::Unsupported, Some(reason.to_owned()))
@@ -84,12 +87,12 @@ fn claim(destination: &mut Destination<'_>, cache: &Cache, name: String) -> Opti
         && source.as_ref().is_some_and(|source| {
             config::starts_at_end(&source.consumer.config) && check_copyable(destination, cache, source).is_ok()
         });
-    let is_taken = claim == Claim::Taken;
+    let has_other_owner = claim == Claim::Taken;
     let is_copy = local == Some(Role::Copy);
-    Some(Outcome { name, role, reason, source, is_taken, is_copy, starts_at_end, ..Outcome::default() })
+    Some(Outcome { name, role, reason, source, has_other_owner, is_copy, starts_at_end, ..Outcome::default() })
 }
 
-fn is_resumable(cache: &Cache, local: Option<Role>, source: Option<&Source>) -> bool {
+fn is_resumable(cache: &RoundCache, local: Option<Role>, source: Option<&SourceConsumer>) -> bool {
     match local {
         Some(Role::Demoted) => true,
         Some(Role::Copy) => source.is_none_or(|source| capturing_stream(cache, source).is_none()),
@@ -97,12 +100,17 @@ fn is_resumable(cache: &Cache, local: Option<Role>, source: Option<&Source>) -> 
     }
 }
 
-fn capturing_stream<'a>(cache: &'a Cache, source: &Source) -> Option<&'a str> {
+fn capturing_stream<'a>(cache: &'a RoundCache, source: &SourceConsumer) -> Option<&'a str> {
     cache.targets.get(config::target(&source.consumer.config)?)?.1.as_deref()
 }
 
 /// Takes ownership of a consumer that can follow. The error says why it cannot.
-fn adopt(destination: &mut Destination<'_>, cache: &Cache, name: &str, source: Option<&Source>) -> Result<()> {
+fn adopt(
+    destination: &mut Destination<'_>,
+    cache: &RoundCache,
+    name: &str,
+    source: Option<&SourceConsumer>,
+) -> Result<()> {
     let source = source.context("the source does not report it")?;
     config::check_movable(&source.consumer.config)?;
     check_copyable(destination, cache, source)?;
@@ -110,9 +118,9 @@ fn adopt(destination: &mut Destination<'_>, cache: &Cache, name: &str, source: O
     Ok(())
 }
 
-fn check_copyable(destination: &Destination<'_>, cache: &Cache, source: &Source) -> Result<()> {
-    let namesakes = cache.streams().iter().filter(|stream| stream.consumer(&source.consumer.name).is_some()).count();
-    ensure!(namesakes == 1, "several source streams have a consumer of this name");
+fn check_copyable(destination: &Destination<'_>, cache: &RoundCache, source: &SourceConsumer) -> Result<()> {
+    let with_name = cache.streams().iter().filter(|stream| stream.consumer(&source.consumer.name).is_some()).count();
+    ensure!(with_name == 1, "several source streams have a consumer of this name");
     ensure!(!source.stream(cache)?.is_queue(), "the source stream's retention is not 'limits'");
     destination.check_retention()?;
     destination.wanted_config(&source.consumer)?;

@@ -80,10 +80,10 @@ impl<'a> Destination<'a> {
         })
     }
 
-    /// Pairs a local consumer with the source's. `is_fresh` is false if `source` is from a cached snapshot.
-    pub fn candidate(&self, name: &str, source: Site, is_fresh: bool) -> Option<Candidate> {
+    /// Pairs a local consumer with the source's. `source_replied` is false if `source` is from a cached snapshot.
+    pub fn candidate(&self, name: &str, source: Site, source_replied: bool) -> Option<Candidate> {
         let is_one_way = self.ownership.entries.get(name).is_some_and(|entry| entry.is_one_way);
-        Some(Candidate { local: self.site(name)?, source, is_shared: !is_one_way, is_fresh })
+        Some(Candidate { local: self.site(name)?, source, is_shared: !is_one_way, is_fresh: source_replied })
     }
 
     /// Whether this site publishes the consumer, so that another site can follow it.
@@ -99,7 +99,7 @@ impl<'a> Destination<'a> {
     }
 
     /// The name of another subscription that owns the consumer and still selects it.
-    pub fn rival(&self, name: &str) -> Option<String> {
+    pub fn other_owner(&self, name: &str) -> Option<String> {
         let entry = self.ownership.entries.get(name).filter(|entry| entry.owner != self.key)?;
         let subscriptions = self.cx.registry.subscriptions();
         let owner = subscriptions.iter().find(|other| other.status.state_key() == entry.owner)?;

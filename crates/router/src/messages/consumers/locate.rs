@@ -138,9 +138,9 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
     // Read before the stream's end, so that the index includes every covered message that still exists.
     let coverage = coverage(cx, &publication.stream).await?;
     let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
-    let Some(source) = select(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };
+    let Some(source) = select_index(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };
     let all = Filter::parse(">")?;
-    survey(source, &stream, &all).await?;
+    extend_index(source, &stream, &all).await?;
     let read = |first: LocalSeq, last: LocalSeq| stream.walk(&all, (first.0, last.0), true);
     let tag = |message: &Scanned| subject_hash(&String::from_utf8_lossy(&message.subject));
     let mut queries: Vec<_> = request.messages.iter().zip(locations).collect();
@@ -158,14 +158,14 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
 }
 
 /// Finds or adds an index, and makes it the most recently used.
-fn select(indexes: &mut Vec<SourceIndex>, key: (LogId, String)) -> Option<&mut SourceIndex> {
+fn select_index(indexes: &mut Vec<SourceIndex>, key: (LogId, String)) -> Option<&mut SourceIndex> {
     // The last request may have been cancelled in the middle of a load.
     if let Some(last) = indexes.last_mut() {
         last.index.unload();
     }
     let selected = match indexes.iter().position(|known| known.key == key) {
         Some(at) => indexes.remove(at),
-        None => SourceIndex { key, index: Index::default(), surveyed: 0 },
+        None => SourceIndex { key, index: Index::default(), indexed_through: 0 },
     };
     if indexes.len() >= MAX_INDEXES {
         indexes.remove(0);
@@ -174,17 +174,17 @@ fn select(indexes: &mut Vec<SourceIndex>, key: (LogId, String)) -> Option<&mut S
     indexes.last_mut()
 }
 
-async fn survey(source: &mut SourceIndex, stream: &SourceStream, all: &Filter) -> Result<()> {
+async fn extend_index(source: &mut SourceIndex, stream: &SourceStream, all: &Filter) -> Result<()> {
     let last = stream.extent().last;
-    if last < source.surveyed {
-        (source.index, source.surveyed) = (Index::default(), 0);
+    if last < source.indexed_through {
+        (source.index, source.indexed_through) = (Index::default(), 0);
     }
-    let mut walk = stream.walk(all, (source.surveyed + 1, last), true);
+    let mut walk = stream.walk(all, (source.indexed_through + 1, last), true);
     while let Some(message) = walk.next().await? {
         source.index.survey(LocalSeq(message.seq), source_position(&message));
-        source.surveyed = message.seq;
+        source.indexed_through = message.seq;
     }
-    source.surveyed = last;
+    source.indexed_through = last;
     Ok(())
 }
 

@@ -10,21 +10,21 @@ use rhio_core::messages::consumers::promotion::Candidate;
 use rhio_core::messages::consumers::roles::{Relation, Site};
 use rhio_nats::consumers::ConsumerSnapshot;
 
-use crate::messages::consumer_state::{Cache, Lookback};
+use crate::messages::consumer_state::{BackwardScan, RoundCache};
 use crate::messages::description::DescribedStream;
 
 /// A consumer at the source.
 #[derive(Clone)]
-pub struct Source {
+pub struct SourceConsumer {
     /// Its stream's index in the snapshot.
     pub stream: usize,
     pub consumer: ConsumerSnapshot,
     pub site: Site,
 }
 
-impl Source {
+impl SourceConsumer {
     /// Its stream in the snapshot that it was taken from.
-    pub fn stream<'a>(&self, cache: &'a Cache) -> Result<&'a DescribedStream> {
+    pub fn stream<'a>(&self, cache: &'a RoundCache) -> Result<&'a DescribedStream> {
         cache.streams().get(self.stream).context("the snapshot has changed")
     }
 }
@@ -35,17 +35,17 @@ pub struct Outcome {
     pub role: ConsumerRole,
     pub reason: Option<String>,
     /// Another subscription manages the consumer.
-    pub is_taken: bool,
+    pub has_other_owner: bool,
     /// It is paused here, and no application has left it at its position.
     pub is_copy: bool,
     /// Its deliver policy is `new`, so it cannot be kept as a copy. A promotion can create it at the end of the stream.
     pub starts_at_end: bool,
-    pub source: Option<Source>,
+    pub source: Option<SourceConsumer>,
     /// Its role at each site after the round, if it exists at both.
     pub candidate: Option<Candidate>,
     /// The forward scan, if the copy was moved to its position.
     pub cursor: Option<Cursor>,
-    pub lookback: Option<Lookback>,
+    pub backward: Option<BackwardScan>,
 }
 
 impl Outcome {

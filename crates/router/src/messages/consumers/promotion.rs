@@ -22,15 +22,15 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use self::drain::QuietPeriod;
-use self::proof::Backlog;
+use self::proof::BacklogSource;
 use self::report::Reporter;
-use self::verdict::{Action, Blocker, Case};
+use self::verdict::{Action, Blocker, ConsumerCheck};
 use super::destination::{Destination, begin_move};
 use super::outcome::Outcome;
 use super::round::{self, Options, Promoting, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
 use super::view;
-use crate::messages::consumer_state::{self, Cache};
+use crate::messages::consumer_state::{self, RoundCache};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::runtime::progress::Progress;
@@ -66,18 +66,18 @@ struct Promotion<'a> {
     options: &'a PromoteOptions,
     deadline: Instant,
     /// When the source last replied.
-    reached: Instant,
+    replied_at: Instant,
     quiet: QuietPeriod,
     /// The consumers that this command has seen paused by `rhio demote` at the source.
     demoted: BTreeSet<String>,
     /// An error that ends the command at once.
-    refusal: Option<CommandError>,
+    fatal_error: Option<CommandError>,
     /// An attempt has stored the promotion. Its report stands, even if it then failed to resume a consumer.
     is_committed: bool,
     /// Each copy that lacks part of its source's backlog, and how much.
     shortfalls: Vec<(String, u64)>,
     /// Why the last attempt has not compared every copy's backlog.
-    uncompared: Option<String>,
+    not_compared: Option<String>,
     report: Move,
 }
 
@@ -102,19 +102,20 @@ pub async fn verify_backlog(
     progress: &Progress,
 ) -> Verification {
     let options = PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT };
-    let Ok(mut check) = Promotion::new(cx, subscription, &options) else { return verification };
+    let Ok(mut promotion) = Promotion::new(cx, subscription, &options) else { return verification };
     if cx.replication.links.get(&subscription.author).is_some() {
         // Only the shortfalls matter here. Other blockers are not differences between the streams.
-        let _ = Box::pin(check.run(progress)).await;
+        let _ = Box::pin(promotion.run(progress)).await;
     } else {
-        check.uncompared = Some("the source is not connected".to_owned());
+        promotion.not_compared = Some("the source is not connected".to_owned());
     }
-    for (name, count) in &check.shortfalls {
+    for (name, count) in &promotion.shortfalls {
         verification.missing = verification.missing.max(*count);
         verification.notes.push(format!("{count} messages that consumer '{name}' has yet to process are missing here"));
     }
-    let uncompared = check.uncompared.map(|cause| format!("the consumers' backlogs were not compared: {cause}"));
-    let reason = verification.reason.take().or(uncompared);
+    let not_compared =
+        promotion.not_compared.map(|reason| format!("the consumers' backlogs were not compared: {reason}"));
+    let reason = verification.reason.take().or(not_compared);
     verification.finish(reason)
 }
 
@@ -129,13 +130,13 @@ impl<'a> Promotion<'a> {
             subscription,
             options,
             deadline: Instant::now() + options.timeout,
-            reached: Instant::now(),
+            replied_at: Instant::now(),
             quiet: QuietPeriod::default(),
             demoted: BTreeSet::new(),
-            refusal: None,
+            fatal_error: None,
             is_committed: false,
             shortfalls: Vec::new(),
-            uncompared: None,
+            not_compared: None,
             report: Move { dry_run: options.dry_run, ..begin_move(cx, subscription)? },
         })
     }
@@ -147,14 +148,14 @@ impl<'a> Promotion<'a> {
         loop {
             let result = Box::pin(self.attempt()).await;
             if let Err(error) = &result {
-                self.uncompared = Some(error.to_string());
+                self.not_compared = Some(error.to_string());
             }
-            if let Some(refusal) = self.refusal.take() {
-                return Err(refusal);
+            if let Some(fatal_error) = self.fatal_error.take() {
+                return Err(fatal_error);
             }
             attempts += 1;
             let is_last = Instant::now() >= self.deadline || (self.options.dry_run && attempts >= CONFIRMATIONS);
-            let obstacle = match result {
+            let blocker = match result {
                 Ok(blockers) if blockers.is_empty() || (is_last && self.options.dry_run) => {
                     self.report.notes.extend(blockers.into_iter().map(|blocker| blocker.text));
                     return Ok(());
@@ -182,7 +183,7 @@ impl<'a> Promotion<'a> {
                 }
                 Err(error) => error.to_string(),
             };
-            progress.phase(&obstacle, None);
+            progress.phase(&blocker, None);
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -196,43 +197,44 @@ impl<'a> Promotion<'a> {
         let mut cache = follower.cache.lock().await;
         self.shortfalls.clear();
         let unreachable = self.refresh(&mut cache).await?;
-        let is_fresh = unreachable.is_none();
-        self.uncompared.clone_from(&unreachable);
+        let source_replied = unreachable.is_none();
+        self.not_compared.clone_from(&unreachable);
         if let Some(text) = unreachable.clone().filter(|_| !force) {
             return Ok(vec![Blocker { text, is_final: false }]);
         }
         // Before the destination's end is read, so that the scan includes everything that has been found replicated.
-        let undrained = Box::pin(self.undrained(&cache)).await?;
-        let is_drained = !force && undrained.is_empty();
+        let drain_blockers = Box::pin(self.drain_blockers(&cache)).await?;
+        let is_drained = !force && drain_blockers.is_empty();
         let mut destination = Box::pin(Destination::lock(self.cx, self.subscription, &record)).await?;
         let budget = if is_drained || force { self.remaining() } else { SCAN_BUDGET };
         let promotion = (!dry_run).then_some(Promoting { consumer: only, force });
         cache.targets.clear();
-        let options = Options { is_fresh, is_replicated: is_drained, promotion, budget };
+        let options = Options { source_replied, is_replicated: is_drained, promotion, budget };
         let mut outcomes = Box::pin(round::run(&mut destination, &mut cache, options)).await?;
         let unmatched = view::unmatched(&destination, &outcomes);
         outcomes.retain(|outcome| only.is_none_or(|only| only == outcome.name));
 
-        let mut cases: Vec<Case<'_>> = outcomes.iter().map(|outcome| case(&destination, &cache, outcome)).collect();
+        let mut checks: Vec<ConsumerCheck<'_>> =
+            outcomes.iter().map(|outcome| check_consumer(&destination, &cache, outcome)).collect();
         if is_drained || force {
-            Box::pin(self.prove(&destination, &mut cache, &mut cases, is_fresh)).await?;
+            Box::pin(self.prove(&destination, &mut cache, &mut checks, source_replied)).await?;
         }
-        self.refusal = self
-            .refusal
+        self.fatal_error = self
+            .fatal_error
             .take()
             .or_else(|| self.cancellation(&outcomes))
-            .or_else(|| self.nothing_to_do(&cases, &unmatched));
+            .or_else(|| self.nothing_to_do(&checks, &unmatched));
         let leaderless = leaderless(&cache);
-        self.uncompared = leaderless.clone().or_else(|| {
-            let name = &cases.iter().find(|case| case.lacks_proof())?.outcome.name;
-            Some(undrained.first().cloned().unwrap_or_else(|| format!("consumer '{name}' is not ready")))
+        self.not_compared = leaderless.clone().or_else(|| {
+            let name = &checks.iter().find(|check| check.lacks_proof())?.outcome.name;
+            Some(drain_blockers.first().cloned().unwrap_or_else(|| format!("consumer '{name}' is not ready")))
         });
-        let mut blockers = self.blockers(&cases, &undrained, leaderless);
+        let mut blockers = self.blockers(&checks, &drain_blockers, leaderless);
         if !self.is_committed {
-            let reporter = Reporter { destination: &destination, cache: &cache, is_fresh, dry_run, force };
-            Box::pin(reporter.fill(&mut self.report, &cases)).await;
+            let reporter = Reporter { destination: &destination, cache: &cache, source_replied, dry_run, force };
+            Box::pin(reporter.fill(&mut self.report, &checks)).await;
             if force {
-                self.report.notes.extend(unreachable.into_iter().chain(undrained));
+                self.report.notes.extend(unreachable.into_iter().chain(drain_blockers));
             }
         }
         if only.is_none() && !unmatched.is_empty() {
@@ -243,8 +245,8 @@ impl<'a> Promotion<'a> {
                 self.report.notes.push(text);
             }
         }
-        let needs_recheck = !force && !dry_run && blockers.is_empty() && cases.iter().any(needs_drain);
-        let actions: Vec<Action> = cases.iter().map(|case| case.action(force)).collect();
+        let needs_recheck = !force && !dry_run && blockers.is_empty() && checks.iter().any(needs_drain);
+        let actions: Vec<Action> = checks.iter().map(|check| check.action(force)).collect();
         if needs_recheck {
             // The source may have moved during the scan.
             let unreachable = self.refresh(&mut cache).await?;
@@ -253,7 +255,7 @@ impl<'a> Promotion<'a> {
         }
         self.report.ready = blockers.is_empty();
         self.report.drained = !force && blockers.is_empty();
-        if blockers.is_empty() && !dry_run && self.refusal.is_none() {
+        if blockers.is_empty() && !dry_run && self.fatal_error.is_none() {
             Box::pin(self.commit(&mut destination, outcomes, actions)).await?;
         }
         Ok(blockers)
@@ -264,10 +266,10 @@ impl<'a> Promotion<'a> {
     }
 
     /// Fetches a new snapshot of the source's consumers. On failure, falls back to the stored one and returns the reason.
-    async fn refresh(&mut self, cache: &mut Cache) -> Result<Option<String>> {
+    async fn refresh(&mut self, cache: &mut RoundCache) -> Result<Option<String>> {
         let timeout = if self.options.force { FORCED_FETCH_TIMEOUT } else { FETCH_TIMEOUT };
         let Err(error) = snapshot::refresh(self.cx, self.subscription, cache, timeout).await else {
-            self.reached = Instant::now();
+            self.replied_at = Instant::now();
             return Ok(None);
         };
         snapshot::load(self.cx, self.subscription, cache).await?;
@@ -277,17 +279,17 @@ impl<'a> Promotion<'a> {
             )));
         }
         let message = format!("{error}; to promote without the source, use --force");
-        if error.cause() == ErrorCode::PeerLacksFeature || self.reached.elapsed() >= UNREACHABLE_TIMEOUT {
-            self.refusal = Some(CommandError::unavailable(message.clone()));
+        if error.cause() == ErrorCode::PeerLacksFeature || self.replied_at.elapsed() >= UNREACHABLE_TIMEOUT {
+            self.fatal_error = Some(CommandError::unavailable(message.clone()));
         }
         Ok(Some(message))
     }
 
     /// The reasons why the source is not drained yet.
-    async fn undrained(&mut self, cache: &Cache) -> Result<Vec<String>> {
+    async fn drain_blockers(&mut self, cache: &RoundCache) -> Result<Vec<String>> {
         let mut reasons = Vec::from_iter(cache.snapshot.as_ref().and_then(snapshot::problem).map(|it| it.to_string()));
         if !self.options.force {
-            self.refusal = reasons.first().cloned().map(CommandError::conflict);
+            self.fatal_error = reasons.first().cloned().map(CommandError::conflict);
             if !self.options.dry_run {
                 reasons.extend(self.quiet.observe(cache, self.options.consumer.as_deref()));
             }
@@ -303,31 +305,32 @@ impl<'a> Promotion<'a> {
     async fn prove(
         &mut self,
         destination: &Destination<'_>,
-        cache: &mut Cache,
-        cases: &mut [Case<'_>],
-        is_fresh: bool,
+        cache: &mut RoundCache,
+        checks: &mut [ConsumerCheck<'_>],
+        source_replied: bool,
     ) -> Result<()> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
         let backlog = match consumer {
-            _ if !is_fresh => Backlog::Reported,
-            _ if dry_run || force => Backlog::PreferCounted,
-            Some(_) => Backlog::Counted,
-            None => Backlog::Reported,
+            _ if !source_replied => BacklogSource::Reported,
+            _ if dry_run || force => BacklogSource::PreferCounted,
+            Some(_) => BacklogSource::Counted,
+            None => BacklogSource::Reported,
         };
-        let is_compared = |case: &&Case<'_>| case.plan().is_some() && case.outcome.relation() != Some(Relation::Leads);
-        let compared: Vec<&Outcome> = cases.iter().filter(is_compared).map(|case| case.outcome).collect();
+        let is_compared =
+            |check: &&ConsumerCheck<'_>| check.plan().is_some() && check.outcome.relation() != Some(Relation::Leads);
+        let compared: Vec<&Outcome> = checks.iter().filter(is_compared).map(|check| check.outcome).collect();
         // A forced move does not wait long for its report.
         let deadline = Instant::now() + if force { SCAN_BUDGET } else { self.remaining() };
         let proofs = match Box::pin(proof::measure(destination, cache, &compared, backlog, deadline)).await {
             Err(_) if force => return Ok(()),
             proofs => proofs?,
         };
-        for case in cases {
-            case.proof = proofs.get(&case.outcome.name).copied();
-            let skipped = case.proof.map_or(0, |proof| proof.skipped);
-            if skipped > 0 && !force && case.outcome.completed().is_some() {
-                case.is_searching = proof::search_whole_stream(cache, case.outcome);
-                self.shortfalls.extend((!case.is_searching).then(|| (case.outcome.name.clone(), skipped)));
+        for check in checks {
+            check.proof = proofs.get(&check.outcome.name).copied();
+            let skipped = check.proof.map_or(0, |proof| proof.skipped);
+            if skipped > 0 && !force && check.outcome.completed().is_some() {
+                check.is_searching = proof::search_whole_stream(cache, check.outcome);
+                self.shortfalls.extend((!check.is_searching).then(|| (check.outcome.name.clone(), skipped)));
             }
         }
         Ok(())
@@ -351,34 +354,41 @@ impl<'a> Promotion<'a> {
     }
 
     /// The error of a command that would report success without having moved or checked anything.
-    fn nothing_to_do(&self, cases: &[Case<'_>], unmatched: &[String]) -> Option<CommandError> {
+    fn nothing_to_do(&self, checks: &[ConsumerCheck<'_>], unmatched: &[String]) -> Option<CommandError> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
-        let is_left = |case: &Case<'_>| case.action(force) == Action::Leave && !case.outcome.is_taken;
-        let is_done = |case: &Case<'_>| case.outcome.role == ConsumerRole::Promoted || case.outcome.starts_at_end;
+        let is_left =
+            |check: &ConsumerCheck<'_>| check.action(force) == Action::Leave && !check.outcome.has_other_owner;
+        let is_done =
+            |check: &ConsumerCheck<'_>| check.outcome.role == ConsumerRole::Promoted || check.outcome.starts_at_end;
         let reason = match consumer {
-            Some(name) if cases.is_empty() => format!("neither site has a consumer '{name}'"),
-            None if cases.is_empty() && !unmatched.is_empty() => consumer_state::unmatched(unmatched),
-            None if cases.is_empty() => "no selected consumer exists here".to_owned(),
-            _ if force || self.is_committed || !cases.iter().all(is_left) => return None,
-            _ if cases.iter().any(|case| case.blocker(dry_run).is_some()) => return None,
+            Some(name) if checks.is_empty() => format!("neither site has a consumer '{name}'"),
+            None if checks.is_empty() && !unmatched.is_empty() => consumer_state::unmatched(unmatched),
+            None if checks.is_empty() => "no selected consumer exists here".to_owned(),
+            _ if force || self.is_committed || !checks.iter().all(is_left) => return None,
+            _ if checks.iter().any(|check| check.blocker(dry_run).is_some()) => return None,
             _ if dry_run => "every selected consumer is active here; run the check at the standby".to_owned(),
-            _ if cases.iter().any(is_done) && cases.iter().all(|it| it.plan() != Some(Plan::RefuseForced)) => {
+            _ if checks.iter().any(is_done) && checks.iter().all(|it| it.plan() != Some(Plan::RefuseForced)) => {
                 return None;
             }
-            _ => cases.iter().filter_map(|case| case.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
+            _ => checks.iter().filter_map(|check| check.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
         };
         Some(CommandError::conflict(format!("nothing to promote: {reason}")))
     }
 
-    fn blockers(&self, cases: &[Case<'_>], undrained: &[String], leaderless: Option<String>) -> Vec<Blocker> {
+    fn blockers(
+        &self,
+        checks: &[ConsumerCheck<'_>],
+        drain_blockers: &[String],
+        leaderless: Option<String>,
+    ) -> Vec<Blocker> {
         if self.options.force {
             return Vec::new();
         }
         // A consumer without a leader is missing from the snapshot, so no check shows that it needs a drain.
-        let awaited = if cases.iter().any(needs_drain) { undrained } else { leaderless.as_slice() };
+        let awaited = if checks.iter().any(needs_drain) { drain_blockers } else { leaderless.as_slice() };
         let mut blockers: Vec<_> = awaited.iter().map(|text| Blocker { text: text.clone(), is_final: false }).collect();
-        let is_judged = |case: &&Case<'_>| undrained.is_empty() || case.plan() != Some(Plan::Prove);
-        blockers.extend(cases.iter().filter(is_judged).filter_map(|case| case.blocker(self.options.dry_run)));
+        let is_decidable = |check: &&ConsumerCheck<'_>| drain_blockers.is_empty() || check.plan() != Some(Plan::Prove);
+        blockers.extend(checks.iter().filter(is_decidable).filter_map(|check| check.blocker(self.options.dry_run)));
         blockers
     }
 
@@ -419,20 +429,26 @@ impl<'a> Promotion<'a> {
 }
 
 /// Names a selected consumer that the snapshot lacks because it has no leader.
-fn leaderless(cache: &Cache) -> Option<String> {
+fn leaderless(cache: &RoundCache) -> Option<String> {
     let name = cache.streams().iter().find_map(|stream| stream.leaderless.as_ref())?;
     Some(format!("consumer '{name}' has no leader at the source, so its position is unknown"))
 }
 
 /// Whether the consumer may move only while the source is idle.
-fn needs_drain(case: &Case<'_>) -> bool {
-    case.plan() == Some(Plan::Prove) || case.outcome.starts_at_end
+fn needs_drain(check: &ConsumerCheck<'_>) -> bool {
+    check.plan() == Some(Plan::Prove) || check.outcome.starts_at_end
 }
 
-fn case<'a>(destination: &'a Destination<'_>, cache: &Cache, outcome: &'a Outcome) -> Case<'a> {
+fn check_consumer<'a>(destination: &'a Destination<'_>, cache: &RoundCache, outcome: &'a Outcome) -> ConsumerCheck<'a> {
     let followed = destination.ownership.entries.get(&outcome.name).and_then(|entry| entry.source.as_ref());
     let is_source_idle = followed.zip(outcome.source.as_ref()).is_some_and(|((incarnation, floor), source)| {
         source.stream(cache).is_ok_and(|it| it.incarnation == *incarnation) && *floor == source.consumer.delivered
     });
-    Case { outcome, local: destination.consumers.get(&outcome.name), is_source_idle, proof: None, is_searching: false }
+    ConsumerCheck {
+        outcome,
+        local: destination.consumers.get(&outcome.name),
+        is_source_idle,
+        proof: None,
+        is_searching: false,
+    }
 }

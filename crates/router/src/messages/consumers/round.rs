@@ -14,10 +14,10 @@ use rhio_nats::consumers::{Change, Mode};
 use tokio::time::Instant;
 
 use super::destination::Destination;
-use super::outcome::{Outcome, Source};
+use super::outcome::{Outcome, SourceConsumer};
 use super::scan::Scanner;
 use super::{claims, config, view};
-use crate::messages::consumer_state::{Cache, Lookback};
+use crate::messages::consumer_state::{BackwardScan, RoundCache};
 use crate::messages::description::DescribedStream;
 
 /// How long a routine round scans. The next one continues from there.
@@ -26,7 +26,7 @@ pub const SCAN_BUDGET: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, Default)]
 pub struct Options<'a> {
     /// The snapshot has just been fetched. Otherwise the source is unreachable, and the snapshot is the last known one.
-    pub is_fresh: bool,
+    pub source_replied: bool,
     /// Every message that the snapshot describes has been replicated.
     pub is_replicated: bool,
     /// The promotion that the round is part of.
@@ -43,55 +43,59 @@ pub struct Promoting<'a> {
 }
 
 /// Applies the cached snapshot. One consumer's failure becomes its reason, and does not stop the others.
-pub async fn run(destination: &mut Destination<'_>, cache: &mut Cache, options: Options<'_>) -> Result<Vec<Outcome>> {
+pub async fn run(
+    destination: &mut Destination<'_>,
+    cache: &mut RoundCache,
+    options: Options<'_>,
+) -> Result<Vec<Outcome>> {
     let mut outcomes = claims::claim_all(destination, cache).await;
-    record_challenges(destination, &outcomes)?;
+    record_later_terms(destination, &outcomes)?;
     destination.save().await?;
     resume_promoted(destination, &outcomes).await?;
     // Taken, so that a cancelled round leaves no result that it has not applied.
-    let mut lookbacks = std::mem::take(&mut cache.lookbacks);
+    let mut backward_scans = std::mem::take(&mut cache.backward_scans);
     let deadline = Instant::now() + options.budget;
     for (index, stream) in cache.streams().iter().enumerate() {
         let mut cursors = Vec::new();
         for outcome in &mut outcomes {
             let is_movable = outcome.role == ConsumerRole::Following && outcome.reason.is_none();
             let Some(source) = outcome.source.as_ref().filter(|it| is_movable && it.stream == index) else { continue };
-            let lookback = lookbacks.remove(&outcome.name);
-            match Box::pin(start(destination, stream, source, lookback, options, deadline)).await {
+            let backward = backward_scans.remove(&outcome.name);
+            match Box::pin(start(destination, stream, source, backward, options, deadline)).await {
                 Ok(None) => {}
-                Ok(Some((mut cursor, lookback))) => {
-                    let is_looking_back = lookback.as_ref().is_some_and(|lookback| !lookback.is_done);
-                    if let Some(earlier) = cache.cursors.get(&outcome.name).filter(|_| !is_looking_back) {
+                Ok(Some((mut cursor, backward))) => {
+                    let is_scanning_back = backward.as_ref().is_some_and(|backward| !backward.is_done);
+                    if let Some(earlier) = cache.cursors.get(&outcome.name).filter(|_| !is_scanning_back) {
                         cursor.reuse(earlier);
                     }
-                    outcome.lookback = lookback;
-                    cursors.extend(Some(outcome.cursor.insert(cursor)).filter(|_| !is_looking_back));
+                    outcome.backward = backward;
+                    cursors.extend(Some(outcome.cursor.insert(cursor)).filter(|_| !is_scanning_back));
                 }
                 Err(error) => outcome.reason = Some(error.to_string()),
             }
         }
-        let scanner = Scanner::new(destination, stream, options.is_fresh);
+        let scanner = Scanner::new(destination, stream, options.source_replied);
         Box::pin(scanner.advance(cursors, options.budget)).await?;
     }
     for outcome in &mut outcomes {
-        if let Err(error) = Box::pin(settle(destination, outcome)).await {
+        if let Err(error) = Box::pin(move_copy(destination, outcome)).await {
             outcome.cursor = None;
             outcome.reason = Some(error.to_string());
         }
         let source = outcome.source.as_ref();
-        outcome.candidate = source.and_then(|it| destination.candidate(&outcome.name, it.site, options.is_fresh));
+        outcome.candidate = source.and_then(|it| destination.candidate(&outcome.name, it.site, options.source_replied));
     }
     destination.save().await?;
     cache.cursors = outcomes.iter().filter_map(|it| Some((it.name.clone(), it.cursor.clone()?))).collect();
-    cache.lookbacks = outcomes.iter().filter_map(|it| Some((it.name.clone(), it.lookback.clone()?))).collect();
-    view::show(destination, cache, &outcomes, options.is_fresh, options.is_replicated);
+    cache.backward_scans = outcomes.iter().filter_map(|it| Some((it.name.clone(), it.backward.clone()?))).collect();
+    view::show(destination, cache, &outcomes, options.source_replied, options.is_replicated);
     Ok(outcomes)
 }
 
 /// Records for each active consumer that the other site was promoted later, which shows in a higher term number.
-fn record_challenges(destination: &mut Destination<'_>, outcomes: &[Outcome]) -> Result<()> {
+fn record_later_terms(destination: &mut Destination<'_>, outcomes: &[Outcome]) -> Result<()> {
     for outcome in outcomes.iter().filter(|it| matches!(it.role, ConsumerRole::Local | ConsumerRole::Promoted)) {
-        let Some(source) = outcome.source.as_ref().filter(|_| !outcome.is_taken) else { continue };
+        let Some(source) = outcome.source.as_ref().filter(|_| !outcome.has_other_owner) else { continue };
         let is_later = source.site.number() > destination.ownership.term(&outcome.name).number;
         let Some(local) = destination.consumers.get(&outcome.name).filter(|_| is_later).cloned() else { continue };
         let entry = destination.own(&outcome.name)?;
@@ -118,49 +122,49 @@ pub async fn resume_promoted(destination: &mut Destination<'_>, outcomes: &[Outc
 async fn start(
     destination: &mut Destination<'_>,
     stream: &DescribedStream,
-    source: &Source,
-    lookback: Option<Lookback>,
+    source: &SourceConsumer,
+    backward: Option<BackwardScan>,
     options: Options<'_>,
     deadline: Instant,
-) -> Result<Option<(Cursor, Option<Lookback>)>> {
+) -> Result<Option<(Cursor, Option<BackwardScan>)>> {
     let name = source.consumer.name.as_str();
     let floor = source.consumer.floor();
     let had_own_position = destination.own(name)?.is_demoted;
-    if let Some(candidate) = destination.candidate(name, source.site, options.is_fresh) {
+    if let Some(candidate) = destination.candidate(name, source.site, options.source_replied) {
         let promotion = options.promotion.filter(|it| it.consumer.is_none_or(|only| only == name));
         // An old snapshot may advance a copy, but only a command lets it replace an application's position.
-        let follows = candidate.relation() == Relation::Follows && (options.is_fresh || !had_own_position);
+        let follows = candidate.relation() == Relation::Follows && (options.source_replied || !had_own_position);
         if !follows && !promotion.is_some_and(|promotion| candidate.yields(promotion.force)) {
             return Ok(None);
         }
     }
     become_copy(destination, source).await?;
-    let (mut cursor, is_changed) = prepare(destination, stream, source, options.is_fresh).await?;
-    if !options.is_fresh {
+    let (mut cursor, is_changed) = prepare(destination, stream, source, options.source_replied).await?;
+    if !options.source_replied {
         return Ok(Some((cursor, None)));
     }
-    let is_valid = |known: &Lookback| known.incarnation == stream.incarnation && known.floor <= floor;
-    let mut lookback =
-        lookback.filter(|known| !is_changed && !had_own_position && is_valid(known)).unwrap_or_else(|| Lookback {
+    let is_valid = |known: &BackwardScan| known.incarnation == stream.incarnation && known.floor <= floor;
+    let mut backward =
+        backward.filter(|known| !is_changed && !had_own_position && is_valid(known)).unwrap_or_else(|| BackwardScan {
             incarnation: stream.incarnation.clone(),
             checked: cursor.next,
-            ..Lookback::default()
+            ..BackwardScan::default()
         });
-    lookback.floor = floor;
-    lookback.is_done |= source.consumer.backlog() == 0;
-    if !lookback.is_done {
+    backward.floor = floor;
+    backward.is_done |= source.consumer.backlog() == 0;
+    if !backward.is_done {
         let scanner = Scanner::new(destination, stream, true);
-        Box::pin(scanner.look_back(&mut lookback, &mut cursor, deadline)).await?;
+        Box::pin(scanner.scan_backward(&mut backward, &mut cursor, deadline)).await?;
     }
     // This also discards local acks above the floor, which the source may not have.
     if destination.consumers.get(name).is_some_and(|local| cursor.next <= local.delivered) {
         destination.apply(name, Change::Reset(cursor.next)).await?;
     }
-    Ok(Some((cursor, Some(lookback))))
+    Ok(Some((cursor, Some(backward))))
 }
 
 /// Gives up the consumer's own position, and rewinds it to before what a drill has consumed.
-async fn become_copy(destination: &mut Destination<'_>, source: &Source) -> Result<()> {
+async fn become_copy(destination: &mut Destination<'_>, source: &SourceConsumer) -> Result<()> {
     let name = source.consumer.name.as_str();
     let entry = destination.own(name)?.clone();
     let local = destination.consumers.get(name);
@@ -178,8 +182,8 @@ async fn become_copy(destination: &mut Destination<'_>, source: &Source) -> Resu
 async fn prepare(
     destination: &mut Destination<'_>,
     stream: &DescribedStream,
-    Source { consumer: source, site, .. }: &Source,
-    is_fresh: bool,
+    SourceConsumer { consumer: source, site, .. }: &SourceConsumer,
+    source_replied: bool,
 ) -> Result<(Cursor, bool)> {
     let name = source.name.as_str();
     let wanted = destination.wanted_config(source)?;
@@ -190,15 +194,15 @@ async fn prepare(
         entry.base = 0;
     }
     let base = entry.base;
-    let is_rewound = is_fresh && entry.is_rewound(&stream.incarnation, source.delivered);
+    let is_rewound = source_replied && entry.is_rewound(&stream.incarnation, source.delivered);
     let mut next = base + 1;
     let mut needs_reset = false;
     let mut needs_config = true;
     if let Some(local) = destination.consumers.get(name) {
         let is_refiltered = config::filters(&local.config)? != filters;
-        ensure!(is_fresh || !is_refiltered, "its filter differs from the source's");
+        ensure!(source_replied || !is_refiltered, "its filter differs from the source's");
         needs_reset = is_refiltered || is_rewound || local.floor() > last;
-        needs_config = is_fresh && config::portable(&local.config) != config::portable(&wanted);
+        needs_config = source_replied && config::portable(&local.config) != config::portable(&wanted);
         next = if needs_reset { next.min(local.position()) } else { local.position() };
     }
     // Rewind before the update: a crash in between must not leave the new filter at the old position.
@@ -208,7 +212,7 @@ async fn prepare(
     if needs_config {
         Box::pin(destination.configure(name, &wanted, Mode::Copy)).await?;
     }
-    if is_fresh {
+    if source_replied {
         destination.own(name)?.source =
             (site.role == Role::Active).then(|| (stream.incarnation.clone(), source.floor()));
     }
@@ -218,8 +222,8 @@ async fn prepare(
 }
 
 /// Keeps a paused consumer from expiring or sending heartbeats, and moves it to where its scan has stopped.
-async fn settle(destination: &mut Destination<'_>, outcome: &mut Outcome) -> Result<()> {
-    if !outcome.is_taken {
+async fn move_copy(destination: &mut Destination<'_>, outcome: &mut Outcome) -> Result<()> {
+    if !outcome.has_other_owner {
         destination.suspend(&outcome.name).await?;
     }
     let Some(cursor) = &outcome.cursor else { return Ok(()) };

@@ -1,8 +1,8 @@
 //! Scans a destination stream's headers to translate the source site's ack floors into local sequences, for site failover.
 //!
-//! Each message is *located*, which gives its sequence at the source: from rhio's `X-Rhio-Source` header where that is
-//! comparable, and otherwise with a `stream-locate` request. The messages are passed to one cursor per consumer, which
-//! stops at the first that is not known to be acknowledged.
+//! Each message is *located*, which gives its sequence at the source: from rhio's `X-Rhio-SourceConsumer` header where
+//! that is comparable, and otherwise with a `stream-locate` request. The messages are passed to one cursor per
+//! consumer, which stops at the first that is not known to be acknowledged.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::destination::Destination;
 use super::locate::{self, MAX_MESSAGES, Query};
-use crate::messages::consumer_state::Lookback;
+use crate::messages::consumer_state::BackwardScan;
 use crate::messages::description::DescribedStream;
 use crate::messages::provenance::{position_in, source_position};
 use crate::messages::subscription::Subscription;
@@ -53,7 +53,7 @@ struct Message {
 }
 
 impl<'a> Scanner<'a> {
-    pub fn new(destination: &'a Destination<'a>, source: &'a DescribedStream, is_fresh: bool) -> Self {
+    pub fn new(destination: &'a Destination<'a>, source: &'a DescribedStream, source_replied: bool) -> Self {
         let live: Vec<LogId> =
             source.logs.iter().filter(|log| !log.closed).filter_map(|log| log.id.parse().ok()).collect();
         Self {
@@ -61,7 +61,7 @@ impl<'a> Scanner<'a> {
             source,
             author: destination.subscription.author.to_string(),
             comparable_after: comparable_after(destination.subscription, &source.incarnation, &live),
-            log: live.first().copied().filter(|_| is_fresh),
+            log: live.first().copied().filter(|_| source_replied),
         }
     }
 
@@ -103,23 +103,28 @@ impl<'a> Scanner<'a> {
     }
 
     /// Continues a backward scan, and moves the cursor back to the first unacknowledged message that it finds.
-    pub async fn look_back(&self, lookback: &mut Lookback, cursor: &mut Cursor, deadline: Instant) -> Result<()> {
+    pub async fn scan_backward(
+        &self,
+        backward: &mut BackwardScan,
+        cursor: &mut Cursor,
+        deadline: Instant,
+    ) -> Result<()> {
         let start = self.destination.stream.extent().first.max(1);
         let mut width = FIRST_WINDOW;
-        while !lookback.is_done && lookback.checked > start {
-            let first = lookback.checked.saturating_sub(width).max(start);
-            if Instant::now() >= deadline || !self.check_window(first, lookback, cursor).await? {
+        while !backward.is_done && backward.checked > start {
+            let first = backward.checked.saturating_sub(width).max(start);
+            if Instant::now() >= deadline || !self.check_window(first, backward, cursor).await? {
                 return Ok(());
             }
             width = (width * 2).min(MAX_WINDOW);
         }
-        lookback.is_done = true;
+        backward.is_done = true;
         Ok(())
     }
 
     /// Extends a backward scan to sequence `first`. Returns whether the source has located every message.
-    async fn check_window(&self, first: u64, lookback: &mut Lookback, cursor: &mut Cursor) -> Result<bool> {
-        let mut walk = self.destination.stream.walk(&Filter::parse(">")?, (first, lookback.checked - 1), true);
+    async fn check_window(&self, first: u64, backward: &mut BackwardScan, cursor: &mut Cursor) -> Result<bool> {
+        let mut walk = self.destination.stream.walk(&Filter::parse(">")?, (first, backward.checked - 1), true);
         // Messages outside the consumer's filters also show where the ack floor is.
         let mut all = Cursor::new(Vec::new(), cursor.floor, first);
         let selected = Cursor::new(cursor.filters.clone(), cursor.floor, first);
@@ -136,15 +141,15 @@ impl<'a> Scanner<'a> {
                     Location::Unknown => return Ok(false),
                     Location::Dropped | Location::Absent => continue,
                 };
-                lookback.has_reached_floor |= seq <= cursor.floor.max(self.source.first_seq);
+                backward.has_reached_floor |= seq <= cursor.floor.max(self.source.first_seq);
                 is_acknowledged &= seq <= cursor.floor;
                 if seq > cursor.floor && selected.wants(message.seq, &message.subject) {
                     cursor.next = cursor.next.min(message.seq);
                 }
             }
         }
-        lookback.checked = first;
-        lookback.is_done = is_acknowledged && lookback.has_reached_floor && !lookback.is_exhaustive;
+        backward.checked = first;
+        backward.is_done = is_acknowledged && backward.has_reached_floor && !backward.is_exhaustive;
         Ok(true)
     }
 
@@ -153,7 +158,7 @@ impl<'a> Scanner<'a> {
         let mut bytes = 0;
         while batch.len() < len && bytes < MAX_SUBJECT_BYTES {
             let Some(message) = walk.next().await? else { break };
-            let (location, query) = match self.stamped_sequence(&message) {
+            let (location, query) = match self.sequence_in_header(&message) {
                 Some(seq) => (Location::At(seq), None),
                 None => self.query(&message).map_or((Location::Absent, None), |query| (Location::Unknown, Some(query))),
             };
@@ -170,7 +175,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// The source sequence of a message that this subscription has replicated from the described stream.
-    fn stamped_sequence(&self, message: &Scanned) -> Option<u64> {
+    fn sequence_in_header(&self, message: &Scanned) -> Option<u64> {
         let position = position_in(message, &self.author, &self.source.incarnation)?;
         let is_comparable = position.time > self.comparable_after
             && self.destination.subscription.local_filter.matches(&message.subject);

@@ -9,7 +9,7 @@ use rhio_nats::state::subject::StateSubject;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
-use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Snapshot, age};
+use crate::messages::consumer_state::{MAX_AGE_SECONDS, RoundCache, Snapshot, age};
 use crate::messages::context::Context;
 use crate::messages::describe;
 use crate::messages::subscription::Subscription;
@@ -19,13 +19,13 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 /// A cluster takes 4 s to list consumers while one of them is unavailable.
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(7);
 /// The bytes of `max_payload` that are reserved for the stored record's headers.
-const HEADER_ROOM: usize = 1024;
+const HEADER_RESERVE: usize = 1024;
 
 /// Replaces the cached snapshot with a fresh one.
 pub async fn refresh(
     cx: &Context,
     subscription: &Subscription,
-    cache: &mut Cache,
+    cache: &mut RoundCache,
     timeout: Duration,
 ) -> Result<(), Diagnostic> {
     let time = now_millis();
@@ -43,7 +43,7 @@ pub async fn refresh(
 
 /// Waits for the messages that the cached snapshot describes, and returns whether all are here. Under a steady lag they never
 /// are, so one earlier snapshot is kept until it is replicated.
-pub async fn track_replication(subscription: &Subscription, cache: &mut Cache, wait: Duration) -> bool {
+pub async fn track_replication(subscription: &Subscription, cache: &mut RoundCache, wait: Duration) -> bool {
     let Some(snapshot) = &cache.snapshot else { return false };
     if describe::wait_until_applied(subscription, &snapshot.description, Instant::now() + wait).await {
         cache.replicated = Some(snapshot.time);
@@ -63,7 +63,7 @@ pub async fn track_replication(subscription: &Subscription, cache: &mut Cache, w
 }
 
 /// Loads the stored snapshot if none is cached.
-pub async fn load(cx: &Context, subscription: &Subscription, cache: &mut Cache) -> Result<(), StateError> {
+pub async fn load(cx: &Context, subscription: &Subscription, cache: &mut RoundCache) -> Result<(), StateError> {
     if cache.snapshot.is_none() {
         cache.snapshot = cx.state.inherited_record::<Option<Snapshot>>(&subject(subscription)).await?.flatten();
     }
@@ -72,11 +72,11 @@ pub async fn load(cx: &Context, subscription: &Subscription, cache: &mut Cache) 
 
 /// Stores the cached snapshot if it has changed. One that is too large only clears the record: the consumers keep their
 /// positions without it.
-pub async fn store(cx: &Context, subscription: &Subscription, cache: &mut Cache) -> Result<(), StateError> {
+pub async fn store(cx: &Context, subscription: &Subscription, cache: &mut RoundCache) -> Result<(), StateError> {
     let Some(snapshot) = cache.snapshot.as_ref().filter(|_| !cache.is_stored) else { return Ok(()) };
-    let fits = serde_json::to_vec(snapshot).is_ok_and(|json| json.len() + HEADER_ROOM <= cx.client.max_payload());
-    let (note, _) = cx.state.record::<IgnoredAny>(&subject(subscription)).await?;
-    cx.state.write_record(note, &fits.then_some(snapshot)).await?;
+    let fits = serde_json::to_vec(snapshot).is_ok_and(|json| json.len() + HEADER_RESERVE <= cx.client.max_payload());
+    let (handle, _) = cx.state.record::<IgnoredAny>(&subject(subscription)).await?;
+    cx.state.write_record(handle, &fits.then_some(snapshot)).await?;
     cache.is_stored = true;
     Ok(())
 }

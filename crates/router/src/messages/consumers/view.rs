@@ -13,15 +13,21 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use super::config;
 use super::destination::Destination;
 use super::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
-use crate::messages::consumer_state::{Cache, MAX_AGE_SECONDS, Row, age};
+use crate::messages::consumer_state::{ConsumerStatus, MAX_AGE_SECONDS, RoundCache, age};
 use crate::runtime::clock::now_millis;
 
 /// Replaces the status of all consumers. `is_replicated` means that every message of the source's snapshot is here.
-pub fn show(destination: &Destination<'_>, cache: &Cache, outcomes: &[Outcome], is_fresh: bool, is_replicated: bool) {
+pub fn show(
+    destination: &Destination<'_>,
+    cache: &RoundCache,
+    outcomes: &[Outcome],
+    source_replied: bool,
+    is_replicated: bool,
+) {
     let follower = destination.cx.consumers.follower(destination.subscription.status.id());
     let mut view = follower.view.lock();
     let earlier = std::mem::take(&mut view.rows);
-    let round = Round { destination, time: cache.snapshot.as_ref().map(|it| it.time), is_fresh, is_replicated };
+    let round = Round { destination, time: cache.snapshot.as_ref().map(|it| it.time), source_replied, is_replicated };
     for outcome in outcomes {
         let earlier = earlier.iter().find(|row| row.consumer.name == outcome.name && row.consumer.role == outcome.role);
         view.rows.push(round.row(outcome, earlier));
@@ -33,7 +39,7 @@ pub fn show(destination: &Destination<'_>, cache: &Cache, outcomes: &[Outcome], 
 /// Shows a command's result until the next round has compared it with the source.
 pub fn show_moved(destination: &Destination<'_>, name: &str, role: ConsumerRole) {
     let follower = destination.cx.consumers.follower(destination.subscription.status.id());
-    let round = Round { destination, time: None, is_fresh: false, is_replicated: false };
+    let round = Round { destination, time: None, source_replied: false, is_replicated: false };
     let mut row = round.row(&Outcome { name: name.to_owned(), role, ..Outcome::default() }, None);
     row.consumer.reason = None;
     row.consumer.ready = (role == ConsumerRole::Following).then_some(false);
@@ -57,15 +63,15 @@ struct Round<'a> {
     destination: &'a Destination<'a>,
     /// When the snapshot of the source's consumers was requested, in milliseconds since the Unix epoch.
     time: Option<u64>,
-    is_fresh: bool,
+    source_replied: bool,
     is_replicated: bool,
 }
 
 impl Round<'_> {
-    fn row(&self, outcome: &Outcome, earlier: Option<&Row>) -> Row {
+    fn row(&self, outcome: &Outcome, earlier: Option<&ConsumerStatus>) -> ConsumerStatus {
         let local = self.destination.consumers.get(&outcome.name);
         let active = self.active(outcome);
-        let is_compared = self.is_fresh && !outcome.is_taken && outcome.role != ConsumerRole::Unsupported;
+        let is_compared = self.source_replied && !outcome.has_other_owner && outcome.role != ConsumerRole::Unsupported;
         let is_diverged = is_compared && outcome.relation() == Some(Relation::Diverged);
         let last_shortfall = earlier.and_then(|row| row.shortfall);
         let (shortfall, missing) = match self.shortfall(outcome) {
@@ -73,7 +79,7 @@ impl Round<'_> {
             None if outcome.cursor.is_none() => (None, None),
             None => (last_shortfall, earlier.and_then(|row| row.consumer.missing)),
         };
-        let obstacle = match missing {
+        let blocker = match missing {
             _ if active == ActiveSite::Both && outcome.role != ConsumerRole::Unsupported => {
                 outcome.candidate.map(|it| format!("it is active at both sites; {}", both_active_remedy(&it)))
             }
@@ -82,7 +88,7 @@ impl Round<'_> {
             _ => self.standby_problem(outcome, active).map(str::to_owned),
         };
         let ready = match outcome.role {
-            _ if obstacle.is_some() => Some(false),
+            _ if blocker.is_some() => Some(false),
             ConsumerRole::Unsupported => Some(false),
             // A shortfall that is not confirmed yet must not make a new standby ready.
             ConsumerRole::Following if shortfall > Some(0) => earlier.and_then(|it| it.consumer.ready).or(Some(false)),
@@ -101,10 +107,10 @@ impl Round<'_> {
             source_ack_floor: outcome.source.as_ref().map(|source| source.consumer.floor()),
             age_seconds: None,
             pinned_by: pin.map(|cursor| cursor.next),
-            reason: obstacle.or_else(|| outcome.reason.clone()),
+            reason: blocker.or_else(|| outcome.reason.clone()),
         };
         let inactive_since = earlier.and_then(|row| row.inactive_since).unwrap_or_else(now_millis);
-        Row {
+        ConsumerStatus {
             consumer,
             applied: self.applied(outcome, earlier.and_then(|row| row.applied)),
             since: earlier.map_or_else(now_millis, |row| row.since),
@@ -116,20 +122,20 @@ impl Round<'_> {
 
     fn active(&self, outcome: &Outcome) -> ActiveSite {
         let is_here = self.destination.site(&outcome.name).is_some_and(|site| site.role == Role::Active);
-        let source = outcome.source.as_ref().filter(|source| self.is_fresh && source.site.role == Role::Active);
+        let source = outcome.source.as_ref().filter(|source| self.source_replied && source.site.role == Role::Active);
         match source {
             // Without a subscription of its own, the source can only be paused by hand.
             Some(source) if is_here && config::paused_until(&source.consumer).is_none() => ActiveSite::Both,
             _ if is_here => ActiveSite::Here,
             Some(_) => ActiveSite::Source,
-            None if self.is_fresh => ActiveSite::Neither,
+            None if self.source_replied => ActiveSite::Neither,
             None => ActiveSite::Unknown,
         }
     }
 
     /// Why the other site could not take over a consumer that is active here.
     fn standby_problem(&self, outcome: &Outcome, active: ActiveSite) -> Option<&'static str> {
-        if active != ActiveSite::Here || outcome.is_taken || !self.destination.shares(&outcome.name) {
+        if active != ActiveSite::Here || outcome.has_other_owner || !self.destination.shares(&outcome.name) {
             None
         } else if self.time.is_none_or(|time| age(time) > MAX_AGE_SECONDS) {
             Some("the other site does not reply")

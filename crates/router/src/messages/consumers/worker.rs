@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::destination::{Destination, check_server};
 use super::round::{self, Options, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
-use crate::messages::consumer_state::{Cache, Follower};
+use crate::messages::consumer_state::{Follower, RoundCache};
 use crate::messages::context::Context;
 use crate::messages::subscription::Subscription;
 use crate::runtime::clock::now_millis;
@@ -74,9 +74,9 @@ async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, pe
     }
     let mut cache = follower.cache.lock().await;
     let fetch_error = snapshot::refresh(cx, subscription, &mut cache, FETCH_TIMEOUT).await.err();
-    let is_fresh = fetch_error.is_none();
-    let is_replicated = is_fresh && snapshot::track_replication(subscription, &mut cache, REPLICATION_WAIT).await;
-    let options = Options { is_fresh, is_replicated, budget: SCAN_BUDGET, ..Options::default() };
+    let source_replied = fetch_error.is_none();
+    let is_replicated = source_replied && snapshot::track_replication(subscription, &mut cache, REPLICATION_WAIT).await;
+    let options = Options { source_replied, is_replicated, budget: SCAN_BUDGET, ..Options::default() };
     let applied = Box::pin(apply(cx, subscription, &mut cache, options, permits)).await;
 
     let error = applied.err().map(|error| error.to_string()).or_else(|| fetch_error.as_ref().map(ToString::to_string));
@@ -90,7 +90,7 @@ async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, pe
 async fn apply(
     cx: &Context,
     subscription: &Subscription,
-    cache: &mut Cache,
+    cache: &mut RoundCache,
     options: Options<'_>,
     permits: &Semaphore,
 ) -> Result<()> {

@@ -36,16 +36,16 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// `covered` is the log's filter. Returns `None` if the destination stream is gone.
+    /// `log_filter` is the log's filter. Returns `None` if the destination stream is gone.
     pub(super) async fn open(
         cx: &Context,
         subscription: Arc<Subscription>,
         replica: Arc<LogReplica>,
-        covered: &Filter,
+        log_filter: &Filter,
     ) -> Result<Option<Self>, SourceError> {
         let Subscription { stream, local_filter, subjects, .. } = &*subscription;
         let incarnation = replica.descriptor.incarnation();
-        match ForwardedRecords::open(&cx.client, stream, local_filter, incarnation, covered.clone()).await {
+        match ForwardedRecords::open(&cx.client, stream, local_filter, incarnation, log_filter.clone()).await {
             Ok(stored) => Ok(Some(Self { stored: stored.mapped(subjects.clone()), subscription, replica })),
             Err(SourceError::Missing(_)) => Ok(None),
             Err(error) => Err(error),
@@ -120,15 +120,15 @@ impl Part {
 }
 
 /// The records that no earlier part has supplied and the author has not omitted.
-pub(super) fn lacking(
+pub(super) fn still_missing(
     operation: &Operation,
     selected: &[Selected],
     omission: Option<&SignedOmission>,
 ) -> Vec<ManifestEntry> {
     let is_omitted = |index| omission.is_some_and(|omission| omission.statement().has(index));
     let entries = operation.records().iter().zip(selected).enumerate();
-    let lacking = entries.filter(|(index, (_, slot))| **slot == Selected::Gone && !is_omitted(*index));
-    lacking.map(|(_, (entry, _))| *entry).collect()
+    let still_missing = entries.filter(|(index, (_, slot))| **slot == Selected::Gone && !is_omitted(*index));
+    still_missing.map(|(_, (entry, _))| *entry).collect()
 }
 
 fn is_signed(operation: &Operation, record: &SourceRecord) -> bool {
@@ -161,7 +161,7 @@ mod tests {
         let omission = Omission::new(operation.hash(), Filter::parse("s.y").unwrap(), [1].into_iter());
         let omission = SignedOmission::sign(&key, omission);
         let selected = [Selected::Gone, Selected::Gone, Selected::Record(0), Selected::Gone];
-        assert_eq!(lacking(&operation, &selected, None), [1, 2, 5].map(entry));
-        assert_eq!(lacking(&operation, &selected, Some(&omission)), [1, 5].map(entry));
+        assert_eq!(still_missing(&operation, &selected, None), [1, 2, 5].map(entry));
+        assert_eq!(still_missing(&operation, &selected, Some(&omission)), [1, 5].map(entry));
     }
 }

@@ -99,7 +99,7 @@ struct Backfill<'a> {
     logs: Vec<KnownLog>,
 }
 
-struct Signing {
+struct BackfillLog {
     signer: Signer,
     /// The state stream sequence of the log's last append.
     state_seq: u64,
@@ -152,7 +152,7 @@ impl Backfill<'_> {
         let tails = self.tails(returned);
         let id = self.stream_id(returned).await;
         let mut walk = self.source.walk(&self.publication.filter, (returned.first, returned.last), false);
-        let mut signing = None::<Signing>;
+        let mut signing = None::<BackfillLog>;
         let mut started_logs = 0;
         let mut count = 0_u64;
         while let Some(message) = walk.next().await.map_err(SourceError::from)? {
@@ -209,17 +209,17 @@ impl Backfill<'_> {
         id.filter(|id| *id != self.source.id()).unwrap_or_else(|| returned.substitute_id())
     }
 
-    async fn start_log(&self, id: u64) -> Result<Signing, PublishError> {
+    async fn start_log(&self, id: u64) -> Result<BackfillLog, PublishError> {
         let Self { cx, publication, .. } = self;
         let latest = cx.state.descriptors(cx.me).await?.last().map(|log| log.epoch);
         let about = Source { stream: publication.stream.clone(), created: id, filter: publication.filter.clone() };
         let descriptor = LogDescriptor::messages(cx.me, next_epoch(now_millis(), latest), about);
         cx.state.put_descriptor(&descriptor).await?;
         let last = Position { seq: SourceSeq(0), time: 0 };
-        Ok(Signing { signer: Signer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
+        Ok(BackfillLog { signer: Signer::new(cx.key.clone(), descriptor, Tail::default(), last), state_seq: 0, last })
     }
 
-    async fn flush(&self, log: &mut Signing) -> Result<(), PublishError> {
+    async fn flush(&self, log: &mut BackfillLog) -> Result<(), PublishError> {
         let state = &self.cx.state;
         let subject = state.own_subject(log.signer.log());
         while let Some(operation) = log.signer.sign_batch(now_micros()) {

@@ -28,12 +28,12 @@ use crate::replication::receipts::chain::ChainCheck;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Looks up a redelivered message in the signed logs, which are in rhio's state stream, and in the queue.
-pub(super) struct Streams {
+pub(super) struct QueueLookup {
     pub state: Arc<StateStore>,
     pub live: Arc<LiveLog>,
 }
 
-impl Evidence for Streams {
+impl Evidence for QueueLookup {
     type Error = PublishError;
     type Cursor = StateReader;
 

@@ -29,21 +29,21 @@ use crate::runtime::clock::now_micros;
 pub use rhio_core::messages::publisher::signer::Writable as Recovered;
 
 /// The timeout for connecting to a subscriber. If one is unreachable, the log is closed instead of continued.
-const REACH_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Finds the log to continue, or starts a new one.
 pub async fn find_log(
     cx: &Context,
     publication: &Publication,
     source: &SourceStream,
-    cause: Recovery,
+    reason: Recovery,
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
     let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
-    let doubt = cause.mismatch();
-    let max_closed = if is_rolled_back { 0 } else { cause.max_closed() };
+    let doubt = reason.mismatch();
+    let max_closed = if is_rolled_back { 0 } else { reason.max_closed() };
     let wanted = signer::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
-    let logs = Logs { cx, publication, server: cx.state_host_id(), is_queue: source.is_queue() };
+    let logs = StoredLogs { cx, publication, server: cx.state_host_id(), is_queue: source.is_queue() };
     let found = signer::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
     let status = &publication.status;
     let log = found.descriptor.id();
@@ -108,7 +108,7 @@ async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &
 }
 
 /// This node's logs in its state stream, and the subscribers of one publication.
-struct Logs<'a> {
+struct StoredLogs<'a> {
     cx: &'a Context,
     publication: &'a Publication,
     /// The server run or replica set that stored the state stream when recovery began.
@@ -116,7 +116,7 @@ struct Logs<'a> {
     is_queue: bool,
 }
 
-impl OwnLogs for Logs<'_> {
+impl OwnLogs for StoredLogs<'_> {
     type Error = PublishError;
 
     async fn descriptors(&self) -> Result<Vec<LogDescriptor>, PublishError> {
@@ -170,7 +170,7 @@ pub(super) async fn own_end(cx: &Context, log: &LogDescriptor) -> Result<Option<
 async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
     let stream = publication.stream.clone();
     let filter = publication.filter.clone();
-    if tokio::time::timeout(REACH_TIMEOUT, cx.replication.grants.loaded()).await.is_err() {
+    if tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.grants.loaded()).await.is_err() {
         return true;
     }
     let previous_grant = cx.replication.grants.get(cx.me, Offer::Messages { stream, filter }.name());
@@ -189,7 +189,7 @@ pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut K
     // Unlisted and removed subscribers cannot be queried, and may have operations that were lost here.
     let mut all_responded = !publication.readership.is_open() && !has_revoked_access(cx, publication).await;
     let links: Vec<_> = futures_util::future::join_all(subscribers.iter().map(|peer| async move {
-        (*peer, tokio::time::timeout(REACH_TIMEOUT, cx.replication.links.connect(peer)).await.ok())
+        (*peer, tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(peer)).await.ok())
     }))
     .await;
     let started = Instant::now();

@@ -88,7 +88,7 @@ impl RedirectCheck {
 fn replicas(
     cx: &Context,
     publication: &Publication,
-    reader: PublicKey,
+    subscriber: PublicKey,
     filter: &Filter,
 ) -> Option<(LogId, Vec<PublicKey>)> {
     // A work-queue or interest stream deletes a message once its direct subscribers have it.
@@ -99,9 +99,8 @@ fn replicas(
         let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.covers(&other.peer, wanted));
         if covers { Coverage::of_stream(advertised, whole) } else { Coverage::Lacking }
     });
-    let is_granted = publication.grant().is_some_and(|grant| grant.statement().admits(&reader, now_millis()));
-    let request =
-        Request { subscriber: reader, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
+    let is_granted = publication.grant().is_some_and(|grant| grant.statement().admits(&subscriber, now_millis()));
+    let request = Request { subscriber, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
     let replicas = publication.redirects.with(|policy, now| policy.replicas(request, readers, now));
     (!replicas.is_empty()).then_some((live.log, replicas))
 }

@@ -74,7 +74,7 @@ pub(super) struct SentStore {
     peer: PublicKey,
     wanted: Wanted,
     /// No other node can have forwarded the log.
-    is_only_reader: bool,
+    is_only_subscriber: bool,
     /// For a subscriber that cannot report skipped messages: where this pull started. Earlier ones need a receipt.
     trusted_from: Option<LogOffset>,
     subject: StateSubject,
@@ -96,11 +96,11 @@ impl SentStore {
         let Request { peer, connection, next, wanted } = request;
         let Some((wanted, empty)) = wanted.zip(Sent::new(log)).filter(|_| source.is_queue()) else { return Ok(None) };
         let subject = records::sent(log, peer, &wanted.subjects);
-        let mut has_other_readers = false;
+        let mut has_other_subscribers = false;
         let mut earlier = Vec::new();
         for other in cx.state.subjects(&StatePattern::Sent(log.incarnation())).await? {
             let StateSubject::Sent { log: other_log, peer: other_peer, subjects, .. } = &other else { continue };
-            has_other_readers |= *other_log == log.id() && *other_peer != peer;
+            has_other_subscribers |= *other_log == log.id() && *other_peer != peer;
             let is_same =
                 *other_peer == peer && matches!(&subject, StateSubject::Sent { subjects: own, .. } if own == subjects);
             let is_served = cx.registry.publisher_of(*other_log).is_some();
@@ -116,7 +116,7 @@ impl SentStore {
             }
         }
         // Some releases sign receipts but cannot report skipped messages. Only a receipt confirms their earlier pulls.
-        let needs_receipt = has_other_readers
+        let needs_receipt = has_other_subscribers
             && connection.supports(receipts::CAPABILITY).await
             && !connection.supports(skipped::CAPABILITY).await;
         let (handle, current) = cx.state.record(&subject).await?;
@@ -125,7 +125,7 @@ impl SentStore {
             source: source.clone(),
             peer,
             wanted,
-            is_only_reader: !has_other_readers && !publication.is_shared(),
+            is_only_subscriber: !has_other_subscribers && !publication.is_shared(),
             trusted_from: needs_receipt.then_some(LogOffset { epoch: log.epoch, operation: next }),
             subject,
             handle: Mutex::new(handle),
@@ -136,7 +136,7 @@ impl SentStore {
 
     /// Records where the pull starts.
     pub async fn resume(&self, next: OpSeq) -> Result<(), StateError> {
-        self.update(|sent| sent.resume(next, &self.wanted, self.is_only_reader)).await
+        self.update(|sent| sent.resume(next, &self.wanted, self.is_only_subscriber)).await
     }
 
     /// Records consecutive batches. None may be sent before this succeeds.

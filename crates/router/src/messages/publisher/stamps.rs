@@ -22,14 +22,14 @@ const GENERATION_LEN: usize = 2048;
 
 /// Classifies the messages with rhio's headers in one publication's stream.
 #[derive(Debug, Default)]
-pub struct Stamps {
+pub struct CopiedHeaderDetector {
     /// The filters under which subscriptions have written to the stream, once they are needed.
     subscribed: Option<Vec<Filter>>,
     /// The sequences of recent replicated messages, by source position.
     recent: [HashMap<(SourceSeq, u64), u64>; 2],
 }
 
-impl Stamps {
+impl CopiedHeaderDetector {
     /// Whether an application has published this message with headers that it copied from a replicated one.
     pub async fn is_copied(
         &mut self,

@@ -72,11 +72,11 @@ async fn run(
         ended.retain(|grant| !grants.contains(grant));
         grants.append(&mut ended);
         // While NATS is unreachable, the stored grant still admits a removed subscriber.
-        let was_reader = |grant: &Arc<SignedGrant>| {
+        let was_subscriber = |grant: &Arc<SignedGrant>| {
             let stored = cx.replication.grants.get(cx.me, grant.statement().offer.name());
             stored.is_some_and(|stored| stored.statement().admission.admits(&peer))
         };
-        grants.extend(refused.iter().filter_map(|publication| publication.grant()).filter(was_reader));
+        grants.extend(refused.iter().filter_map(|publication| publication.grant()).filter(was_subscriber));
         for grant in grants.iter().filter(|grant| !sent_grants.contains(grant.raw())) {
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Charter(grant.raw().clone())))
                 .await?;

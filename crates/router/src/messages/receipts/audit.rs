@@ -18,7 +18,7 @@ use crate::messages::provenance::{find_by_position, position_in, source_position
 use crate::replication::logs::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.
-pub fn stamp_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
+pub fn position_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
     let author = replica.descriptor.author.to_string();
     let incarnation = replica.descriptor.incarnation();
     move |message| position_in(message, &author, &incarnation)
@@ -52,12 +52,12 @@ pub async fn run(
     let is_pruned =
         |at: &Position| pruned_end.is_some_and(|(seq, time)| at.seq.0 < seq && at.time <= time && at.time > since);
     let mut index = Index::default();
-    let stamp = stamp_reader(replica);
+    let position_of = position_reader(replica);
     let mut previous = LocalSeq(0);
     let mut walk = stream.walk(filter, (from.local + 1, stream.extent().last), true);
     while let Some(message) = walk.next().await? {
         index.survey(LocalSeq(message.seq), source_position(&message));
-        if let Some(position) = stamp(&message).filter(is_pruned) {
+        if let Some(position) = position_of(&message).filter(is_pruned) {
             is_ordered &= stored.bounds().is_none_or(|(_, last)| last <= position.seq.0);
             previous = LocalSeq(message.seq);
             stored.insert_one(position.seq.0);

@@ -13,7 +13,7 @@ use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 
 /// The incremental reader of one log.
-pub struct Listed {
+pub struct ListedSequences {
     log: LogId,
     /// The last sequence that was read, and the log's message count up to it.
     cursor: Option<(u64, u64)>,
@@ -24,7 +24,7 @@ pub struct Listed {
     pub sequences: Ranges,
 }
 
-impl Listed {
+impl ListedSequences {
     pub fn new(log: LogId) -> Self {
         Self { log, cursor: None, read: Ranges::default(), sequences: Ranges::default() }
     }

@@ -360,7 +360,7 @@ async fn trim(log: &mut Log, stream: &SourceStream, subscription: &Subscription)
         log.coverage.trim(None);
         return Ok(());
     };
-    match audit::stamp_reader(&log.replica)(&oldest) {
+    match audit::position_reader(&log.replica)(&oldest) {
         Some(position) => log.coverage.trim(Some(position.seq.0)),
         None => log.coverage.request_audit(),
     }

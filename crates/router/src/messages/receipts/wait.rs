@@ -17,10 +17,10 @@ use rhio_core::receipts::missing::{Reason, Tally};
 use rhio_core::subject::Filter;
 use rhio_nats::source::SourceStream;
 
-use super::listed::Listed;
+use super::listed::ListedSequences;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
-use crate::messages::publisher::stamps::Stamps;
+use crate::messages::publisher::stamps::CopiedHeaderDetector;
 use crate::replication::receipts::audit::Audits;
 use crate::replication::receipts::chain::ChainCheck;
 use crate::runtime::clock::now_nanos;
@@ -45,10 +45,10 @@ pub struct StreamWait {
     pub barrier: MessageBarrier,
     /// The number of messages that left the stream before their sequences were read.
     vanished: u64,
-    logs: BTreeMap<LogId, Listed>,
+    logs: BTreeMap<LogId, ListedSequences>,
     /// Checks that a receipt refers to this node's own version of the log.
     chain: ChainCheck,
-    stamps: Stamps,
+    copied_headers: CopiedHeaderDetector,
 }
 
 async fn open(cx: &Context, stream: &str) -> Result<SourceStream> {
@@ -87,8 +87,8 @@ impl StreamWait {
         }
         let vanished = snapshot.messages.saturating_sub(present.count());
         let barrier = MessageBarrier::new(present, source.is_queue(), nodes);
-        let (logs, chain, stamps) = Default::default();
-        Ok(Self { stream: stream.to_owned(), snapshot, barrier, vanished, logs, chain, stamps })
+        let (logs, chain, copied_headers) = Default::default();
+        Ok(Self { stream: stream.to_owned(), snapshot, barrier, vanished, logs, chain, copied_headers })
     }
 
     /// What `nodes` lack of the whole stream.
@@ -99,7 +99,7 @@ impl StreamWait {
         let source = open(cx, &self.stream).await?;
         let (mut listed, mut signed) = self.compare(cx, &source, &publications, nodes, audits).await?;
         let unclassified =
-            self.barrier.unclassified(&listed, publications.iter().map(|of| examined(of)).min().unwrap_or(0));
+            self.barrier.unclassified(&listed, publications.iter().map(|of| read_through(of)).min().unwrap_or(0));
         if let Some(bounds) = unclassified.bounds() {
             let mut walk = source.walk(&Filter::parse(">")?, bounds, true);
             while let Some(message) = walk.next().await? {
@@ -108,7 +108,7 @@ impl StreamWait {
                 }
                 let author = headers::get(&message.headers, headers::PUBLIC_KEY);
                 let is_stamped = author.is_some_and(|author| author != cx.me.to_string().as_bytes());
-                let kind = if is_stamped && !self.stamps.is_copied(cx, any, &source, &message).await? {
+                let kind = if is_stamped && !self.copied_headers.is_copied(cx, any, &source, &message).await? {
                     Unlisted::Foreign
                 } else if publications.iter().any(|publication| publication.filter.matches(&message.subject)) {
                     Unlisted::Own
@@ -168,7 +168,7 @@ impl StreamWait {
             // If a later log lists a sequence again, the earlier log may mean another message.
             let mut end = u64::MAX;
             for (log, tail) in newest_first {
-                let read = self.logs.entry(log).or_insert_with(|| Listed::new(log));
+                let read = self.logs.entry(log).or_insert_with(|| ListedSequences::new(log));
                 read.advance(&cx.state, source, tail, self.barrier.present(), self.snapshot.horizon).await?;
                 let sequences = read.sequences.within(0..end);
                 end = sequences.bounds().map_or(end, |(first, _)| first);
@@ -190,7 +190,7 @@ impl StreamWait {
 }
 
 /// The sequence up to which a publication has probably read its stream. It only saves reading a backlog twice.
-fn examined(publication: &Publication) -> u64 {
+fn read_through(publication: &Publication) -> u64 {
     let Some(live) = publication.logs().borrow().live.clone() else { return 0 };
     let progress = *live.progress().borrow();
     if progress.unsigned().unwrap_or(0) == 0 { u64::MAX } else { progress.tail.through.seq.0 }

@@ -44,7 +44,7 @@ pub async fn apply(
         };
         match Box::pin(session::run(cx, subscription, assignment, retry, recheck, preempted.clone())).await {
             Err(ApplyError::Recheck(next)) => recheck = next,
-            Err(ApplyError::Recalled) if preempted.is_cancelled() => {}
+            Err(ApplyError::Halted) if preempted.is_cancelled() => {}
             outcome => return outcome,
         }
     }

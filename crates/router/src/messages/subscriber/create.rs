@@ -37,9 +37,9 @@ pub(super) async fn open_destination(cx: &Context, subscription: &Subscription) 
         let message = format!("destination stream '{stream}' was deleted, and is not re-created automatically");
         return Err(ApplyError::NotCreated(Diagnostic::new(ErrorCode::StreamDeleted, message)));
     }
-    Box::pin(create(cx, subscription, &settings)).await.map_err(|cause| {
-        let message = format!("cannot create destination stream '{stream}': {cause}");
-        ApplyError::NotCreated(cause.with_message(message))
+    Box::pin(create(cx, subscription, &settings)).await.map_err(|reason| {
+        let message = format!("cannot create destination stream '{stream}': {reason}");
+        ApplyError::NotCreated(reason.with_message(message))
     })?;
     Ok(open().await?)
 }

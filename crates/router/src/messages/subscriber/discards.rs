@@ -80,14 +80,14 @@ async fn inspect(
     {
         evictions.retain(|eviction| *eviction != Eviction::Age(age));
     }
-    let cause = if evictions.is_empty() {
+    let reason = if evictions.is_empty() {
         let subject = without_interest(cx, subscription, stream, subjects).await?;
         format!("it has interest retention, and no consumer's filter covers '{subject}'")
     } else {
         format!("it has {}", limits::list(&evictions))
     };
     let message =
-        format!("destination stream '{}' discards messages that rhio takes from a queue: {cause}", stream.name);
+        format!("destination stream '{}' discards messages that rhio takes from a queue: {reason}", stream.name);
     Some(Diagnostic::new(ErrorCode::StreamDiscardsJobs, message))
 }
 

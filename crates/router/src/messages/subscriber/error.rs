@@ -64,20 +64,20 @@ pub enum ApplyError {
          reported them as deleted",
         .gap.until.0.saturating_sub(.gap.from.0)
     )]
-    Lacking {
+    ReplicaGap {
         gap: Gap,
         /// The last source sequence that is applied.
         after: SourceSeq,
     },
     /// A replica has nothing more, although the author may.
     #[error("replica {0} has no newer messages from the author")]
-    Exhausted(PublicKey),
+    ReplicaExhausted(PublicKey),
     /// A replica advertises more and does not deliver it.
     #[error("timeout waiting for messages that replica {0} advertises; trying another peer")]
-    Slow(PublicKey),
+    ReplicaSlow(PublicKey),
     /// A replica lags behind the author, or lacks one of its logs.
     #[error("replica {0} is falling behind the author; trying another peer")]
-    Behind(PublicKey),
+    ReplicaBehind(PublicKey),
     #[error("timeout: the destination stream did not acknowledge a message within {} s", ACK_TIMEOUT.as_secs())]
     Unacknowledged,
     #[error("the destination stream has had no leader for {} s", ELECTION_TIMEOUT.as_secs())]
@@ -87,16 +87,16 @@ pub enum ApplyError {
     OutOfOrder(#[from] OutOfOrder),
     /// Other writers make the sequences useless for confirming that every record was stored.
     #[error("another client also writes to the destination stream; switching to per-message acknowledgements")]
-    Shared,
+    OtherWriter,
     /// The sequences show that the destination dropped a record.
     #[error(
         "the NATS server dropped messages for the destination stream because its ingest queue overflowed; retrying \
          at a lower rate"
     )]
-    Dropped,
+    IngestOverflow,
     /// The session must stop writing, usually because the author is recovering its log from this node.
     #[error("replication is paused while the author recovers lost log entries from this node")]
-    Recalled,
+    Halted,
     /// The destination's configuration or leader has changed, which may change the write strategy.
     #[error("the destination stream was reconfigured or replaced; restarting the subscription")]
     // rename: DestinationChanged
@@ -107,7 +107,7 @@ pub enum ApplyError {
     #[error("the destination stream was restored from an older backup; replicating the missing messages again")]
     Overwritten(LocalSeq),
     #[error("the subscription was paused, resumed or resynced")]
-    Command,
+    ControlChanged,
     /// The subscription that writes a part of this one's messages has not committed the next operation.
     #[error(
         "the overlapping subscription to '{0}' writes the messages that both match, and has not reached the next ones"
@@ -140,8 +140,8 @@ impl ApplyError {
                 | Self::Unacknowledged
                 | Self::Leaderless
                 | Self::OutOfOrder(_)
-                | Self::Shared
-                | Self::Dropped
+                | Self::OtherWriter
+                | Self::IngestOverflow
                 | Self::Recreated
                 | Self::Overwritten(_)
         )
@@ -184,8 +184,8 @@ impl From<WriteError> for ApplyError {
         match error {
             WriteError::Unacknowledged => Self::Unacknowledged,
             WriteError::Leaderless => Self::Leaderless,
-            WriteError::Dropped => Self::Dropped,
-            WriteError::Shared => Self::Shared,
+            WriteError::Dropped => Self::IngestOverflow,
+            WriteError::Shared => Self::OtherWriter,
             WriteError::Changed => Self::Changed,
             WriteError::Recreated => Self::Recreated,
         }
@@ -201,17 +201,19 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::State(error) => error.into(),
             ApplyError::Stream(error) => error.into(),
             ApplyError::Violation(_) => Self::Violation,
-            ApplyError::Stalled | ApplyError::PeerTimeout(PeerTimeout) | ApplyError::Slow(_) => Self::NoProgress,
+            ApplyError::Stalled | ApplyError::PeerTimeout(PeerTimeout) | ApplyError::ReplicaSlow(_) => Self::NoProgress,
             ApplyError::NothingPublished => Self::NothingPublished,
-            ApplyError::Lacking { .. } => Self::HeldByNobody,
-            ApplyError::Exhausted(_) | ApplyError::Behind(_) | ApplyError::Recalled => Self::PeerUnavailable,
+            ApplyError::ReplicaGap { .. } => Self::HeldByNobody,
+            ApplyError::ReplicaExhausted(_) | ApplyError::ReplicaBehind(_) | ApplyError::Halted => {
+                Self::PeerUnavailable
+            }
             ApplyError::Unacknowledged => Self::NatsSilent,
             ApplyError::Leaderless => Self::StreamLeaderless,
-            ApplyError::Dropped => Self::NatsOverrun,
+            ApplyError::IngestOverflow => Self::NatsOverrun,
             ApplyError::PrimaryBehind(_) => Self::OverlapBehind,
-            ApplyError::Shared
+            ApplyError::OtherWriter
             | ApplyError::Changed
-            | ApplyError::Command
+            | ApplyError::ControlChanged
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
             | ApplyError::Recreated

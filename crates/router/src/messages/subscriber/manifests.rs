@@ -25,7 +25,7 @@ const PAGE_BYTES: u64 = 4 << 20;
 /// How often the connection of a silent peer is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub struct Manifests<'a> {
+pub struct ManifestReader<'a> {
     connection: &'a Connection,
     descriptor: &'a LogDescriptor,
     filter: &'a Filter,
@@ -35,7 +35,7 @@ pub struct Manifests<'a> {
     page: Option<(FrameWriter, FrameReader)>,
 }
 
-impl<'a> Manifests<'a> {
+impl<'a> ManifestReader<'a> {
     /// Starts after the operation `head`.
     pub fn new(
         connection: &'a Connection,

@@ -24,9 +24,9 @@ use tracing::warn;
 
 use super::access;
 use super::error::ApplyError;
-use super::manifests::{Manifests, next_batch};
+use super::manifests::{ManifestReader, next_batch};
 use super::recovery::identity::DestinationIdentity;
-use super::recovery::original::{self, Delivered};
+use super::recovery::original::{self, OriginalDeliveries};
 use super::recovery::retry::RetryState;
 use super::session;
 use super::stores::keys::KeyPolicy;
@@ -67,7 +67,7 @@ struct Resync<'a> {
     /// The source positions up to which `start` and the destination's `max_age` exclude messages.
     floors: Vec<Floor>,
     /// Recognises the messages that the earlier rhio implementation has delivered. They are not in the index.
-    delivered: Delivered,
+    delivered: OriginalDeliveries,
     original: original::Target<'a>,
     /// Cancelled when another subscription needs exclusive access to the destination.
     preempted: CancellationToken,
@@ -125,7 +125,7 @@ pub async fn run(
         index,
         budget,
         floors,
-        delivered: Delivered::default(),
+        delivered: OriginalDeliveries::default(),
         original,
         preempted,
         report,
@@ -182,8 +182,8 @@ impl Resync<'_> {
 
     fn check_interrupted(&self) -> Result<(), ApplyError> {
         match (self.subscription.control.is_paused(), self.preempted.is_cancelled()) {
-            (true, _) => Err(ApplyError::Command),
-            (_, true) => Err(ApplyError::Recalled),
+            (true, _) => Err(ApplyError::ControlChanged),
+            (_, true) => Err(ApplyError::Halted),
             _ => Ok(()),
         }
     }
@@ -191,7 +191,7 @@ impl Resync<'_> {
     /// The first operation after `head` that lists a missing message.
     async fn next_gap(&mut self, mut head: Option<Head>) -> Result<Option<Operation>, ApplyError> {
         let Target { log, connection, .. } = self.target;
-        let mut manifests = Manifests::new(connection, &log.descriptor, &self.subscription.filter, head);
+        let mut manifests = ManifestReader::new(connection, &log.descriptor, &self.subscription.filter, head);
         while head.is_none_or(|head| head.seq < self.end) {
             self.check_interrupted()?;
             let Some(operation) = manifests.next(None).await?.filter(|next| next.seq() <= self.end) else { break };

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ApplyError;
-use super::recovery::dedup::Guard;
+use super::recovery::dedup::DedupGuard;
 use super::recovery::{checkpoint, original};
 use super::writer::StreamWriter;
 use crate::messages::context::Context;
@@ -54,8 +54,8 @@ mod watchdog;
 
 pub use fence::{claim, connect};
 pub use open::run;
-use primaries::{Primaries, Turn};
-use tracker::Tracker;
+use primaries::{AwaitedOperation, Primaries};
+use tracker::ReceiptTracker;
 pub use watchdog::lag;
 use watchdog::{PollFailures, Watchdog};
 
@@ -80,7 +80,7 @@ pub struct Assignment {
     /// The subscription's `start` setting skips the messages up to here.
     pub start: Option<Position>,
     /// The source timestamp up to which earlier logs of the same messages were applied.
-    pub follows: u64,
+    pub earlier_logs_end: u64,
 }
 
 /// What the steps that open a session share.
@@ -121,16 +121,16 @@ struct Session<'a> {
     writer: StreamWriter<'a>,
     /// Acknowledges commits to the provider.
     acks: FrameWriter,
-    tracker: Tracker,
+    tracker: ReceiptTracker,
     /// Decides which absent messages count as lost.
     absence: AbsenceRule,
 
     /// The applier skips the messages that the provider, a replica, lacks, although the author may have them.
     skips_missing: bool,
     /// Stored messages that a subject transform hides from the applier.
-    renamed: TransformedRecords,
+    transformed: TransformedRecords,
     /// Checks batches while the destination may have their messages from another origin.
-    guard: Option<Guard>,
+    guard: Option<DedupGuard>,
     /// The inputs for recognising messages that the earlier rhio implementation has delivered.
     original: original::Target<'a>,
 
@@ -210,7 +210,7 @@ impl Session<'_> {
             Err(error) => self.failed(error),
         }
         Box::pin(self.writer.retry.rejections.flush(&self.cx.state)).await;
-        self.writer.retry.pieces = Some((self.log, self.applier.take_pieces()));
+        self.writer.retry.partial_batches = Some((self.log, self.applier.take_pieces()));
         self.subscription.set_lag(self.log, None);
         outcome
     }
@@ -256,7 +256,7 @@ impl Session<'_> {
         let mut poll = None::<DestinationPoll>;
         let mut failures = PollFailures::default();
         let mut watchdog = Watchdog::new(self.cx, self.applier.durable().next());
-        let mut waiting: Option<(Turn, Batch)> = None;
+        let mut waiting: Option<(AwaitedOperation, Batch)> = None;
         let mut ack = DelayedAck::default();
         let mut memory = self.cx.budgets.staged.join();
         loop {
@@ -267,9 +267,10 @@ impl Session<'_> {
             // Finish the earlier operations first.
             if let Some(gap) = self.gap.filter(|_| self.applier.is_idle()) {
                 self.gather(reader, halt).await?;
-                return Err(ApplyError::Lacking { gap, after: self.applier.durable().through.seq });
+                return Err(ApplyError::ReplicaGap { gap, after: self.applier.durable().through.seq });
             }
-            let turn = primaries.zip(waiting.as_ref()).map(|(primaries, (turn, _))| primaries.committed(*turn));
+            let awaited =
+                primaries.zip(waiting.as_ref()).map(|(primaries, (awaited, _))| primaries.committed(*awaited));
             tokio::select! {
                 biased;
                 advanced = self.advance(committing) => {
@@ -284,7 +285,7 @@ impl Session<'_> {
                         failpoint::hit("applied-sent");
                     }
                 }
-                () = halt.cancelled() => return Err(ApplyError::Recalled),
+                () = halt.cancelled() => return Err(ApplyError::Halted),
                 head = ack.due() => client::acknowledge::<ApplyError>(&mut self.acks, head).await?,
                 Some(result) = OptionFuture::from(poll.as_mut()) => {
                     poll = None;
@@ -324,7 +325,7 @@ impl Session<'_> {
                     }
                     self.report_lag(state.as_ref());
                 }
-                Some(committed) = OptionFuture::from(turn) => {
+                Some(committed) = OptionFuture::from(awaited) => {
                     committed?;
                     self.gap = self.on_frame(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
                 }
@@ -333,10 +334,10 @@ impl Session<'_> {
                     watchdog.touch();
                     // The write strategy depends on the destination's configuration.
                     if watchdog.take_overdue_poll() {
-                        halt.run_until_cancelled(self.poll_destination(false)).await.ok_or(ApplyError::Recalled)??;
+                        halt.run_until_cancelled(self.poll_destination(false)).await.ok_or(ApplyError::Halted)??;
                     }
                     match frame {
-                        Some(Frame::Batch(batch)) if primaries.is_some() => waiting = Some((Turn::of(&batch), batch)),
+                        Some(Frame::Batch(batch)) if primaries.is_some() => waiting = Some((AwaitedOperation::of(&batch), batch)),
                         frame => self.gap = self.on_frame(frame, halt).await?,
                     }
                 }
@@ -356,7 +357,7 @@ impl Session<'_> {
         };
         tokio::select! {
             gathered = tokio::time::timeout(GATHER_TIMEOUT, gathering) => Ok(gathered.unwrap_or(Ok(()))?),
-            () = halt.cancelled() => Err(ApplyError::Recalled),
+            () = halt.cancelled() => Err(ApplyError::Halted),
         }
     }
 
@@ -364,14 +365,14 @@ impl Session<'_> {
     async fn on_frame(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<Option<Gap>, ApplyError> {
         if self.skips_missing && self.cx.replication.links.get(&self.subscription.author).is_some() {
             // The author has returned since this session began, and may have what the replica lacks.
-            return Err(ApplyError::Recalled);
+            return Err(ApplyError::Halted);
         }
         let result = match frame {
             // A stream without a leader may block this for a while.
             Some(Frame::Batch(batch)) => tokio::select! {
                 biased;
                 written = self.write(batch) => written,
-                () = async { halt.cancelled().await; tokio::time::sleep(FLUSH_TIMEOUT).await } => Err(ApplyError::Recalled),
+                () = async { halt.cancelled().await; tokio::time::sleep(FLUSH_TIMEOUT).await } => Err(ApplyError::Halted),
             },
             Some(Frame::Pruned { first }) => self.applier.pruned(first).map_err(ApplyError::from),
             Some(_) => Err(StreamError::Unexpected.into()),

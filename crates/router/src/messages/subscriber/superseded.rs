@@ -13,12 +13,12 @@ use crate::messages::context::Context;
 use crate::messages::provenance::{is_from, source_header};
 
 /// The filter that matches only this subject, if there is one.
-pub fn literal(subject: &[u8]) -> Option<Filter> {
+pub fn literal_filter(subject: &[u8]) -> Option<Filter> {
     Filter::parse(std::str::from_utf8(subject).ok()?).ok().filter(|_| is_queryable(subject))
 }
 
 /// Whether an application wrote the message to a subject that this node only subscribes to.
-pub fn is_stray(cx: &Context, stream: &str, message: &Scanned) -> bool {
+pub fn is_local_write(cx: &Context, stream: &str, message: &Scanned) -> bool {
     !HeaderFlags::of(&message.headers).came_through_rhio
         && !is_marker(&message.headers)
         && !cx.registry.publications().iter().any(|own| own.stream == stream && own.filter.matches(&message.subject))
@@ -49,11 +49,11 @@ pub async fn is_lost(
     subject: &[u8],
     position: Position,
 ) -> Result<bool, SinkError> {
-    let Some(filter) = literal(subject).filter(|_| stream.replaces) else { return Ok(true) };
+    let Some(filter) = literal_filter(subject).filter(|_| stream.replaces) else { return Ok(true) };
     // For KV keys and object metadata only the newest message counts, unless a local application wrote that.
     if is_versioned(subject) {
         let last = cx.client.last_stored(&stream.name, filter.as_str()).await?;
-        return Ok(last.is_some_and(|last| is_stray(cx, &stream.name, &last)));
+        return Ok(last.is_some_and(|last| is_local_write(cx, &stream.name, &last)));
     }
     let precedes =
         |first: &Scanned| is_from(first, author) && source_header(first).is_some_and(|(_, stored)| stored < position);

@@ -127,10 +127,10 @@ impl LogConsumer for MessageSubscriber<'_> {
     async fn prepare(&self) -> Result<DestinationIdentity, ApplyError> {
         let cx = &self.cx;
         let subscription = &*self.subscription;
-        let Subscription { stream, filter, author, replicas: held, .. } = subscription;
+        let Subscription { stream, filter, author, replicas, .. } = subscription;
         let sink = create::open_destination(cx, subscription).await?;
         let destination = identity::resolve(cx, subscription, &sink).await?;
-        let id = subscription.cursor_id(destination.id);
+        let id = subscription.checkpoint_id(destination.id);
         if subscription.start != Start::All {
             let known = &mut self.worker.lock().await.start;
             let position = match known {
@@ -143,7 +143,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         // A later change of the filter must find what was replicated under this one.
         cx.state.put_filter(stream, destination.id, &id, &subscription.scope).await?;
         // The forwarder needs the replicas while the author is unreachable.
-        held.load(&cx.state, *author, filter, destination.id, &id).await?;
+        replicas.load(&cx.state, *author, filter, destination.id, &id).await?;
         Ok(destination)
     }
 
@@ -181,22 +181,23 @@ impl LogConsumer for MessageSubscriber<'_> {
             ApplyError::State(error) => Fault::State(error),
             ApplyError::Violation(violation) => Fault::Violation(violation.into(), violation.code()),
             ApplyError::Stalled => Fault::Stalled,
-            ApplyError::Lacking { gap, .. } => Fault::Gap(*gap),
-            ApplyError::NothingPublished | ApplyError::Exhausted(_) | ApplyError::Slow(_) | ApplyError::Behind(_) => {
-                Fault::Unavailable
-            }
-            ApplyError::Recalled => Fault::Transient,
+            ApplyError::ReplicaGap { gap, .. } => Fault::Gap(*gap),
+            ApplyError::NothingPublished
+            | ApplyError::ReplicaExhausted(_)
+            | ApplyError::ReplicaSlow(_)
+            | ApplyError::ReplicaBehind(_) => Fault::Unavailable,
+            ApplyError::Halted => Fault::Transient,
             ApplyError::PeerTimeout(_) => Fault::PeerTimeout,
-            ApplyError::Shared
+            ApplyError::OtherWriter
             | ApplyError::Changed
-            | ApplyError::Command
+            | ApplyError::ControlChanged
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
             | ApplyError::OutOfOrder(_) => Fault::Restart,
             ApplyError::Sink(_)
             | ApplyError::NotCreated(_)
             | ApplyError::NoInterest(_)
-            | ApplyError::Dropped
+            | ApplyError::IngestOverflow
             | ApplyError::Unacknowledged
             | ApplyError::Leaderless
             | ApplyError::PrimaryBehind(_)
@@ -217,11 +218,11 @@ impl MessageSubscriber<'_> {
         watch: &mut LogWatch,
         mut logs: Vec<LogState>,
     ) -> Result<Infallible, ApplyError> {
-        let Subscription { control, replicas: held, author, status, .. } = &*self.subscription;
+        let Subscription { control, replicas, author, status, .. } = &*self.subscription;
         while let requests @ Requests { paused: true, .. } = control.requests() {
             let lag = |state: &LogState| {
                 let log = state.descriptor.id();
-                let end = held.find(log).map(|replica| *replica.end().borrow()).unwrap_or_default();
+                let end = replicas.find(log).map(|replica| *replica.end().borrow()).unwrap_or_default();
                 self.subscription.report_end(log, end);
                 session::lag(&self.cx, provider, *author, log, Some(state), end.total)
             };
@@ -232,7 +233,7 @@ impl MessageSubscriber<'_> {
                 () = tokio::time::sleep(LAG_INTERVAL) => {}
             }
         }
-        Err(ApplyError::Command)
+        Err(ApplyError::ControlChanged)
     }
 
     async fn resync(
@@ -271,7 +272,7 @@ impl MessageSubscriber<'_> {
                 );
                 Ok(report)
             }
-            Err(error @ (ApplyError::Command | ApplyError::Recalled)) => return Err(error),
+            Err(error @ (ApplyError::ControlChanged | ApplyError::Halted)) => return Err(error),
             Err(error) if worker.resync_failures < MAX_RESYNC_FAILURES => {
                 worker.resync_failures += 1;
                 return Err(error);
@@ -292,7 +293,7 @@ impl MessageSubscriber<'_> {
             .await?;
         worker.resync_failures = 0;
         subscription.resynced.send_replace(Some((id, outcome)));
-        Err(ApplyError::Command)
+        Err(ApplyError::ControlChanged)
     }
 
     /// The position up to which the subscription's `start` setting skips a log.
@@ -362,7 +363,7 @@ impl MessageSubscriber<'_> {
                     provider: provider.clone(),
                     destination,
                     start,
-                    follows: applied_before(&log.descriptor, &list, &done),
+                    earlier_logs_end: applied_before(&log.descriptor, &list, &done),
                 };
                 let cx = Arc::clone(cx);
                 let subscription = Arc::clone(subscription);
@@ -382,11 +383,11 @@ impl MessageSubscriber<'_> {
                     let (log, end) = completed?;
                     done.insert(log, end);
                 }
-                () = subscription.control.changed(requests) => return Err(ApplyError::Command),
+                () = subscription.control.changed(requests) => return Err(ApplyError::ControlChanged),
                 _ = cx.replication.links.wait(&subscription.author), if requests.resync.is_some() => {
-                    return Err(ApplyError::Command);
+                    return Err(ApplyError::ControlChanged);
                 }
-                () = &mut behind, if provider.is_redirect_target() => return Err(ApplyError::Behind(provider.peer)),
+                () = &mut behind, if provider.is_redirect_target() => return Err(ApplyError::ReplicaBehind(provider.peer)),
                 never = &mut discards => match never {},
                 () = tokio::time::sleep(NO_LOG_TIMEOUT), if has_no_log => {
                     if provider.has_others {

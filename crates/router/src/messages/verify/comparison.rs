@@ -71,8 +71,8 @@ async fn compare(
     );
     if report.compared + report.difference_count() == 0 {
         // Under a small limit, continuous writes can replace every message during the comparison.
-        let is_overtaken = sources.iter().any(|source| source.is_overtaken(&streams));
-        ensure!(is_overtaken, "nothing was compared: {}", why_empty(subscription, &sources));
+        let has_newer_messages = sources.iter().any(|source| source.has_newer_messages(&streams));
+        ensure!(has_newer_messages, "nothing was compared: {}", why_empty(subscription, &sources));
         report.notes.push("newer messages were replicated, and replaced these before they were compared".to_owned());
     }
     Ok(())

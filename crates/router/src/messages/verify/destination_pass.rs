@@ -21,7 +21,7 @@ use super::keys::{self, Revision};
 use super::source::{self, Source};
 use crate::messages::description::DescribedStream;
 use crate::messages::provenance::source_position;
-use crate::messages::subscriber::superseded::{is_stray, literal};
+use crate::messages::subscriber::superseded::{is_local_write, literal_filter};
 use crate::runtime::clock::now_nanos;
 use crate::runtime::progress::Progress;
 
@@ -115,9 +115,9 @@ impl Pass<'_> {
 
     /// Classifies a message that did not come from this source.
     async fn check_foreign(&mut self, message: &Scanned) -> Result<()> {
-        let kind = if !is_stray(self.source.cx, &self.source.subscription.stream, message) {
+        let kind = if !is_local_write(self.source.cx, &self.source.subscription.stream, message) {
             None
-        } else if let Some(key) = literal(&message.subject).filter(|_| is_versioned(&message.subject)) {
+        } else if let Some(key) = literal_filter(&message.subject).filter(|_| is_versioned(&message.subject)) {
             self.classify_key(&key, message).await?
         } else {
             (!self.is_seeded(message).await?).then_some(DifferenceKind::Extra)
@@ -162,7 +162,7 @@ impl Pass<'_> {
             return Ok(None);
         }
         let subject = source.subscription.subjects.to_source(&message.subject).unwrap_or_default();
-        let Some(source_key) = literal(&subject) else { return Ok(Some(DifferenceKind::Extra)) };
+        let Some(source_key) = literal_filter(&subject) else { return Ok(Some(DifferenceKind::Extra)) };
         let is_at_source = source.has_keys(vec![source_key.as_str().to_owned()]).await?.contains(&true);
         Ok(match (is_at_source, is_tombstone(&message.headers)) {
             (true, true) => Some(DifferenceKind::Missing),

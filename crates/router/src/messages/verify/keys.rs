@@ -8,7 +8,7 @@ use rhio_nats::read::Scanned;
 
 use super::source::Source;
 use crate::messages::provenance::source_position;
-use crate::messages::subscriber::superseded::literal;
+use crate::messages::subscriber::superseded::literal_filter;
 
 /// A replicated value of a key.
 pub struct Revision {
@@ -34,10 +34,10 @@ impl Revision {
             return None;
         }
         Some(Self {
-            key: literal(&message.subject)?,
+            key: literal_filter(&message.subject)?,
             local_seq: message.seq,
             source_seq: source_position(message).seq.0,
-            source_key: literal(&source_key)?.as_str().to_owned(),
+            source_key: literal_filter(&source_key)?.as_str().to_owned(),
         })
     }
 }

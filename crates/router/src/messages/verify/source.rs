@@ -110,7 +110,7 @@ impl Source<'_> {
     }
 
     /// Whether subscribed messages were published and replicated since the command started. `streams` is a later description.
-    pub fn is_overtaken(&self, streams: &[DescribedStream]) -> bool {
+    pub fn has_newer_messages(&self, streams: &[DescribedStream]) -> bool {
         self.committed() > self.stream.last_seq
             && self.find_in(streams).is_ok_and(|current| current.last_published > self.stream.last_published)
     }

@@ -23,7 +23,7 @@ use super::source::Source;
 use crate::messages::provenance::source_position;
 use crate::messages::subscriber::recovery::start;
 use crate::messages::subscriber::resync::retained;
-use crate::messages::subscriber::superseded::{is_evicted, literal};
+use crate::messages::subscriber::superseded::{is_evicted, literal_filter};
 use crate::runtime::clock::now_nanos;
 use crate::runtime::progress::Progress;
 
@@ -216,7 +216,7 @@ impl Retention<'_> {
     async fn is_superseded(&self, subject: &[u8], position: Position, is_tombstone: bool) -> Result<bool> {
         let client = &self.source.cx.client;
         let stream = &self.limits.name;
-        let Some(filter) = literal(subject).filter(|_| self.limits.replaces) else { return Ok(false) };
+        let Some(filter) = literal_filter(subject).filter(|_| self.limits.replaces) else { return Ok(false) };
         if is_versioned(subject) {
             // A key without messages is as deleted as one with a tombstone.
             let last = client.last_stored(stream, filter.as_str()).await?;

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use rhio_core::messages::consumers::roles::{Role, Site};
 use tokio::time::Instant;
 
-use crate::messages::consumer_state::Cache;
+use crate::messages::consumer_state::RoundCache;
 use crate::messages::consumers::config;
 use crate::messages::context::Context;
 use crate::messages::describe;
@@ -26,7 +26,7 @@ struct Activity {
 }
 
 impl Activity {
-    fn of(cache: &Cache, only: Option<&str>) -> Self {
+    fn of(cache: &RoundCache, only: Option<&str>) -> Self {
         let mut activity = Self::default();
         for stream in cache.streams() {
             // When only one consumer moves, producers may keep running. But rhio 0.4, which sends no `terms`, cannot count
@@ -51,7 +51,7 @@ pub struct QuietPeriod(Option<(Activity, Instant, &'static str)>);
 
 impl QuietPeriod {
     /// Compares the snapshot in `cache`, which must be new, with the last. Returns a blocker until the source is idle.
-    pub fn observe(&mut self, cache: &Cache, only: Option<&str>) -> Option<String> {
+    pub fn observe(&mut self, cache: &RoundCache, only: Option<&str>) -> Option<String> {
         let activity = Activity::of(cache, only);
         let blocker = match &self.0 {
             None => "checking that the source is idle",
@@ -72,7 +72,7 @@ impl QuietPeriod {
 pub async fn unreplicated(
     cx: &Context,
     subscription: &Subscription,
-    cache: &Cache,
+    cache: &RoundCache,
     deadline: Instant,
 ) -> Result<Option<String>> {
     for other in cx.registry.subscriptions() {

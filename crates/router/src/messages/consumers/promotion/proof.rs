@@ -11,16 +11,16 @@ use rhio_core::messages::consumers::promotion::Proof;
 use rhio_core::messages::consumers::tally::Tally;
 use tokio::time::Instant;
 
-use crate::messages::consumer_state::{Cache, Lookback};
+use crate::messages::consumer_state::{BackwardScan, RoundCache};
 use crate::messages::consumers::destination::Destination;
-use crate::messages::consumers::outcome::{Outcome, Source};
+use crate::messages::consumers::outcome::{Outcome, SourceConsumer};
 use crate::messages::consumers::scan::Scanner;
 use crate::messages::consumers::{backlog, config};
 use crate::messages::description::DescribedStream;
 
 /// Where the size of the source's backlog comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Backlog {
+pub enum BacklogSource {
     /// The counts in the last snapshot of the source's consumers. They are exact if the source is idle.
     Reported,
     /// A `consumer-backlog` request to the source, with the snapshot as a fallback.
@@ -32,20 +32,20 @@ pub enum Backlog {
 /// A proof for each of these consumers whose scan is complete by the `deadline`.
 pub async fn measure(
     destination: &Destination<'_>,
-    cache: &Cache,
+    cache: &RoundCache,
     outcomes: &[&Outcome],
-    backlog: Backlog,
+    backlog: BacklogSource,
     deadline: Instant,
 ) -> Result<HashMap<String, Proof>> {
     let mut proofs = HashMap::new();
     let count_by = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
     for (index, stream) in cache.streams().iter().enumerate() {
         let mut scans = Vec::new();
-        let mut is_fresh = false;
+        let mut source_replied = false;
         for outcome in outcomes {
             let Some(source) = outcome.source.as_ref().filter(|source| source.stream == index) else { continue };
             let Some(local) = destination.consumers.get(&outcome.name) else { continue };
-            is_fresh = outcome.candidate.is_some_and(|candidate| candidate.is_fresh);
+            source_replied = outcome.candidate.is_some_and(|candidate| candidate.is_fresh);
             let counted = Box::pin(counted(destination, stream, source, backlog, count_by)).await?;
             let filters = config::filters(&local.config)?;
             // Not from its ack floor, because it may have acknowledged messages above that.
@@ -61,7 +61,7 @@ pub async fn measure(
             scans.push((outcome.name.clone(), counted.unwrap_or(source.consumer.backlog()), tally));
         }
         let tallies = scans.iter_mut().map(|(.., tally)| tally).collect();
-        let scanner = Scanner::new(destination, stream, is_fresh);
+        let scanner = Scanner::new(destination, stream, source_replied);
         Box::pin(scanner.advance(tallies, deadline.saturating_duration_since(Instant::now()))).await?;
         proofs.extend(scans.into_iter().filter_map(|(name, expected, scan)| Some((name, Proof::of(&scan, expected)?))));
     }
@@ -72,46 +72,46 @@ pub async fn measure(
 async fn counted(
     destination: &Destination<'_>,
     stream: &DescribedStream,
-    Source { consumer, site, .. }: &Source,
-    backlog: Backlog,
+    SourceConsumer { consumer, site, .. }: &SourceConsumer,
+    backlog: BacklogSource,
     deadline: Instant,
 ) -> Result<Option<u64>> {
     // rhio 0.4, which sends no term, does not support the request.
-    if backlog == Backlog::Reported || site.term.is_none() {
+    if backlog == BacklogSource::Reported || site.term.is_none() {
         return Ok(None);
     }
     match backlog::count(destination.cx, &destination.subscription.author, stream, consumer, deadline).await {
-        Err(_) if backlog == Backlog::PreferCounted => Ok(None),
+        Err(_) if backlog == BacklogSource::PreferCounted => Ok(None),
         counted => counted.map(Some).map_err(|error| anyhow!("failed to count the source's backlog: {error}")),
     }
 }
 
 /// Extends a copy's backward scan to the whole stream, to find missing backlog. Returns whether that scan is unfinished.
-pub fn search_whole_stream(cache: &mut Cache, outcome: &Outcome) -> bool {
-    let Some((lookback, cursor)) = cache.lookbacks.get_mut(&outcome.name).zip(outcome.cursor.as_ref()) else {
+pub fn search_whole_stream(cache: &mut RoundCache, outcome: &Outcome) -> bool {
+    let Some((backward, cursor)) = cache.backward_scans.get_mut(&outcome.name).zip(outcome.cursor.as_ref()) else {
         return false;
     };
-    if !lookback.is_exhaustive {
-        *lookback = Lookback { checked: cursor.next, is_exhaustive: true, is_done: false, ..lookback.clone() };
+    if !backward.is_exhaustive {
+        *backward = BackwardScan { checked: cursor.next, is_exhaustive: true, is_done: false, ..backward.clone() };
     }
-    !lookback.is_done
+    !backward.is_done
 }
 
 /// The local sequence at which the backlog of a consumer without a copy starts, and its size here; `None` if unknown.
 pub async fn find_backlog(
     destination: &Destination<'_>,
-    cache: &Cache,
-    source: &Source,
-    is_fresh: bool,
+    cache: &RoundCache,
+    source: &SourceConsumer,
+    source_replied: bool,
     deadline: Instant,
 ) -> Result<Option<(u64, u64)>> {
-    let scanner = Scanner::new(destination, source.stream(cache)?, is_fresh);
+    let scanner = Scanner::new(destination, source.stream(cache)?, source_replied);
     let filters = config::filters(&destination.wanted_config(&source.consumer)?)?;
     let end = destination.stream.extent().last + 1;
     let mut start = Cursor::new(filters, source.consumer.floor(), end);
-    let mut lookback = Lookback { checked: end, ..Lookback::default() };
-    Box::pin(scanner.look_back(&mut lookback, &mut start, deadline)).await?;
+    let mut backward = BackwardScan { checked: end, ..BackwardScan::default() };
+    Box::pin(scanner.scan_backward(&mut backward, &mut start, deadline)).await?;
     let mut scan = Tally::new(start.filters, start.floor, start.next, u64::MAX);
     Box::pin(scanner.advance(vec![&mut scan], deadline.saturating_duration_since(Instant::now()))).await?;
-    Ok((lookback.is_done && scan.is_complete()).then_some((start.next, scan.held)))
+    Ok((backward.is_done && scan.is_complete()).then_some((start.next, scan.held)))
 }

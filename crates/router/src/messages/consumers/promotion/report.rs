@@ -8,8 +8,8 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use tokio::time::Instant;
 
 use super::proof;
-use super::verdict::{self, Action, Case};
-use crate::messages::consumer_state::{Cache, age};
+use super::verdict::{self, Action, ConsumerCheck};
+use crate::messages::consumer_state::{RoundCache, age};
 use crate::messages::consumers::destination::Destination;
 use crate::messages::consumers::round::SCAN_BUDGET;
 use crate::messages::describe;
@@ -19,21 +19,21 @@ const UNREPLICATED: &str = "the source has messages that are not replicated yet;
 
 pub struct Reporter<'a> {
     pub destination: &'a Destination<'a>,
-    pub cache: &'a Cache,
+    pub cache: &'a RoundCache,
     /// False if the source is unreachable, so that the snapshot in `cache` is old.
-    pub is_fresh: bool,
+    pub source_replied: bool,
     pub dry_run: bool,
     pub force: bool,
 }
 
 impl Reporter<'_> {
     /// Replaces the report's consumers and notes.
-    pub async fn fill(&self, report: &mut Move, cases: &[Case<'_>]) {
-        report.notes = cases.iter().filter_map(|case| case.note(self.force)).collect();
+    pub async fn fill(&self, report: &mut Move, checks: &[ConsumerCheck<'_>]) {
+        report.notes = checks.iter().filter_map(|check| check.note(self.force)).collect();
         if self.force || !self.dry_run {
-            report.notes.extend(verdict::source_notes(cases, self.force));
+            report.notes.extend(verdict::source_notes(checks, self.force));
         }
-        report.consumers = cases.iter().map(|case| self.consumer(case)).collect();
+        report.consumers = checks.iter().map(|check| self.consumer(check)).collect();
         if !self.force {
             return;
         }
@@ -41,14 +41,14 @@ impl Reporter<'_> {
             report.notes.push(UNREPLICATED.to_owned());
         }
         let deadline = Instant::now() + SCAN_BUDGET;
-        for (case, moved) in cases.iter().zip(&mut report.consumers) {
-            report.notes.extend(self.lost_backlog(case, moved, deadline).await);
+        for (check, moved) in checks.iter().zip(&mut report.consumers) {
+            report.notes.extend(self.lost_backlog(check, moved, deadline).await);
         }
     }
 
-    fn consumer(&self, case: &Case<'_>) -> MovedConsumer {
-        let Case { outcome, local, proof, .. } = case;
-        let action = case.action(self.force);
+    fn consumer(&self, check: &ConsumerCheck<'_>) -> MovedConsumer {
+        let ConsumerCheck { outcome, local, proof, .. } = check;
+        let action = check.action(self.force);
         let role = match outcome.role {
             _ if action != Action::Leave => ConsumerRole::Promoted,
             // It was meant to be a copy, but could not be created.
@@ -64,9 +64,9 @@ impl Reporter<'_> {
         moved.pending = local.map(ConsumerSnapshot::backlog);
         moved.reason.clone_from(&outcome.reason);
         moved.age_seconds = outcome.cursor.as_ref().and(self.cache.snapshot.as_ref()).map(|it| age(it.time));
-        if action != Action::Leave || (self.force && case.plan().is_some()) {
+        if action != Action::Leave || (self.force && check.plan().is_some()) {
             let leads = outcome.relation() == Some(Relation::Leads);
-            let is_exact = (leads && self.is_fresh) || (!self.force && !self.dry_run && proof.is_some());
+            let is_exact = (leads && self.source_replied) || (!self.force && !self.dry_run && proof.is_some());
             moved.replayed = if is_exact { Some(0) } else { moved.pending };
             moved.skipped = if leads { Some(0) } else { proof.map(|proof| proof.skipped) };
         }
@@ -74,13 +74,19 @@ impl Reporter<'_> {
     }
 
     /// A note on where the backlog of an unsupported consumer starts, so that the operator can read it by hand.
-    async fn lost_backlog(&self, case: &Case<'_>, moved: &mut MovedConsumer, deadline: Instant) -> Option<String> {
-        let source = case.outcome.source.as_ref().filter(|_| case.outcome.role == ConsumerRole::Unsupported)?;
-        let found = Box::pin(proof::find_backlog(self.destination, self.cache, source, self.is_fresh, deadline)).await;
+    async fn lost_backlog(
+        &self,
+        check: &ConsumerCheck<'_>,
+        moved: &mut MovedConsumer,
+        deadline: Instant,
+    ) -> Option<String> {
+        let source = check.outcome.source.as_ref().filter(|_| check.outcome.role == ConsumerRole::Unsupported)?;
+        let found =
+            Box::pin(proof::find_backlog(self.destination, self.cache, source, self.source_replied, deadline)).await;
         let found = found.ok().flatten();
         let count = source.consumer.backlog().max(found.map_or(0, |(_, count)| count));
         let start = found.map_or_else(|| "an unknown sequence".to_owned(), |(first, _)| format!("sequence {first}"));
-        moved.skipped = (case.action(true) == Action::Create).then_some(count);
+        moved.skipped = (check.action(true) == Action::Create).then_some(count);
         (count > 0).then(|| {
             format!("the backlog of consumer '{}' has {count} messages, and starts here at {start}", moved.name)
         })

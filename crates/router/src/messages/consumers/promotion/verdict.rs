@@ -29,7 +29,7 @@ pub struct Blocker {
 }
 
 /// A selected consumer, and the evidence about it.
-pub struct Case<'a> {
+pub struct ConsumerCheck<'a> {
     pub outcome: &'a Outcome,
     pub local: Option<&'a ConsumerSnapshot>,
     /// The source's consumer is where it was when the local one last followed it.
@@ -39,10 +39,10 @@ pub struct Case<'a> {
     pub is_searching: bool,
 }
 
-impl Case<'_> {
+impl ConsumerCheck<'_> {
     /// What a planned promotion needs for a consumer that it manages and that exists at both sites.
     pub fn plan(&self) -> Option<Plan> {
-        let is_managed = !self.outcome.is_taken && self.outcome.role != ConsumerRole::Unsupported;
+        let is_managed = !self.outcome.has_other_owner && self.outcome.role != ConsumerRole::Unsupported;
         self.outcome.candidate.filter(|_| is_managed).map(|candidate| candidate.plan(self.is_source_idle))
     }
 
@@ -79,16 +79,16 @@ impl Case<'_> {
     }
 
     /// Why a planned promotion could skip or repeat messages. In a dry run, the application may still be running.
-    pub fn blocker(&self, is_check: bool) -> Option<Blocker> {
+    pub fn blocker(&self, dry_run: bool) -> Option<Blocker> {
         let Outcome { name, role, candidate, .. } = self.outcome;
         let blocker = match (self.plan(), candidate) {
             (Some(Plan::RefuseBothActive), Some(candidate)) => {
                 refuse(format!("is already active here and at the source; {}", both_active_remedy(candidate)))
             }
-            (Some(Plan::Prove), Some(candidate)) => self.unproven(candidate, is_check)?,
+            (Some(Plan::Prove), Some(candidate)) => self.unproven(candidate, dry_run)?,
             (Some(_), _) => return None,
-            (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(is_check)?,
-            (None, _) if *role == ConsumerRole::Following => self.unpaired(is_check)?,
+            (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(dry_run)?,
+            (None, _) if *role == ConsumerRole::Following => self.unpaired(dry_run)?,
             (None, _) => return None,
         };
         Some(Blocker { text: format!("consumer '{name}' {}", blocker.text), ..blocker })
@@ -98,10 +98,10 @@ impl Case<'_> {
         self.outcome.reason.as_deref().unwrap_or("its backlog is still being compared")
     }
 
-    fn unproven(&self, candidate: &Candidate, is_check: bool) -> Option<Blocker> {
+    fn unproven(&self, candidate: &Candidate, dry_run: bool) -> Option<Blocker> {
         let in_flight = self.outcome.source.as_ref().map_or(0, |source| source.consumer.ack_pending);
         if candidate.relation() == Relation::Diverged {
-            let is_idle = !is_check && in_flight == 0 && self.local.is_some_and(|local| local.ack_pending == 0);
+            let is_idle = !dry_run && in_flight == 0 && self.local.is_some_and(|local| local.ack_pending == 0);
             return (!is_idle || !self.proof.is_some_and(Proof::holds))
                 .then(|| refuse(diverged(candidate, self.proof)));
         }
@@ -113,7 +113,7 @@ impl Case<'_> {
                 "would skip {count} messages that are pending at the source and missing here; check this stream's \
                  limits, and let the application process them at the source, or use --force"
             )),
-            _ if in_flight > 0 && !is_check => wait(format!(
+            _ if in_flight > 0 && !dry_run => wait(format!(
                 "has unacknowledged messages at the source ({in_flight}); let the application acknowledge them, or use \
                  --force"
             )),
@@ -131,7 +131,7 @@ impl Case<'_> {
         })
     }
 
-    fn unsupported(&self, is_check: bool) -> Option<Blocker> {
+    fn unsupported(&self, dry_run: bool) -> Option<Blocker> {
         let problem = format!("cannot follow, because {}", self.reason());
         if !self.outcome.starts_at_end {
             return Some(refuse(format!("{problem}; leave it out of 'consumers', or use --consumer or --force")));
@@ -142,16 +142,16 @@ impl Case<'_> {
                 "{problem}, so it would skip {backlog} pending messages; let the application finish its backlog at the \
                  source, or use --force"
             ))),
-            0 if is_check => Some(refuse(format!("{problem}; a forced move would skip its backlog"))),
+            0 if dry_run => Some(refuse(format!("{problem}; a forced move would skip its backlog"))),
             0 => None,
             stale => Some(refuse(format!("{problem}, and would replay {stale} messages here; delete it here"))),
         }
     }
 
     /// The blocker of a following consumer that exists at only one site.
-    fn unpaired(&self, is_check: bool) -> Option<Blocker> {
+    fn unpaired(&self, dry_run: bool) -> Option<Blocker> {
         let Some(local) = self.local else { return Some(wait(format!("is not ready ({}); try again", self.reason()))) };
-        (is_check || (self.outcome.is_copy && local.backlog() > 0)).then(|| {
+        (dry_run || (self.outcome.is_copy && local.backlog() > 0)).then(|| {
             refuse(format!(
                 "is not reported by the source, so its {} pending messages cannot be compared; delete it here if it is \
                  no longer used, or use --force",
@@ -162,9 +162,9 @@ impl Case<'_> {
 
     /// What the operator has to know about a consumer that is not moved, or not moved exactly.
     pub fn note(&self, force: bool) -> Option<String> {
-        let Outcome { name, role, source, candidate, is_taken, starts_at_end, .. } = self.outcome;
+        let Outcome { name, role, source, candidate, has_other_owner, starts_at_end, .. } = self.outcome;
         let note = match (self.plan(), candidate) {
-            _ if *is_taken || self.action(force) == Action::Create => return None,
+            _ if *has_other_owner || self.action(force) == Action::Create => return None,
             (Some(_), Some(candidate)) if force && candidate.local.role == Role::Active => forced_active(candidate),
             (Some(Plan::RefuseForced), _) => ALREADY_FORCED,
             (Some(Plan::Keep), _) if *role == ConsumerRole::Promoted => "is already promoted",
@@ -231,15 +231,15 @@ fn forced_active(candidate: &Candidate) -> &'static str {
 }
 
 /// Notes about the source's consumers that stay active beside this site's.
-pub fn source_notes(cases: &[Case<'_>], force: bool) -> Vec<String> {
+pub fn source_notes(checks: &[ConsumerCheck<'_>], force: bool) -> Vec<String> {
     let mut notes = Vec::new();
     let mut active = Vec::new();
-    for case in cases.iter().filter(|case| case.plan().is_some()) {
-        let Outcome { name, source: Some(source), candidate: Some(candidate), .. } = case.outcome else { continue };
+    for check in checks.iter().filter(|check| check.plan().is_some()) {
+        let Outcome { name, source: Some(source), candidate: Some(candidate), .. } = check.outcome else { continue };
         if source.site.role != Role::Active {
             continue;
         }
-        notes.extend(config::pause_warning(&source.consumer).filter(|_| case.is_paused()));
+        notes.extend(config::pause_warning(&source.consumer).filter(|_| check.is_paused()));
         if source.consumer.waiting > 0 {
             notes.push(format!("an application was still pulling from consumer '{name}' at the source"));
         }

@@ -66,7 +66,9 @@ impl Session {
         }
         let source = &self.live.source;
         let is_copied = match &stamped {
-            Some(message) => Box::pin(self.stamps.is_copied(&self.cx, &self.publication, source, message)).await?,
+            Some(message) => {
+                Box::pin(self.copied_headers.is_copied(&self.cx, &self.publication, source, message)).await?
+            }
             None => false,
         };
         if let Some(message) = stamped.as_ref().filter(|_| !is_copied) {

@@ -22,10 +22,10 @@ use rhio_nats::source::Follower;
 use rhio_nats::state::StateError;
 use tokio::time::{Instant, timeout};
 
-use self::release::Release;
+use self::release::Handover;
 use super::error::{PublishError, is_full};
-use super::queue::{StrandedCheck, Streams};
-use super::stamps::Stamps;
+use super::queue::{QueueLookup, StrandedCheck};
+use super::stamps::CopiedHeaderDetector;
 use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::publication::live_log::LiveLog;
@@ -47,7 +47,7 @@ const SKIP_AFTER_REJECTIONS: u32 = 5;
 
 /// A queue's append that was rejected because storage is full. Ending the session would stop the acknowledgements that
 /// free storage, so it keeps serving its log, and retries after each poll.
-struct Blocked {
+struct RejectedAppend {
     error: StateError,
     rejections: u32,
 }
@@ -59,7 +59,7 @@ pub(super) struct Session {
     server: String,
     live: Arc<LiveLog>,
     ingest: Ingest<Ack>,
-    stamps: Stamps,
+    copied_headers: CopiedHeaderDetector,
     /// The sequence of the last message that was copied back from a subscriber after this site lost its stream.
     last_returned: SourceSeq,
     /// The memory budget for records that wait to be signed.
@@ -70,14 +70,14 @@ pub(super) struct Session {
     append: Option<BoxFuture<'static, Result<u64, StateError>>>,
     /// The signed operation, until it is stored.
     staged: Option<Commit>,
-    blocked: Option<Blocked>,
+    rejected_append: Option<RejectedAppend>,
     opened_at: Instant,
     signed_at: Instant,
     pruned_at: Instant,
     /// The status reports a stalled queue.
     is_stalled: bool,
     /// Set while a work queue is handed over to local workers, which waits for the signed jobs. Nothing more is signed.
-    release: Option<Arc<Release>>,
+    release: Option<Arc<Handover>>,
 }
 
 impl Session {
@@ -98,7 +98,7 @@ impl Session {
             if lookup.is_none()
                 && let Some(wanted) = self.ingest.lookup()
             {
-                let streams = Streams { state: Arc::clone(&self.cx.state), live: Arc::clone(&self.live) };
+                let streams = QueueLookup { state: Arc::clone(&self.cx.state), live: Arc::clone(&self.live) };
                 lookup = Some(Box::pin(wanted.run(streams)));
             }
             if poll.is_none() && self.ingest.ledger.is_congested() {
@@ -131,7 +131,7 @@ impl Session {
                     if may_read && self.ingest.signer.is_idle() {
                         Box::pin(follower.check_progress(&self.live.source, bounds.last)).await?;
                     }
-                    if self.blocked.is_some() && self.append.is_none() {
+                    if self.rejected_append.is_some() && self.append.is_none() {
                         self.check_server()?;
                         self.start_append();
                     }
@@ -188,7 +188,7 @@ impl Session {
     /// Whether unsigned messages are read and dropped. A signed message is acknowledged through its redelivery, which can
     /// be behind more of them than the signer buffers. They stay queued, and the next session reads them again.
     fn skips_unsigned(&self) -> bool {
-        self.release.is_some() || self.blocked.as_ref().is_some_and(|it| it.rejections >= SKIP_AFTER_REJECTIONS)
+        self.release.is_some() || self.rejected_append.as_ref().is_some_and(|it| it.rejections >= SKIP_AFTER_REJECTIONS)
     }
 
     /// Signs the next operation, if records wait, and starts its append.
@@ -204,7 +204,7 @@ impl Session {
         let state = Arc::clone(&self.cx.state);
         let live = Arc::clone(&self.live);
         let expected = self.state_seq;
-        let is_retry = self.blocked.is_some();
+        let is_retry = self.rejected_append.is_some();
         self.append = Some(Box::pin(async move {
             // As late as possible, because producers compete for the freed storage.
             if is_retry {
@@ -222,14 +222,15 @@ impl Session {
         }
         self.state_seq = match result {
             Err(error) if self.live.source.is_queue() && is_full(&error) => {
-                let rejections = self.blocked.as_ref().map_or(1, |previous| previous.rejections.saturating_add(1));
-                self.blocked = Some(Blocked { error, rejections });
+                let rejections =
+                    self.rejected_append.as_ref().map_or(1, |previous| previous.rejections.saturating_add(1));
+                self.rejected_append = Some(RejectedAppend { error, rejections });
                 return Ok(());
             }
             result => result?,
         };
         let has_skipped = self.skips_unsigned();
-        (self.staged, self.blocked) = (None, None);
+        (self.staged, self.rejected_append) = (None, None);
         failpoint::hit("operation-stored");
         if let Some(batch) = self.ingest.stored() {
             let bytes = batch.operation.body().content.amount().bytes;

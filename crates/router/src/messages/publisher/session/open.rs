@@ -18,13 +18,13 @@ use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
 use tokio::time::Instant;
 
 use super::Session;
-use super::release::Release;
+use super::release::Handover;
 use crate::messages::context::Context;
 use crate::messages::publication::live_log::LiveLog;
 use crate::messages::publication::{Logs, Publication};
 use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::recovery::{Recovered, find_log};
-use crate::messages::publisher::stamps::Stamps;
+use crate::messages::publisher::stamps::CopiedHeaderDetector;
 use crate::messages::publisher::{failback, identity, lost_logs, pruning, sent};
 use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;
@@ -34,7 +34,7 @@ impl Session {
     pub async fn open(
         cx: &Arc<Context>,
         publication: &Arc<Publication>,
-        cause: Recovery,
+        reason: Recovery,
         losses: LossHistory,
     ) -> Result<(Self, Follower), PublishError> {
         let server = cx.server_id();
@@ -47,10 +47,10 @@ impl Session {
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
         let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;
-        let release = Box::pin(Release::begin(cx, publication, &stream, &logs)).await?;
+        let release = Box::pin(Handover::begin(cx, publication, &stream, &logs)).await?;
         let lineage = Arc::new(Box::pin(failback::prepare(cx, publication, &stream, &logs)).await?);
         let Recovered { descriptor, tail, after, state_seq, closed, .. } =
-            find_log(cx, publication, &stream, cause).await?;
+            find_log(cx, publication, &stream, reason).await?;
         if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
             return Err(Recovery::FailbackDropped.into());
         }
@@ -103,13 +103,13 @@ impl Session {
             server,
             live: Arc::clone(&live),
             ingest,
-            stamps: Stamps::default(),
+            copied_headers: CopiedHeaderDetector::default(),
             last_returned: SourceSeq(lineage.returned.iter().map(|returned| returned.last).max().unwrap_or_default()),
             memory: cx.budgets.unsigned.join(),
             state_seq,
             append: None,
             staged: None,
-            blocked: None,
+            rejected_append: None,
             opened_at: now,
             signed_at: now,
             pruned_at: now,

@@ -50,8 +50,8 @@ impl Session {
         live.evict_stale();
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
-        let refills = live.source.is_queue() && self.blocked.is_none() && self.ingest.signer.is_idle();
-        let prunes = self.blocked.is_some() || self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
+        let refills = live.source.is_queue() && self.rejected_append.is_none() && self.ingest.signer.is_idle();
+        let prunes = self.rejected_append.is_some() || self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
         if prunes {
             self.pruned_at = Instant::now();
         }
@@ -123,7 +123,7 @@ impl Session {
         let now = self.now();
         let stranded =
             self.ingest.ledger.poll_stranded(&self.live.committed().borrow(), now).map(queue::diagnose_stranded);
-        let full = self.blocked.as_ref().map(|blocked| Diagnostic::from(&blocked.error));
+        let full = self.rejected_append.as_ref().map(|rejected_append| Diagnostic::from(&rejected_append.error));
         let stall = full.or(self.ingest.ledger.stall(now).map(queue::diagnose)).or(stranded);
         let was_stalled = std::mem::replace(&mut self.is_stalled, stall.is_some());
         match stall {

@@ -26,14 +26,14 @@ pub(super) fn workers_conflict(publication: &Publication, source: &SourceStream)
 }
 
 /// A handover that waits for the signed jobs to leave the queue.
-pub(super) struct Release {
+pub(super) struct Handover {
     /// The logs that can list the publication's jobs.
     logs: Vec<LogId>,
     /// The last sequence that they have reached.
     pub signed: SourceSeq,
 }
 
-impl Release {
+impl Handover {
     /// `None` without a conflict. Once no signed job is left, deletes rhio's consumer and fails with the conflict.
     pub async fn begin(
         cx: &Context,

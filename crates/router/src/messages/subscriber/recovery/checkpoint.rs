@@ -222,7 +222,7 @@ pub async fn earlier(
     let mut scopes = cx.state.filters(&subscription.stream, local_created).await?;
     scopes.retain(|scope| *scope != subscription.scope && scope.shares_subjects(&subscription.scope));
     let latest = scopes.split_off(scopes.len().saturating_sub(MAX_EARLIER));
-    Ok(latest.into_iter().map(|scope| (subscription.cursor_id_under(&scope, local_created), scope)).collect())
+    Ok(latest.into_iter().map(|scope| (subscription.checkpoint_id_under(&scope, local_created), scope)).collect())
 }
 
 /// Takes over from earlier logs of the same messages. Waits until the last one's writes in flight are stored, because they

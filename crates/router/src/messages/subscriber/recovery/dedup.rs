@@ -24,7 +24,7 @@ use super::checkpoint::Recovery;
 use crate::messages::context::Context;
 use crate::messages::records;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
-use crate::messages::subscriber::manifests::Manifests;
+use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::subscription::Subscription;
 use twins::Twins;
 
@@ -37,7 +37,7 @@ const BACKLOG_GRACE: Duration = Duration::from_secs(5);
 
 /// Requests another comparison when a batch arrives that the last one did not cover.
 #[derive(Debug)]
-pub struct Guard {
+pub struct DedupGuard {
     descriptor: LogDescriptor,
     recheck: Recheck,
     /// The first operation that was not compared.
@@ -60,7 +60,7 @@ fn rivals(cx: &Context, subscription: &Subscription) -> Vec<Arc<Subscription>> {
 }
 
 /// When a log began, in nanoseconds since the Unix epoch.
-fn began(log: &LogDescriptor) -> u64 {
+fn start_time(log: &LogDescriptor) -> u64 {
     log.epoch.saturating_mul(1_000_000)
 }
 
@@ -72,7 +72,7 @@ pub async fn compare(
     connection: &Connection,
     logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
-) -> Result<Option<Guard>, ApplyError> {
+) -> Result<Option<DedupGuard>, ApplyError> {
     let descriptor = recovery.descriptor;
     let wanted = &recovery.subscription.filter;
     let is_whole =
@@ -82,8 +82,9 @@ pub async fn compare(
     let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
     let rivals = rivals(recovery.cx, recovery.subscription);
     // Copied messages predate the log or the destination that they were copied into.
-    let rival_logs = rivals.iter().flat_map(|rival| rival.replicas.all()).map(|held| began(&held.descriptor));
-    let last_copy = rival_logs.chain([began(descriptor), recovery.destination.since]).max().unwrap_or_default();
+    let rival_logs =
+        rivals.iter().flat_map(|rival| rival.replicas.all()).map(|replica| start_time(&replica.descriptor));
+    let last_copy = rival_logs.chain([start_time(descriptor), recovery.destination.since]).max().unwrap_or_default();
     let has_passed = cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none();
     if has_passed || recovery.subscription.scope.is_covered() {
         return Ok(None);
@@ -101,13 +102,14 @@ pub async fn compare(
     }
     let horizon = twins.newest();
     let scanned_from = (after > LocalSeq(0)).then_some(reached);
-    let mut guard = Guard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
+    let mut guard =
+        DedupGuard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
-        return Ok(Some(Guard { horizon: None, ..guard }));
+        return Ok(Some(DedupGuard { horizon: None, ..guard }));
     };
 
     let mut prefix = Prefix::new(descriptor.source().map_or(0, |source| source.created));
-    let mut manifests = Manifests::new(connection, descriptor, wanted, cursor.head);
+    let mut manifests = ManifestReader::new(connection, descriptor, wanted, cursor.head);
     loop {
         let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
         let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(recheck.seen);
@@ -143,7 +145,7 @@ pub async fn compare(
     Ok(Some(guard))
 }
 
-impl Guard {
+impl DedupGuard {
     /// Checks a batch before it is applied. Returns whether later ones need checking too.
     /// Fails with [`ApplyError::Recheck`] if the log has to be compared again first.
     pub fn check(&self, cx: &Context, subscription: &Subscription, batch: &Batch) -> Result<bool, ApplyError> {
@@ -159,7 +161,7 @@ impl Guard {
             let full_scan = self.recheck.full_scan || needs_full_scan;
             return Err(ApplyError::Recheck(Recheck { exclusive: is_copied, full_scan, seen: Some(operation.seq()) }));
         }
-        Ok(self.recheck.exclusive || time < began(&self.descriptor).max(self.horizon.unwrap_or_default()))
+        Ok(self.recheck.exclusive || time < start_time(&self.descriptor).max(self.horizon.unwrap_or_default()))
     }
 
     /// Whether the other subscriptions of the destination wait for this one.
@@ -188,7 +190,7 @@ impl Guard {
             log.epoch < self.descriptor.epoch && log.source().is_some_and(|other| other.created == source.created)
         };
         let has_original =
-            rivals.iter().flat_map(|rival| rival.replicas.all()).any(|held| is_original(&held.descriptor));
-        (!rivals.is_empty()).then(|| if has_original { began(&self.descriptor) } else { source.created })
+            rivals.iter().flat_map(|rival| rival.replicas.all()).any(|replica| is_original(&replica.descriptor));
+        (!rivals.is_empty()).then(|| if has_original { start_time(&self.descriptor) } else { source.created })
     }
 }

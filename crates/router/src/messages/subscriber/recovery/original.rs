@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use crate::messages::context::Context;
 use crate::messages::records;
 use crate::messages::subscriber::error::ApplyError;
-use crate::messages::subscriber::manifests::Manifests;
+use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::subscription::Subscription;
 
 /// The maximum number of copies in one window, at 16 bytes each.
@@ -73,13 +73,13 @@ struct Matching {
 
 /// The state of the comparison. It outlives sessions, and an interrupted step resumes.
 #[derive(Debug, Default)]
-pub struct Delivered {
+pub struct OriginalDeliveries {
     /// The log and the destination's `Created` time that were scanned, and the copies that were found.
     scanned: Option<((LogId, u64), Option<Extent>)>,
     matching: Option<Matching>,
 }
 
-impl Delivered {
+impl OriginalDeliveries {
     /// Removes the records that the original has delivered. They have their local subjects.
     pub async fn remove_from(&mut self, write: &mut Write, target: &Target<'_>, sink: &Sink) -> Result<(), ApplyError> {
         let key = (write.operation.log(), sink.created());
@@ -143,7 +143,7 @@ impl Delivered {
 
 impl Target<'_> {
     fn horizon(&self, newest: u64) -> Horizon {
-        let epochs = self.subscription.replicas.all().into_iter().map(|held| held.descriptor.epoch);
+        let epochs = self.subscription.replicas.all().into_iter().map(|replica| replica.descriptor.epoch);
         Horizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
     }
 
@@ -199,7 +199,7 @@ impl Matching {
     /// Matches the operations before `end` that it has not seen.
     async fn replay(&mut self, end: OpSeq, target: &Target<'_>, sink: &Sink, extent: Extent) -> Result<(), ApplyError> {
         let subscription = target.subscription;
-        let mut reader = Manifests::new(target.connection, target.log, &subscription.filter, self.head)
+        let mut reader = ManifestReader::new(target.connection, target.log, &subscription.filter, self.head)
             .with_payloads_above(target.floors.clone());
         while !target.is_from_queue && self.head.map_or(OpSeq(0), |head| head.seq.next()) < end {
             // The author may have pruned the operations.

@@ -33,8 +33,8 @@ pub async fn floors(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
             && let Some(last) = recovery.last(&other.descriptor).await?
         {
             let stored: Vec<Position> = stored.into_iter().map(Position::from).collect();
-            let marks = peaks::watermarks(&stored, last.cursor.through);
-            floors.extend(marks.map(|through| Floor { filter: filter.clone(), through }));
+            let watermarks = peaks::watermarks(&stored, last.cursor.through);
+            floors.extend(watermarks.map(|through| Floor { filter: filter.clone(), through }));
         }
     }
     Ok(floors)

@@ -16,7 +16,7 @@ use rhio_nats::sink::{Overlap, Sink, SinkError, StreamUsage};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::original::Delivered;
+use super::original::OriginalDeliveries;
 use super::rejections::Rejections;
 use crate::messages::subscriber::error::ApplyError;
 
@@ -31,7 +31,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 enum Blocked {
     /// The stream was at a limit.
-    Full { filling: Box<StreamUsage>, fault: ServerFault, reason: String },
+    Full { usage: Box<StreamUsage>, fault: ServerFault, reason: String },
     /// The account maps `subject` to `other`.
     Mapped { subject: String, other: String },
     /// A second stream captures the subjects.
@@ -86,9 +86,9 @@ pub struct RetryState {
     /// A committed message that a restore has replaced, until recovery has rewound to before it.
     pub overwritten: Option<(LogId, LocalSeq)>,
     /// The received parts of batches that no single replica has completely.
-    pub pieces: Option<(LogId, PartialOperations)>,
+    pub partial_batches: Option<(LogId, PartialOperations)>,
     /// Recognises the messages that the earlier rhio implementation has delivered.
-    pub delivered: Delivered,
+    pub delivered: OriginalDeliveries,
 }
 
 fn server_id(sink: &Sink) -> String {
@@ -107,8 +107,8 @@ impl RetryState {
             Some((Blocked::Mapped { subject, other }, at)) if at.elapsed() < MAPPED_BACKOFF => {
                 Err(SinkError::Mapped { stream: stream.to_owned(), subject: subject.clone(), other: other.clone() })
             }
-            Some((Blocked::Full { filling, fault, reason }, at))
-                if at.elapsed() < FULL_BACKOFF && **filling == sink.usage_at_open() =>
+            Some((Blocked::Full { usage, fault, reason }, at))
+                if at.elapsed() < FULL_BACKOFF && **usage == sink.usage_at_open() =>
             {
                 Err(SinkError::Refused { stream: stream.to_owned(), fault: *fault, reason: reason.clone() })
             }
@@ -133,7 +133,7 @@ impl RetryState {
             matches!(fault, ServerFault::Overrun | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes))
         };
         match error {
-            ApplyError::Dropped => self.overrun(in_flight),
+            ApplyError::IngestOverflow => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Denied(_)) => self.writes.throttle.denied(now),
             ApplyError::Recreated | ApplyError::Overwritten(_) => self.acknowledged = None,
@@ -144,7 +144,7 @@ impl RetryState {
                 fault: fault @ ServerFault::Full(Limit::Messages | Limit::Bytes | Limit::PerSubject),
                 reason,
                 ..
-            }) => Blocked::Full { filling: Box::new(sink.usage_at_open()), fault: *fault, reason: reason.clone() },
+            }) => Blocked::Full { usage: Box::new(sink.usage_at_open()), fault: *fault, reason: reason.clone() },
             ApplyError::Sink(SinkError::Mapped { subject, other, .. }) => {
                 Blocked::Mapped { subject: subject.clone(), other: other.clone() }
             }

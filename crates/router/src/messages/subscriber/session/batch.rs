@@ -84,8 +84,8 @@ impl Session<'_> {
     /// applier has passed over messages that the provider lacks.
     async fn filter(&mut self, write: &mut Write, has_skipped: bool) -> Result<Filtered, ApplyError> {
         // 1. Stored under another subject, by a subject transform.
-        let renamed = write.records.extract_if(.., |record| self.renamed.contains(record.position));
-        let mut stored: Vec<_> = renamed.map(|record| record.position.seq).collect();
+        let transformed = write.records.extract_if(.., |record| self.transformed.contains(record.position));
+        let mut stored: Vec<_> = transformed.map(|record| record.position.seq).collect();
         self.subscription.map_records(&mut write.records);
         let keys = self.writer.key_policy(self.is_contested());
         self.writer.prepare(write, &self.cx.state).await?;

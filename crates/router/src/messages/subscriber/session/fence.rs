@@ -73,7 +73,7 @@ pub async fn claim(cx: &Context, sink: &mut Sink, replica: &LogSubject) -> Resul
     let waited = sink.claim(replica.as_str()).await?;
     // A claim takes a moment to reach other servers. One that is made under the leader's lease precedes the next leader's
     // by a second.
-    if cx.lease.is_held() { Ok(waited) } else { Err(ApplyError::Recalled) }
+    if cx.lease.is_held() { Ok(waited) } else { Err(ApplyError::Halted) }
 }
 
 /// Fences the earlier writers. For an `exclusive` stream, also finds out how much of an interrupted write was stored.
@@ -84,12 +84,12 @@ pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced
     let mut logs = assignment.logs.clone();
     let is_interrupted = tokio::select! {
         waited = outlive_writers(opening, &earlier, &mut sink) => waited?,
-        () = halt.cancelled() => return Err(ApplyError::Recalled),
+        () = halt.cancelled() => return Err(ApplyError::Halted),
         // The worker has stopped, or lost its provider.
         () = async { while logs.changed().await.is_ok() {} } => return Err(StreamError::Closed(CloseCode::Done).into()),
     };
     let resolving = Box::pin(Exclusive::open(cx, subscription, descriptor, destination, &mut sink));
-    let exclusive = halt.run_until_cancelled(resolving).await.ok_or(ApplyError::Recalled)??;
+    let exclusive = halt.run_until_cancelled(resolving).await.ok_or(ApplyError::Halted)??;
     Ok(Fenced { sink, exclusive, earlier, is_interrupted })
 }
 

@@ -37,7 +37,7 @@ pub async fn run(
     let Assignment { log: assigned, provider, destination, .. } = assignment;
     let descriptor = &assigned.descriptor;
     let log = descriptor.id();
-    let id = &subscription.cursor_id(destination.id);
+    let id = &subscription.checkpoint_id(destination.id);
     let filter =
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     Box::pin(retry.rejections.flush(&cx.state)).await;
@@ -62,9 +62,9 @@ pub async fn run(
     let Pulling { reader, acks, logs, subject, replica } = pull(opening, &fenced.sink, &state, &resumption).await?;
 
     let Fenced { sink, exclusive, .. } = fenced;
-    let Resumption { checkpoint, state_seq, applier, tracker, absence, renamed, guard, unwanted, loss_bounds } =
+    let Resumption { checkpoint, state_seq, applier, tracker, absence, transformed, guard, unwanted, loss_bounds } =
         *resumption;
-    let pieces = retry.pieces.take_if(|(of, _)| *of == log).map(|(_, pieces)| pieces).unwrap_or_default();
+    let pieces = retry.partial_batches.take_if(|(of, _)| *of == log).map(|(_, pieces)| pieces).unwrap_or_default();
     let purpose = Purpose::Replicate(checkpoint.local);
     let mut session = Session {
         cx,
@@ -80,7 +80,7 @@ pub async fn run(
         tracker,
         absence,
         skips_missing: loss_bounds.is_some_and(|bounds| bounds.trimmed == RetainedRange::ALL),
-        renamed,
+        transformed,
         guard,
         original: original::Target {
             cx,
@@ -106,10 +106,10 @@ pub async fn run(
     Ok(session.applier.durable())
 }
 
-/// Cancels `token` when `cause` is cancelled, as long as the handle is held.
-fn cancel_with(token: CancellationToken, cause: CancellationToken) -> AbortOnDropHandle<()> {
+/// Cancels `token` when `reason` is cancelled, as long as the handle is held.
+fn cancel_with(token: CancellationToken, reason: CancellationToken) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
-        cause.cancelled().await;
+        reason.cancelled().await;
         token.cancel();
     }))
 }

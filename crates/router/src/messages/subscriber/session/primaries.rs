@@ -26,12 +26,12 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The operation that a delayed batch waits for.
 #[derive(Clone, Copy)]
-pub(super) struct Turn {
+pub(super) struct AwaitedOperation {
     seq: OpSeq,
     deadline: Instant,
 }
 
-impl Turn {
+impl AwaitedOperation {
     /// An operation that does not decode counts as the first. Verification rejects it later.
     pub fn of(batch: &Batch) -> Self {
         let seq = Operation::read_stored(batch.operation.clone()).map_or(OpSeq(0), |operation| operation.seq());
@@ -65,8 +65,8 @@ impl<'a> Primaries<'a> {
     }
 
     /// Waits until all have committed the operation. Cancel-safe.
-    pub async fn committed(&self, turn: Turn) -> Result<(), ApplyError> {
-        let has_passed = |end: &Tail| end.head.is_some_and(|head| head.seq >= turn.seq);
+    pub async fn committed(&self, awaited: AwaitedOperation) -> Result<(), ApplyError> {
+        let has_passed = |end: &Tail| end.head.is_some_and(|head| head.seq >= awaited.seq);
         for &filter in &self.filters {
             loop {
                 match self.checkpoint(filter) {
@@ -78,7 +78,7 @@ impl<'a> Primaries<'a> {
                     }
                     None => sleep(LOOKUP_INTERVAL).await,
                 }
-                if Instant::now() >= turn.deadline {
+                if Instant::now() >= awaited.deadline {
                     return Err(ApplyError::PrimaryBehind(filter.clone()));
                 }
             }

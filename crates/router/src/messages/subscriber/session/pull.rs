@@ -92,11 +92,11 @@ async fn wait_for_more(opening: Opening<'_>, logs: &mut LogList, checkpoint: &Cu
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(_)) => return Err(StreamError::Closed(CloseCode::Done).into()),
                 Err(_) if replica_may_lag(cx, provider, subscription, log, checkpoint.total) => {
-                    return Err(ApplyError::Exhausted(provider.peer));
+                    return Err(ApplyError::ReplicaExhausted(provider.peer));
                 }
                 Err(_) => {}
             },
-            () = halt.cancelled() => return Err(ApplyError::Recalled),
+            () = halt.cancelled() => return Err(ApplyError::Halted),
         }
     }
 }

@@ -13,12 +13,12 @@ use rhio_core::wire::{Floor, LogState};
 use rhio_nats::sink::{Sink, TransformedRecords};
 
 use super::fence::Fenced;
-use super::tracker::Tracker;
+use super::tracker::ReceiptTracker;
 use super::{Assignment, Opening};
 use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::recovery::checkpoint::{self, Recovery};
-use crate::messages::subscriber::recovery::dedup::{self, Guard};
+use crate::messages::subscriber::recovery::dedup::{self, DedupGuard};
 use crate::messages::subscriber::recovery::peaks;
 use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::writer::count_writers;
@@ -36,13 +36,13 @@ pub(super) struct Resumption {
     /// The state stream sequence of the checkpoint's commit; 0 for none.
     pub state_seq: u64,
     pub applier: Applier,
-    pub tracker: Tracker,
+    pub tracker: ReceiptTracker,
     /// Decides which absent messages count as lost.
     pub absence: AbsenceRule,
     /// Stored messages that a subject transform hides from the applier.
-    pub renamed: TransformedRecords,
+    pub transformed: TransformedRecords,
     /// Checks batches while the destination may have their messages from another origin.
-    pub guard: Option<Guard>,
+    pub guard: Option<DedupGuard>,
     /// The watermarks of the messages that the subscription never wants.
     pub unwanted: Vec<Floor>,
     /// Which missing messages count as lost. `Some` only if the provider is a replica.
@@ -52,8 +52,8 @@ pub(super) struct Resumption {
 /// What the destination already has of a log.
 struct Stored {
     point: ResumePoint,
-    renamed: TransformedRecords,
-    guard: Option<Guard>,
+    transformed: TransformedRecords,
+    guard: Option<DedupGuard>,
 }
 
 /// `state` is the log as the provider lists it now, and `filter` has its subjects.
@@ -74,7 +74,8 @@ pub(super) async fn recover(
     if let Some(end) = checkpoint::completed(&recovery, state).await? {
         return Ok(Recovered::Complete(end));
     }
-    let Stored { point, renamed, guard } = find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
+    let Stored { point, transformed, guard } =
+        find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
     retry.overwritten.take_if(|(of, _)| *of == log);
 
@@ -86,7 +87,8 @@ pub(super) async fn recover(
     let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
     // Any other stream may have been purged since, and is audited instead.
     let inherited = acknowledged.filter(|_| sink.capabilities().is_queue).map(|kept| kept.stored.clone());
-    let tracker = Tracker::new(sink.created(), &checkpoint, &floors, assignment.start, inherited.unwrap_or_default());
+    let tracker =
+        ReceiptTracker::new(sink.created(), &checkpoint, &floors, assignment.start, inherited.unwrap_or_default());
     let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
     let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.floors()).collect();
     floors.splice(..0, unwanted.iter().cloned());
@@ -107,7 +109,7 @@ pub(super) async fn recover(
         applier = applier.with_replica_provider(bounds);
     }
     let resumption =
-        Resumption { checkpoint, state_seq, applier, tracker, absence, renamed, guard, unwanted, loss_bounds };
+        Resumption { checkpoint, state_seq, applier, tracker, absence, transformed, guard, unwanted, loss_bounds };
     Ok(Recovered::Incomplete(Box::new(resumption)))
 }
 
@@ -120,10 +122,10 @@ async fn find_stored(
     recheck: Recheck,
 ) -> Result<Stored, ApplyError> {
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
-    let Assignment { provider, logs, follows, .. } = opening.assignment;
+    let Assignment { provider, logs, earlier_logs_end, .. } = opening.assignment;
     // Related logs and previous filters.
     let mut point = checkpoint::load(recovery, is_interrupted).await?;
-    let renamed = match count_writers(cx, subscription) {
+    let transformed = match count_writers(cx, subscription) {
         1 => Box::pin(sink.find_transformed(&descriptor.incarnation(), point.cursor.local, point.found.len())).await?,
         // Each would read what all the others have written.
         _ => TransformedRecords::default(),
@@ -135,14 +137,16 @@ async fn find_stored(
     // Related logs, before the source's clock went back.
     point.floors.extend(peaks::floors(recovery).await?);
     // No session notices a power cut between two logs. The messages that it took from the earlier one must come first.
-    if point.cursor.through.time < *follows && point.floors.iter().all(|floor| floor.through.time < *follows) {
+    if point.cursor.through.time < *earlier_logs_end
+        && point.floors.iter().all(|floor| floor.through.time < *earlier_logs_end)
+    {
         return Err(ApplyError::Changed);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
     let comparing =
         Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, &provider.connection, logs, recheck));
-    let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Recalled)??;
-    Ok(Stored { point, renamed, guard })
+    let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
+    Ok(Stored { point, transformed, guard })
 }
 
 /// Whether newer messages replace older ones at the source. The author does not report that. It is inferred from

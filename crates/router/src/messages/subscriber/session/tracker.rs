@@ -17,7 +17,7 @@ use rhio_core::receipts::replay::CommitSummary;
 use rhio_core::wire::Floor;
 
 #[derive(Default)]
-pub(super) struct Tracker {
+pub(super) struct ReceiptTracker {
     /// The destination's `Created` time.
     created: u64,
     /// The watermarks, and the position up to which the subscription's `start` skips messages.
@@ -34,7 +34,7 @@ pub(super) struct Tracker {
     staged: VecDeque<Delta>,
 }
 
-impl Tracker {
+impl ReceiptTracker {
     pub fn new(created: u64, cursor: &Cursor, floors: &[Floor], start: Option<Position>, inherited: Ranges) -> Self {
         let floors = floors.iter().map(|floor| floor.through).collect();
         Self { created, floors, start, inherited, head: cursor.head, ..Self::default() }

@@ -20,7 +20,7 @@ use super::{Session, advertised_total, replica_may_lag};
 use crate::messages::context::Context;
 use crate::messages::journal::Journal;
 use crate::messages::subscriber::error::{ApplyError, STALL_TIMEOUT};
-use crate::messages::subscriber::recovery::dedup::Guard;
+use crate::messages::subscriber::recovery::dedup::DedupGuard;
 use crate::replication::client::source_selection::Provider;
 use crate::runtime::poll_timer::PollTimer;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
@@ -179,7 +179,7 @@ impl Session<'_> {
         }
         if is_behind || !self.applier.is_idle() {
             watchdog.timer.touch();
-        } else if self.provider.is_replica() || self.guard.as_ref().is_some_and(Guard::is_exclusive) {
+        } else if self.provider.is_replica() || self.guard.as_ref().is_some_and(DedupGuard::is_exclusive) {
             // Advertisements do not wake the session, and subscriptions that wait for its exclusive lock need its next check.
             watchdog.timer.cancel_backoff();
         }
@@ -224,10 +224,10 @@ impl Session<'_> {
         }
         let waited = watchdog.awaited_since.elapsed();
         if !is_behind && waited > idle_timeout {
-            return Err(ApplyError::Exhausted(peer));
+            return Err(ApplyError::ReplicaExhausted(peer));
         }
         if is_behind && self.provider.has_others && self.writer.retry.is_replica_overdue(waited) {
-            return Err(ApplyError::Slow(peer));
+            return Err(ApplyError::ReplicaSlow(peer));
         }
         Ok(())
     }
@@ -263,9 +263,9 @@ pub(super) async fn watch_destination(
     loop {
         timer.tick().await;
         match sink.poll_state().await {
-            Ok(look) if look.is_unchanged => {
+            Ok(polled) if polled.is_unchanged => {
                 failures.clear();
-                journal.polled(&look);
+                journal.polled(&polled);
             }
             Ok(_) => return Err(ApplyError::Changed),
             Err(error) => failures.record(error, Instant::now())?,

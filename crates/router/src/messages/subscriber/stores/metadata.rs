@@ -67,7 +67,7 @@ impl Metadata {
 
 /// A metadata message in the destination stream.
 #[derive(Clone, Debug)]
-pub struct Stored {
+pub struct StoredMetadata {
     pub subject: String,
     pub seq: u64,
     /// It was replicated from the node that this subscription reads (the author).
@@ -84,15 +84,15 @@ pub struct Obsolete<'a> {
 }
 
 /// What the author's metadata has made obsolete. `stored` is in stream order.
-pub fn obsolete(stored: &[Stored]) -> Obsolete<'_> {
-    let newest: HashMap<&str, &Stored> = stored.iter().map(|one| (one.subject.as_str(), one)).collect();
+pub fn obsolete(stored: &[StoredMetadata]) -> Obsolete<'_> {
+    let newest: HashMap<&str, &StoredMetadata> = stored.iter().map(|one| (one.subject.as_str(), one)).collect();
     // A rename publishes the same nuid under another name.
-    let owners: HashMap<&String, &Stored> =
+    let owners: HashMap<&String, &StoredMetadata> =
         stored.iter().filter_map(|one| Some((one.metadata.chunks.as_ref()?, one))).collect();
     let mut obsolete = Obsolete::default();
     let mut kept = BTreeSet::new();
     for one in stored {
-        let supersedes = |later: &&Stored| later.is_authors && later.seq > one.seq;
+        let supersedes = |later: &&StoredMetadata| later.is_authors && later.seq > one.seq;
         let owner = one.metadata.chunks.as_ref().and_then(|chunks| owners.get(chunks));
         let is_superseded = newest.get(one.subject.as_str()).is_some_and(supersedes) || owner.is_some_and(supersedes);
         if is_superseded {
@@ -124,7 +124,7 @@ mod tests {
 
     /// Each message is `name:nuid`, followed by `-` for a delete marker or `!` for another writer's.
     fn purged(messages: &str) -> String {
-        let read = |(index, message): (usize, &str)| Stored {
+        let read = |(index, message): (usize, &str)| StoredMetadata {
             subject: message[..1].to_owned(),
             seq: index as u64 + 1,
             is_authors: !message.ends_with('!'),

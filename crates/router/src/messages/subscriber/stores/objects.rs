@@ -19,7 +19,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::metadata::{Metadata, Stored, is_chunk, is_metadata, obsolete};
+use super::metadata::{Metadata, StoredMetadata, is_chunk, is_metadata, obsolete};
 use super::purger::Purger;
 use super::uploads::{LastChunk, MAX_UPLOADS, Prober, Uploads};
 use crate::messages::provenance::{is_from, source_header};
@@ -37,7 +37,7 @@ const PROBE_BUDGET: Duration = Duration::from_secs(2);
 const MAX_METADATA: usize = 1 << 20;
 
 /// The cleanup state, which the writer and the background task share.
-pub struct Store {
+pub struct CleanupState {
     purger: Purger,
     prober: Arc<Prober>,
     status: EntryStatus,
@@ -49,16 +49,16 @@ pub struct Store {
 }
 
 /// The object stores in one destination stream.
-pub struct Objects {
-    store: Arc<Mutex<Store>>,
+pub struct ObjectCleaner {
+    store: Arc<Mutex<CleanupState>>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Objects {
+impl ObjectCleaner {
     /// Starts the first sweep.
     pub fn start(purger: Purger, prober: Prober, status: EntryStatus, incarnation: String) -> Self {
         let prober = Arc::new(prober);
-        let store = Store { purger, prober, status, incarnation, is_swept: false, uploads: Uploads::default() };
+        let store = CleanupState { purger, prober, status, incarnation, is_swept: false, uploads: Uploads::default() };
         let store = Arc::new(Mutex::new(store));
         // Locked before the task runs, so that no write precedes the sweep that frees space for it.
         let first = Arc::clone(&store).try_lock_owned().ok();
@@ -67,13 +67,13 @@ impl Objects {
     }
 
     /// Held while an operation is written.
-    pub fn lock(&self) -> impl Future<Output = OwnedMutexGuard<Store>> + use<> {
+    pub fn lock(&self) -> impl Future<Output = OwnedMutexGuard<CleanupState>> + use<> {
         Arc::clone(&self.store).lock_owned()
     }
 }
 
 /// Sweeps until that succeeds, and probes uploads when they are due.
-async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<Store>>) {
+async fn maintain(shared: Arc<Mutex<CleanupState>>, mut first: Option<OwnedMutexGuard<CleanupState>>) {
     let mut backoff = BACKOFF.start();
     loop {
         let mut store = match first.take() {
@@ -104,7 +104,7 @@ async fn maintain(shared: Arc<Mutex<Store>>, mut first: Option<OwnedMutexGuard<S
     }
 }
 
-impl Store {
+impl CleanupState {
     /// Reports a failure, and leaves the rest to the next sweep.
     pub fn check<T>(&mut self, outcome: Result<T, SinkError>) -> Option<T> {
         let failed = |error: &SinkError| {
@@ -120,12 +120,12 @@ impl Store {
         is_from(message, &self.prober.author.to_string())
     }
 
-    fn push(&self, all: &mut Vec<Stored>, message: &Scanned) -> ControlFlow<()> {
+    fn push(&self, all: &mut Vec<StoredMetadata>, message: &Scanned) -> ControlFlow<()> {
         if let Ok(subject) = std::str::from_utf8(&message.subject) {
             let metadata = Metadata::read(&message.subject, &message.payload);
             let subject = subject.to_owned();
             let is_authors = self.is_authors(message);
-            all.push(Stored { subject, seq: message.seq, is_authors, metadata });
+            all.push(StoredMetadata { subject, seq: message.seq, is_authors, metadata });
         }
         if all.len() < MAX_METADATA { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
@@ -269,7 +269,12 @@ impl Store {
     }
 
     /// Metadata under another name for the same chunks. It is usually the first after them.
-    async fn former_name(&self, subject: &str, chunks: &str, last_chunk: u64) -> Result<Option<Stored>, SinkError> {
+    async fn former_name(
+        &self,
+        subject: &str,
+        chunks: &str,
+        last_chunk: u64,
+    ) -> Result<Option<StoredMetadata>, SinkError> {
         let mut stored = Vec::new();
         let mut found = None;
         let visit = |message: Scanned| {

@@ -22,7 +22,7 @@ pub struct Purger {
 }
 
 /// The filter for one subject in scope. To a purge, a wildcard in the subject would stand for other subjects.
-fn literal(scope: &Filter, subject: &str) -> Option<Filter> {
+fn literal_filter(scope: &Filter, subject: &str) -> Option<Filter> {
     Filter::parse(subject).ok().filter(|_| is_queryable(subject.as_bytes()) && scope.matches(subject))
 }
 
@@ -33,7 +33,7 @@ impl Purger {
 
     /// Whether it may purge this subject.
     pub fn covers(&self, subject: &str) -> bool {
-        literal(&self.scope, subject).is_some()
+        literal_filter(&self.scope, subject).is_some()
     }
 
     fn within(&self, filter: &str) -> Option<Filter> {
@@ -43,7 +43,7 @@ impl Purger {
     /// Removes the messages of one subject: all, or those up to and including `through`. Does nothing for a subject that it does
     /// not [cover](Self::covers).
     pub async fn purge(&self, subject: &str, through: Option<LocalSeq>) -> Result<(), SinkError> {
-        let Some(subject) = literal(&self.scope, subject) else { return Ok(()) };
+        let Some(subject) = literal_filter(&self.scope, subject) else { return Ok(()) };
         self.remover.purge(&subject, through).await
     }
 
@@ -98,9 +98,9 @@ mod tests {
     #[test]
     fn only_literal_subjects_in_scope_are_purged() {
         let scope = Filter::parse("s.*").unwrap();
-        assert!(literal(&scope, "s.x").is_some());
+        assert!(literal_filter(&scope, "s.x").is_some());
         for subject in ["", "s.", "s.*", "s.>", ">", "s.x.y", "t.x", "s.x y"] {
-            assert_eq!(literal(&scope, subject), None, "{subject:?}");
+            assert_eq!(literal_filter(&scope, subject), None, "{subject:?}");
         }
     }
 }

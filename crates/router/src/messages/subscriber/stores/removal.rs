@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::keys::KeyPolicy;
 use super::markers::{MAX_KEYS, Markers};
 use super::metadata::is_metadata;
-use super::objects::Objects;
+use super::objects::ObjectCleaner;
 use super::purger::Purger;
 use super::uploads::Prober;
 use crate::messages::context::Context;
@@ -35,7 +35,7 @@ const INDEX_TTL: Duration = Duration::from_secs(60);
 pub struct Removal {
     pub purger: Purger,
     /// `None` unless the destination is an object store.
-    pub objects: Option<Objects>,
+    pub objects: Option<ObjectCleaner>,
     /// The gaps of the operation that was [started](Self::begin) last.
     pub gaps: Gaps,
     /// The subscription covers the whole log.
@@ -107,7 +107,7 @@ impl Removal {
                 commits: replica.subject.clone(),
                 subjects: subscription.subjects.clone(),
             };
-            Objects::start(purger.clone(), prober, subscription.status.clone(), incarnation.clone())
+            ObjectCleaner::start(purger.clone(), prober, subscription.status.clone(), incarnation.clone())
         });
         let is_whole =
             subscription.filter.covers(log_filter) && subscription.scope.primaries_in(log_filter).next().is_none();

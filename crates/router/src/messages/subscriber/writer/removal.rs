@@ -17,7 +17,7 @@ use super::StreamWriter;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::stores::keys::KeyPolicy;
 use crate::messages::subscriber::stores::metadata::is_metadata;
-use crate::messages::subscriber::stores::objects::{Objects, Store};
+use crate::messages::subscriber::stores::objects::{CleanupState, ObjectCleaner};
 use crate::messages::subscriber::stores::purger::Purger;
 use crate::messages::subscriber::stores::removal::{Gaps, is_rollup};
 use crate::status::diagnostic::Diagnostic;
@@ -41,7 +41,7 @@ impl StreamWriter<'_> {
         removal.report_gaps(&self.subscription.status, &write.operation, keys);
         let Gaps { last: gap, recovered, .. } = std::mem::take(&mut removal.gaps);
         let purger = removal.purger.clone();
-        let mut store = match removal.objects.as_ref().map(Objects::lock) {
+        let mut store = match removal.objects.as_ref().map(ObjectCleaner::lock) {
             Some(locking) => Some(locking.await),
             None => None,
         };
@@ -93,7 +93,7 @@ impl StreamWriter<'_> {
     }
 
     /// The indexes of metadata whose name is already in use.
-    async fn superseding(&self, store: &mut Store, records: &[Outgoing]) -> Vec<usize> {
+    async fn superseding(&self, store: &mut CleanupState, records: &[Outgoing]) -> Vec<usize> {
         let metadata: Vec<&Outgoing> = records.iter().filter(|record| is_metadata(&record.parts.subject)).collect();
         let subjects: Vec<&[u8]> = metadata.iter().map(|record| &*record.parts.subject).collect();
         let stored = store.check(self.sink().last_values(subjects, self.node).await).unwrap_or_default();
