@@ -39,7 +39,6 @@ pub struct Backoff<T = Duration> {
 }
 
 impl<T: Delay> Backoff<T> {
-    /// Creates a schedule.
     pub const fn new(min: T, max: T) -> Self {
         Self { min, max }
     }
@@ -83,7 +82,6 @@ impl<T: Delay> Delays<T> {
         delay
     }
 
-    /// Returns to the first delay.
     pub fn reset(&mut self) {
         self.retries = 0;
     }

@@ -5,9 +5,6 @@ use std::time::Duration;
 const EXPECTED: &str = "expected a duration such as 90s, 15m or 1h30m";
 
 /// Reads whole numbers with the units `s`, `m`, `h` and `d`. A number alone is seconds.
-///
-/// # Errors
-/// Says what is expected.
 pub fn parse(text: &str) -> Result<Duration, &'static str> {
     let seconds = |part: &str| {
         let (number, unit) = part.split_at(part.find(char::is_alphabetic).unwrap_or(part.len()));
@@ -26,9 +23,6 @@ pub fn parse(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// The same, and refuses zero.
-///
-/// # Errors
-/// Says what is expected.
 pub fn parse_positive(text: &str) -> Result<Duration, &'static str> {
     parse(text).ok().filter(|duration| !duration.is_zero()).ok_or(EXPECTED)
 }

@@ -17,9 +17,6 @@ enum Step<'a> {
 }
 
 /// Checks text that a JSON parser has accepted. A number with a fraction or an exponent is a float, and passes.
-///
-/// # Errors
-/// With the first integer that would read back as another value.
 pub fn check_integers(mut json: &[u8]) -> Result<(), RoundedInteger> {
     let mut path = Vec::new();
     while let Some((token, rest)) = json.split_at_checked(token_len(json)) {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How often the leader renews.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a renewal lets the leader act. It must stay below the [`EXPIRY`] of every release, so a slow
 /// JetStream leader election ends the term.
@@ -76,7 +75,6 @@ pub enum Decision {
     Acquire {
         /// The sequence number of the stored record; 0 for none.
         seq: u64,
-        /// The new term.
         term: u64,
         /// The previous leader may have left requests in flight.
         follows_failure: bool,

@@ -9,7 +9,6 @@ pub fn numbered(body: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     (1..).zip(lines).filter(|(_, line)| !line.trim_ascii().is_empty())
 }
 
-/// One line of a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Line {
     /// Its bytes, without the line feed.
@@ -26,7 +25,6 @@ pub struct Splitter {
 }
 
 impl Splitter {
-    /// For lines of at most `max_len` bytes.
     pub fn new(max_len: usize) -> Self {
         Self { max_len, line: Line::Complete(Vec::new()) }
     }

@@ -18,7 +18,6 @@ pub struct Ranges {
 }
 
 impl Ranges {
-    /// Adds numbers.
     pub fn insert(&mut self, range: Range<u64>) {
         if !range.is_empty() {
             self.insert_inclusive(range.start..=range.end - 1);
@@ -69,12 +68,10 @@ impl Ranges {
         self.runs.iter().map(|(&first, &last)| first..last.saturating_add(1))
     }
 
-    /// The ranges with inclusive ends, ascending.
     pub fn iter_inclusive(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u64>> {
         self.runs.iter().map(|(&first, &last)| first..=last)
     }
 
-    /// Whether it has no number.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()
     }
@@ -89,12 +86,10 @@ impl Ranges {
         Some((*self.runs.first_key_value()?.0, *self.runs.last_key_value()?.1))
     }
 
-    /// Whether it has this number.
     pub fn contains(&self, number: u64) -> bool {
         self.run_with(number).is_some()
     }
 
-    /// The numbers of either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut union = self.clone();
@@ -102,7 +97,6 @@ impl Ranges {
         union
     }
 
-    /// The numbers of both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         Self { runs: other.runs.iter().flat_map(|(&first, &last)| self.clipped(first, last)).collect() }
@@ -123,7 +117,6 @@ impl Ranges {
         Self { runs: rest.into_iter().collect() }
     }
 
-    /// The numbers within a range.
     #[must_use]
     pub fn within(&self, range: Range<u64>) -> Self {
         self.intersection(&range.into())

@@ -16,12 +16,10 @@ pub struct Throttle<I> {
 }
 
 impl<I: Copy + Sub<Output = Duration>> Throttle<I> {
-    /// Allows one event per `window`.
     pub const fn new(window: Duration) -> Self {
         Self::with_burst(1, window)
     }
 
-    /// Allows `burst` events per `window`.
     pub const fn with_burst(burst: u64, window: Duration) -> Self {
         Self { burst, window, opened_at: None, events: 0 }
     }

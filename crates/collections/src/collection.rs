@@ -99,17 +99,14 @@ impl Collection {
         (Self(Arc::new(shared)), requests)
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// This node's key.
     pub fn node(&self) -> PublicKey {
         self.0.node
     }
 
-    /// Its streams.
     pub fn store(&self) -> &Store {
         &self.0.store
     }
@@ -124,19 +121,16 @@ impl Collection {
         self.0.resolved.borrow().members.clone()
     }
 
-    /// Its former members.
     pub fn former_members(&self) -> Vec<Member> {
         self.0.resolved.borrow().former_members.clone()
     }
 
-    /// The name of a member or former member.
     pub fn member_name(&self, key: &PublicKey) -> Option<String> {
         let resolved = self.0.resolved.borrow();
         let member = resolved.authors().find(|member| member.key.as_ref() == Some(key) && !member.name.is_empty());
         member.map(|member| member.name.clone())
     }
 
-    /// The key of a member or former member.
     pub fn member_key(&self, name: &str) -> Option<PublicKey> {
         self.0.resolved.borrow().authors().find(|member| member.name == name)?.key
     }
@@ -146,7 +140,6 @@ impl Collection {
         self.0.registry.upgrade()?.read().get(name).cloned()
     }
 
-    /// Whether it serves requests.
     pub fn is_ready(&self) -> bool {
         self.0.status.borrow().state == State::Ready
     }

@@ -25,9 +25,7 @@ use crate::worker;
 /// What an operator sees of a collection.
 #[derive(Clone, Debug)]
 pub struct CollectionStatus {
-    /// Its name.
     pub name: String,
-    /// Whether it serves requests.
     pub state: State,
     /// Its last failure, until it is ready again.
     pub error: Option<Failure>,
@@ -57,7 +55,6 @@ pub struct CollectionStatus {
     pub view_repairs: u64,
     /// Deltas that this process wrote.
     pub writes: u64,
-    /// How it compares with the other members.
     pub members: Vec<MemberStatus>,
 }
 
@@ -101,7 +98,6 @@ impl Running {
     }
 }
 
-/// A node's collections.
 pub struct Collections {
     key: SigningKey,
     client: Client,
@@ -177,7 +173,6 @@ impl Collections {
         Running { collection, sync, _stop: stop.drop_guard() }
     }
 
-    /// The collection with this name.
     pub fn get(&self, name: &str) -> Option<Collection> {
         self.registry.read().get(name).cloned()
     }

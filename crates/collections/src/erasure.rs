@@ -18,7 +18,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// An entity's last erasure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Erasure {
-    /// The entity.
     pub id: String,
     /// When it was erased, in RFC 3339.
     pub erased: String,

@@ -4,11 +4,9 @@ use rhio_crdt::{Invalid, WriteError};
 
 use crate::store::StoreError;
 
-/// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// The HTTP status.
     pub status: u16,
     /// One sentence.
     pub message: String,
@@ -19,7 +17,6 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error with this HTTP status.
     pub fn new(status: u16, message: impl Into<String>) -> Self {
         Self { status, message: message.into(), path: None, maybe_applied: false }
     }

@@ -42,7 +42,6 @@ const STATE_BATCH: usize = 256;
 /// The same where each entity needs further reads, so that the page's deadline is checked often.
 const SLOW_BATCH: usize = 8;
 
-/// A page of ids.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct IdPage {
     /// The ids of existing entities.
@@ -51,7 +50,6 @@ pub struct IdPage {
     pub next: Option<String>,
 }
 
-/// A page of entities.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct EntityPage {
     /// The entities, in the order of [`Collection::ids`].
@@ -60,7 +58,6 @@ pub struct EntityPage {
     pub next: Option<String>,
 }
 
-/// A page of deltas.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct DeltaPage {
     /// The deltas, in the order in which this site stored them.

@@ -14,14 +14,11 @@ pub(crate) const QUEUE_BYTES: usize = 16 << 20;
 /// Every request counts as at least this much, which limits the queue to 4,096 requests.
 const MIN_WEIGHT: usize = 4 << 10;
 
-/// The result of a successful write.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Written {
     /// The entity's resolved properties; `None` if it is deleted.
     pub entity: Option<Properties>,
-    /// Its version.
     pub version: String,
-    /// Whether the write created it.
     pub created: bool,
     /// The write's delta; `None` if it changed nothing.
     pub delta: Option<DeltaId>,

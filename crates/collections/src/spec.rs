@@ -15,10 +15,8 @@ pub struct Member {
     pub key: Option<PublicKey>,
 }
 
-/// One configured collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spec {
-    /// Its name.
     pub name: String,
     /// This node's label.
     pub node_name: String,
@@ -33,7 +31,6 @@ pub struct Spec {
 }
 
 impl Spec {
-    /// A collection of this node alone, without schema or resolvers.
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }

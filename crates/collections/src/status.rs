@@ -36,7 +36,6 @@ pub enum Recovery {
     Serving,
 }
 
-/// Why a collection failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// One sentence.

@@ -35,10 +35,8 @@ const MAX_QUERY_SCANS: usize = 4;
 /// Messages that are read from one subject in a search for an idempotency key.
 const MAX_KEYED: usize = 64;
 
-/// One of a collection's streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The deltas.
     Deltas,
     /// The entity states and the checkpoint.
     Index,
@@ -53,14 +51,11 @@ pub enum Op<'a> {
     Append {
         /// Where it is filed.
         slot: &'a Slot,
-        /// The signed delta.
         payload: Bytes,
     },
     /// Replaces an entity's state.
     State {
-        /// The entity.
         id: &'a str,
-        /// Its encoded state.
         payload: Bytes,
         /// The index sequence of the state that it replaces; 0 for none.
         expected: Option<u64>,
@@ -81,16 +76,12 @@ pub enum Op<'a> {
     },
     /// Replaces the checkpoint.
     Checkpoint {
-        /// The encoded checkpoint.
         payload: Bytes,
         /// The index sequence of the checkpoint that it replaces; 0 for none.
         expected: Option<u64>,
     },
     /// Marks a message of the delta stream as a repetition of an earlier one.
-    Duplicate {
-        /// Its sequence.
-        seq: u64,
-    },
+    Duplicate { seq: u64 },
 }
 
 #[derive(Debug)]
@@ -176,7 +167,6 @@ impl Store {
         self.0.client.max_payload()
     }
 
-    /// The current state of one stream.
     pub async fn info(&self, part: Part) -> Result<StreamInfo, StoreError> {
         let streams = self.streams()?;
         match part {
@@ -217,7 +207,6 @@ impl Store {
         subject.strip_prefix(self.0.deltas_prefix.as_bytes()).is_some_and(|key| slot.has_key(key))
     }
 
-    /// One message of the delta stream.
     pub async fn delta(&self, seq: u64) -> Result<Option<Record>, StoreError> {
         Ok(self.streams()?.deltas.get(&[Lookup::Sequence(seq)]).await?.pop().flatten())
     }
@@ -284,7 +273,6 @@ impl Store {
         Ok(found.iter().filter_map(|subject| subjects::state_id(subject)).collect())
     }
 
-    /// The checkpoint.
     pub async fn checkpoint(&self) -> Result<Option<Record>, StoreError> {
         Ok(last(&self.streams()?.index, [subjects::CHECKPOINT.to_owned()]).await?.pop().flatten())
     }

@@ -18,10 +18,8 @@ pub const VOTES: &str = "_votes";
 /// Keeps one voter from filling the entity.
 const MAX_VOTE_BYTES: usize = 4096;
 
-/// What sites must agree on to have equal views.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
-    /// The collection's name.
     pub name: String,
     /// The authors whose deltas count, including this node and former members.
     pub members: BTreeSet<PublicKey>,
@@ -55,12 +53,10 @@ impl Digests {
 }
 
 impl Definition {
-    /// The resolver of a property.
     pub fn resolver(&self, property: &str) -> Resolver {
         self.resolvers.get(property).copied().unwrap_or_default()
     }
 
-    /// Hashes of the members, the schema and the resolvers.
     pub fn digests(&self) -> Digests {
         let members: Vec<u8> = self.members.iter().flat_map(|member| *member.as_bytes()).collect();
         let resolvers: BTreeMap<_, _> = self.resolvers.iter().filter(|entry| *entry.1 != Resolver::Lww).collect();
@@ -72,20 +68,14 @@ impl Definition {
         }
     }
 
-    /// Checks that all of a delta counts, as that of a local write must.
-    ///
-    /// # Errors
-    /// When it belongs to another collection, its author is no member, or a value breaks the schema.
+    /// Checks that all of a delta counts, as that of a local write must: its collection, its author and its values.
     pub fn admit(&self, delta: &Delta) -> Result<(), Invalid> {
         self.check_origin(delta)?;
         self.check_values(delta)
     }
 
-    /// Reduces a decoded delta to what counts: it drops each set that breaks the schema, with what that set observed,
-    /// and each such add. The result depends on neither other deltas nor the resolvers.
-    ///
-    /// # Errors
-    /// When nothing of it counts.
+    /// Reduces a decoded delta to what counts: it drops each set that breaks the schema, with what that set observed, and each such
+    /// add. It fails if nothing is left. The result depends on neither other deltas nor the resolvers.
     pub fn restrict(&self, delta: &mut Delta) -> Result<(), Rejection> {
         self.check_origin(delta)?;
         let (Some(schema), Err(invalid)) = (&self.schema, self.check_values(delta)) else { return Ok(()) };

@@ -17,7 +17,6 @@ use crate::value::{check_elements, check_values};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeltaOp {
-    /// Creates or changes the entity.
     Write,
     /// Deletes what its author observed.
     Delete,
@@ -31,12 +30,9 @@ pub enum DeltaOp {
     Confirm,
 }
 
-/// A change to one entity. [`plan`](crate::plan) builds it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Delta {
-    /// The collection's name.
     pub collection: String,
-    /// The entity's id.
     pub entity: String,
     /// Its id, which names the author.
     pub id: DeltaId,
@@ -45,12 +41,10 @@ pub struct Delta {
     /// The time of the last erasure that its author knew, or 0. Only the deltas of an entity's latest epoch count.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub epoch: u64,
-    /// Its effect on the entity's existence.
     pub op: DeltaOp,
     /// The idempotency key of its request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Key>,
-    /// New values.
     #[serde(default, skip_serializing_if = "Properties::is_empty")]
     pub set: Properties,
     /// Numbers to add to counters, and arrays of elements to add to sets.

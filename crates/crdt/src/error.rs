@@ -8,12 +8,10 @@ use thiserror::Error;
 pub struct Invalid {
     /// JSON pointer into the request, such as `/properties/age` or `/add/visits`. Empty for the whole input.
     pub path: String,
-    /// The broken rule.
     pub message: String,
 }
 
 impl Invalid {
-    /// An error at a JSON pointer.
     pub fn new(path: impl Into<String>, message: impl Into<String>) -> Self {
         Self { path: path.into(), message: message.into() }
     }
@@ -27,13 +25,10 @@ impl Invalid {
 /// Why a delta does not count. Its text names only the kind of fault, so it reveals nothing of the entity.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Rejection {
-    /// It names another collection.
     #[error("it belongs to another collection")]
     Collection,
-    /// No member signed it.
     #[error("its author is not a member")]
     Author,
-    /// It breaks a rule of the votes collection.
     #[error("it is not a valid vote")]
     Vote(Invalid),
     /// None of its changes passes the schema.
@@ -50,7 +45,6 @@ impl From<Rejection> for Invalid {
     }
 }
 
-/// A refused local write.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WriteError {
     /// It breaks the schema, the depth limit or another rule.
@@ -61,13 +55,10 @@ pub enum WriteError {
     TooLarge {
         /// `request`, `entity` or `delta`.
         what: &'static str,
-        /// The limit.
         max: usize,
     },
-    /// A delete of a missing entity.
     #[error("the entity does not exist")]
     NotFound,
-    /// A create of an existing entity.
     #[error("the entity already exists")]
     Exists,
     /// `If-Match` or `If-None-Match` does not hold.
@@ -79,7 +70,6 @@ pub enum WriteError {
 }
 
 impl WriteError {
-    /// The HTTP status.
     pub fn status(&self) -> u16 {
         match self {
             Self::Invalid(_) | Self::KeyReused => 422,
@@ -102,16 +92,12 @@ impl WriteError {
 /// Bytes that are not a delta, a state or a set of ids.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum DecodeError {
-    /// They exceed the size limit.
     #[error("exceeds the limit of {0} bytes")]
     TooLarge(usize),
-    /// They are in a format that this release does not know.
     #[error("has the unknown format version {0}")]
     Version(u64),
-    /// They do not follow the format.
     #[error("is malformed: {0}")]
     Malformed(String),
-    /// The named author did not sign them.
     #[error("is not signed by its author")]
     Signature,
 }

@@ -159,10 +159,7 @@ impl Key {
     }
 }
 
-/// Checks an entity id.
-///
-/// # Errors
-/// When it is empty, too long, or cannot be a segment of a URL's path.
+/// Checks that an entity id is not empty or too long, and can be a segment of a URL's path.
 pub fn check_id(id: &str) -> Result<(), Invalid> {
     if id.is_empty() || id.len() > MAX_ID_BYTES {
         return Err(Invalid::new("/id", format!("an id must have 1 to {MAX_ID_BYTES} bytes")));

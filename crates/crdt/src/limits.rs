@@ -4,9 +4,7 @@
 pub const MAX_ENTITY_BYTES: usize = 64 * 1024;
 /// Deepest nesting of arrays and objects in a property's value.
 pub const MAX_DEPTH: usize = 32;
-/// Longest entity id.
 pub const MAX_ID_BYTES: usize = 256;
-/// Longest idempotency key.
 pub const MAX_KEY_BYTES: usize = 256;
 /// Largest signed delta: a request and what it observed.
 pub const MAX_DELTA_BYTES: usize = 512 * 1024;

@@ -1,6 +1,5 @@
 //! The JetStream names that a collection occupies.
 
-/// The stream of a collection's deltas.
 pub fn deltas_stream(collection: &str) -> String {
     format!("RHIO_DELTAS_{collection}")
 }
@@ -25,7 +24,6 @@ pub fn streams(collection: &str) -> [(String, String); 3] {
     ]
 }
 
-/// The subject prefix of its deltas.
 pub fn deltas_prefix(collection: &str) -> String {
     format!("rhio-deltas.{collection}")
 }

@@ -31,9 +31,6 @@ const SWEEP_THRESHOLD_BYTES: usize = 1024;
 ///
 /// `now` is the wall clock in microseconds. The caller first looks up [`Write::key`], since a retry must not be
 /// planned again. The delta passes [`Definition::admit`].
-///
-/// # Errors
-/// When a limit, a precondition, a resolver or the schema forbids the write.
 pub fn plan(
     definition: &Definition,
     state: &EntityState,
@@ -81,10 +78,8 @@ pub fn plan(
     Ok(Some(delta))
 }
 
-/// Checks that the member `author` could import an entity's resolved values into an empty collection.
-///
-/// # Errors
-/// Those of that write. Valid writes can merge into an entity that no single write may create.
+/// Checks that the member `author` could import an entity's resolved values into an empty collection. Valid writes can merge
+/// into an entity that no single write may create.
 pub fn check_import(definition: &Definition, state: &EntityState, author: PublicKey) -> Result<(), WriteError> {
     let Some(properties) = state.resolved(definition) else { return Ok(()) };
     let mut write = Write { properties, keep_newest: true, ..Write::new(Op::Put, state.id()) };

@@ -10,7 +10,6 @@ use crate::ids::check_id;
 pub struct Reference {
     /// `None` for the collection of the entity that holds the reference.
     pub collection: Option<String>,
-    /// The entity's id.
     pub id: String,
 }
 

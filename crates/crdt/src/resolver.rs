@@ -10,16 +10,13 @@ use crate::decimal::Decimal;
 use crate::error::Invalid;
 use crate::value::{compare, equal, type_rank};
 
-/// How a property's live values become one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Resolver {
     /// The newest.
     #[default]
     Lww,
-    /// The lowest.
     Min,
-    /// The highest.
     Max,
     /// The sum of the numbers.
     Sum,
@@ -31,7 +28,6 @@ pub enum Resolver {
     Counter,
 }
 
-/// A live value.
 pub(crate) enum Live {
     Set(Value),
     Elements(Vec<Value>),
@@ -57,7 +53,6 @@ impl Live {
 }
 
 impl Resolver {
-    /// Every resolver.
     pub const ALL: [Self; 7] = [Self::Lww, Self::Min, Self::Max, Self::Sum, Self::Union, Self::All, Self::Counter];
 
     /// Its name in the configuration.

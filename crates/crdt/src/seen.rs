@@ -32,17 +32,14 @@ impl Seen {
         }
     }
 
-    /// Whether the id is in the set.
     pub fn contains(&self, id: &DeltaId) -> bool {
         self.session(&id.author, id.session).is_some_and(|ranges| ranges.contains(id.n))
     }
 
-    /// The number of ids.
     pub fn len(&self) -> u64 {
         self.0.keys().map(|author| self.len_of(author)).fold(0, u64::saturating_add)
     }
 
-    /// The number of one author's ids.
     pub fn len_of(&self, author: &PublicKey) -> u64 {
         self.0
             .get(author)
@@ -52,7 +49,6 @@ impl Seen {
             .fold(0, u64::saturating_add)
     }
 
-    /// Whether there are no ids.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -72,17 +68,14 @@ impl Seen {
         rest
     }
 
-    /// The ids that `other` has too.
     pub fn intersection(&self, other: &Self) -> Self {
         self.difference(&self.difference(other))
     }
 
-    /// Adds the ids of `other`.
     pub fn merge(&mut self, other: &Self) {
         other.ranges().for_each(|(author, session, range)| self.insert_range(author, session, range));
     }
 
-    /// Keeps the ids of the authors that `keep` accepts.
     pub fn retain_authors(&mut self, mut keep: impl FnMut(&PublicKey) -> bool) {
         self.0.retain(|author, _| keep(author));
     }
@@ -103,9 +96,6 @@ impl Seen {
     }
 
     /// Reads the binary form. The memory it takes is linear in the length of `bytes`.
-    ///
-    /// # Errors
-    /// When the bytes do not follow the format.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut seen = Self::default();
         for (author, sessions) in stored::decode::<Vec<([u8; 32], BTreeMap<u64, StoredRanges>)>>(VERSION, bytes)? {

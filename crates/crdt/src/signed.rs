@@ -53,9 +53,6 @@ impl SignedDelta {
     }
 
     /// Reads a delta and verifies its author's signature.
-    ///
-    /// # Errors
-    /// When the bytes are too long, malformed or not signed by the author they name.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let (framing, body, digits) = split(&bytes)?;
         let delta = parse(&framing, body)?;
@@ -69,9 +66,6 @@ impl SignedDelta {
     }
 
     /// Reads a delta without verifying its signature: for bytes verified before, or to filter before verifying.
-    ///
-    /// # Errors
-    /// When the bytes are too long or malformed.
     pub fn peek(bytes: &[u8]) -> Result<Delta, DecodeError> {
         let (framing, body, _) = split(bytes)?;
         parse(&framing, body)
@@ -86,7 +80,6 @@ impl SignedDelta {
         serde_json::from_slice::<Head>(split(bytes).ok()?.1).ok().map(|head| head.id)
     }
 
-    /// The delta.
     pub fn delta(&self) -> &Delta {
         &self.delta
     }
@@ -96,7 +89,6 @@ impl SignedDelta {
         &self.bytes
     }
 
-    /// The delta and its message.
     pub fn into_parts(self) -> (Delta, Bytes) {
         (self.delta, self.bytes)
     }

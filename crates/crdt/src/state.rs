@@ -333,9 +333,6 @@ impl EntityState {
     }
 
     /// Reads the binary form.
-    ///
-    /// # Errors
-    /// When the bytes do not follow the format.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (state, extension): (Self, _) = match bytes.first() {
             Some(&EXTENDED_VERSION) => stored::decode(EXTENDED_VERSION, bytes)?,

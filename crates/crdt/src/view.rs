@@ -29,9 +29,7 @@ pub enum Change {
 pub struct Entry {
     /// The value that was set, the elements of one add, or the total of one author's numeric adds.
     pub value: Value,
-    /// How it was written.
     pub op: Change,
-    /// Who wrote it.
     pub author: PublicKey,
     /// In microseconds since the Unix epoch. For a total, that of the newest add.
     pub time: u64,

@@ -13,7 +13,6 @@ use crate::reference::collapse;
 use crate::resolver::Resolver;
 use crate::value::{canonical, check_elements, check_values, size};
 
-/// The kind of a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Op {
     /// Like `Put`, but fails if the entity exists.
@@ -23,20 +22,15 @@ pub enum Op {
     Put,
     /// Sets the given properties, removes those given as null, and applies `add` and `remove`. Creates a missing entity.
     Patch,
-    /// Deletes the entity.
     Delete,
     /// Erases the entity's deltas at every member, including those that this site has not received.
     Erase,
 }
 
-/// A client's request to change an entity.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Write {
-    /// The entity's id.
     pub id: String,
-    /// The kind of write.
     pub op: Op,
-    /// Values to set.
     pub properties: Properties,
     /// Numbers for `counter` and `sum` properties, and arrays for `union` properties. Only for `Patch`.
     pub add: Properties,
@@ -48,7 +42,6 @@ pub struct Write {
     pub keep_newest: bool,
     /// The version that the entity must have, bare or as in HTTP: quoted, a list, or `*`.
     pub if_match: Option<String>,
-    /// Requires that the entity does not exist.
     pub if_none_match: bool,
     /// Makes a retry of this request harmless.
     pub idempotency_key: Option<String>,
@@ -72,10 +65,8 @@ impl Write {
         if self.op == Op::Erase || !self.remove.is_empty() { 2 } else { 1 }
     }
 
-    /// Checks the limits that need no state. [`plan`](crate::plan) does too; calling it earlier saves the IO.
-    ///
-    /// # Errors
-    /// When the id, the key, the depth or the size is out of bounds, or the operation takes no such values.
+    /// Checks what needs no state: the id, the key, the depth, the size, and that the operation takes such values.
+    /// [`plan`](crate::plan) does too; calling it earlier saves the IO.
     pub fn check(&self) -> Result<(), WriteError> {
         check_id(&self.id)?;
         if self.idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > MAX_KEY_BYTES) {

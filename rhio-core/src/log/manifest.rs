@@ -104,7 +104,6 @@ impl Manifest {
         Total { items: (self.entries.len() as u64).saturating_add(self.losses.items()), bytes: self.bytes }
     }
 
-    /// Appends the encoded manifest to `out`.
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.reserve(32 + self.entries.len() * 40);
         put_varint(out, self.bytes);
@@ -132,9 +131,6 @@ impl Manifest {
     }
 
     /// Decodes a manifest. It must end the input, because its last field is optional.
-    ///
-    /// # Errors
-    /// When the bytes are malformed or exceed a limit.
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let total_bytes = reader.varint("bytes")?;
         let count = reader.varint("record count")?;

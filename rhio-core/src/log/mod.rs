@@ -15,6 +15,7 @@ pub mod manifest;
 pub mod omission;
 pub mod operation;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod query;
 pub mod record;
 pub mod session;

@@ -30,15 +30,12 @@ pub const MAX_OPERATIONS: usize = 64;
 /// A request to the author of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// The log.
     pub log: LogId,
     /// How many more replicas may relay it.
     pub hops: u8,
-    /// What it asks for.
     pub kind: QueryKind,
 }
 
-/// What a [`Query`] asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryKind {
     /// A [`Heartbeat`] with this nonce.
@@ -55,7 +52,6 @@ pub enum QueryKind {
 }
 
 impl Query {
-    /// The wire format.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_slice(self.log.as_bytes());
@@ -76,9 +72,6 @@ impl Query {
     }
 
     /// Decodes a query, and caps its hop limit.
-    ///
-    /// # Errors
-    /// When it is malformed or exceeds a limit.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Decoder::new(bytes);
         let log = LogId::from_bytes(reader.array32("log")?);
@@ -109,10 +102,7 @@ pub fn encode_list(items: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes operations or omissions, without verifying them.
-///
-/// # Errors
-/// When the list is truncated, or has more than [`MAX_OPERATIONS`] items.
+/// Decodes at most [`MAX_OPERATIONS`] operations or omissions, without verifying them.
 pub fn decode_list(bytes: Bytes) -> Result<Vec<Bytes>, DecodeError> {
     let mut reader = Decoder::new(bytes);
     let mut items = Vec::new();
@@ -124,13 +114,11 @@ pub fn decode_list(bytes: Bytes) -> Result<Vec<Bytes>, DecodeError> {
     Ok(items)
 }
 
-/// A heartbeat with its author's signature.
 pub type SignedHeartbeat = Signed<Heartbeat>;
 
 /// The author's statement that it is writing a log now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The log.
     pub log: LogId,
     /// The query's nonce, which prevents replay.
     pub nonce: [u8; 32],
@@ -163,9 +151,7 @@ pub struct SourceGaps {
     pub covers_log: bool,
     /// The listed sequences that have no message under the filter.
     pub absent: BTreeSet<SourceSeq>,
-    /// The stream's first sequence.
     pub first: SourceSeq,
-    /// The stream's last sequence.
     pub last: SourceSeq,
     /// Newer messages replace older ones in this stream.
     pub replaces: bool,

@@ -184,9 +184,6 @@ fn read_parts(reader: &mut Decoder) -> Result<RecordParts, DecodeError> {
 }
 
 /// Decodes and validates a subject. It is later written into a NATS protocol line, which it must not terminate.
-///
-/// # Errors
-/// When the subject is truncated or invalid in NATS.
 pub(crate) fn read_subject(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
     let len = usize::from(reader.u16("subject length")?);
     let subject = reader.take(len, "subject")?;

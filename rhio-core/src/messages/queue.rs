@@ -34,9 +34,7 @@ const STALL_MS: u64 = 10_000;
 /// An operation among a publication's logs. Subscribers finish one log before they start the next, so offsets are ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogOffset {
-    /// The log's epoch.
     pub epoch: u64,
-    /// The operation in that log.
     pub operation: OpSeq,
 }
 
@@ -63,11 +61,9 @@ pub enum Outcome {
 /// Messages that wait for a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall<'a> {
-    /// How many messages wait.
     pub count: usize,
     /// The oldest of them.
     pub oldest: SourceSeq,
-    /// Its subject.
     pub subject: &'a [u8],
 }
 

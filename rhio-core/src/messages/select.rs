@@ -53,7 +53,6 @@ impl Selection {
         })
     }
 
-    /// Whether the subject is outside the subscriber's filter.
     fn is_outside(&self, subject: &[u8]) -> bool {
         !self.covers_log && !self.filter.matches(subject)
     }

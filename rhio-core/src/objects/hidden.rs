@@ -24,7 +24,6 @@ impl HiddenFolders {
         }
     }
 
-    /// Whether no folder is hidden.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -13,13 +13,10 @@ const MAX_PATTERN_LEN: usize = 1024;
 const OPTIONS: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: false };
 
-/// Why a list of patterns is invalid.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum PatternError {
-    /// The list is too long.
     #[error("has more than {MAX_PATTERNS} patterns")]
     TooMany,
-    /// One pattern is wrong.
     #[error("is not a valid pattern: {0}")]
     Invalid(&'static str),
 }
@@ -67,10 +64,6 @@ pub struct KeyPatterns {
 }
 
 impl KeyPatterns {
-    /// Compiles the patterns.
-    ///
-    /// # Errors
-    /// When one is invalid, or there are too many.
     pub fn new(patterns: &[String]) -> Result<Self, PatternError> {
         if patterns.len() > MAX_PATTERNS {
             return Err(PatternError::TooMany);
@@ -98,7 +91,6 @@ impl KeyPatterns {
         &self.patterns
     }
 
-    /// Whether there is no pattern.
     pub fn is_empty(&self) -> bool {
         self.patterns.is_empty()
     }

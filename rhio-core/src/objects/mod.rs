@@ -1,11 +1,14 @@
 //! Replication of buckets. Their log format is [`crate::log::catalog`].
 
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod hidden;
 #[cfg(not(feature = "unstable"))]
+#[allow(missing_docs)]
 mod hidden;
 mod index;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod keys;
 mod known;
 #[cfg(feature = "unstable")]
@@ -13,6 +16,7 @@ pub mod listing;
 pub mod markers;
 pub mod publisher;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod shard;
 pub mod subscriber;
 pub mod writer;

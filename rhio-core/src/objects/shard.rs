@@ -42,7 +42,6 @@ impl Shard {
         self.copies
     }
 
-    /// Whether a node is a member.
     pub fn contains(&self, node: &PublicKey) -> bool {
         self.members.binary_search(node).is_ok()
     }

@@ -24,7 +24,6 @@ use crate::statement::{Signed, Statement};
 pub const MAX_ADDRESSES: usize = 16;
 /// Maximum peers that a record lists. The record is not forwarded to those beyond the limit, in hash order.
 pub const MAX_AUDIENCE: usize = 1024;
-/// Length of an encoded address.
 pub(crate) const ADDRESS_LEN: usize = 16 + 2;
 
 /// A peer record with the node's signature.

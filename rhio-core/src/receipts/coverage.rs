@@ -19,13 +19,10 @@ pub const MAX_RANGES: usize = 32 * 1024;
 pub struct Extent {
     /// Its `Created` time, in nanoseconds since the Unix epoch.
     pub created: u64,
-    /// Its first sequence.
     pub first: u64,
-    /// Its last sequence.
     pub last: u64,
     /// The timestamp of the last message, in nanoseconds since the Unix epoch.
     pub last_time: u64,
-    /// How many messages it holds.
     pub messages: u64,
     /// Consumers take messages out of it.
     pub is_work_queue: bool,
@@ -161,7 +158,6 @@ impl Coverage {
         self.extent
     }
 
-    /// The audit that is due.
     pub fn audit(&self) -> Option<Audit> {
         self.audit
     }

@@ -34,9 +34,7 @@ impl Reason {
 pub struct Missing {
     /// The index of the node that lacks them; `None` when all do.
     pub node: Option<usize>,
-    /// Why.
     pub reason: Reason,
-    /// How many.
     pub count: u64,
     /// The first keys, or ranges of sequences.
     pub examples: Vec<String>,

@@ -9,7 +9,6 @@ use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
 use crate::objects::publisher::inventory::{CatalogPosition, Inventory};
 
-/// Most nodes in one wait.
 pub const MAX_NODES: usize = 64;
 /// Listings and reads may round an object's time differently, by up to this many milliseconds.
 const TIME_PRECISION: u64 = 1_000;

@@ -6,11 +6,8 @@ use crate::secret::Secret;
 
 use super::nats::{Credentials, DEFAULT_NATS_PORT, Endpoint, Transport};
 
-/// Reads one NATS address: `host`, `host:port`, `nats://…`, `tls://…`, `ws://…` or `wss://…`, with `user:password@` or
-/// `token@` in front of the host if need be. A WebSocket's address may have a path.
-///
-/// # Errors
-/// Says what is wrong with it, without showing a secret.
+/// Parses one NATS address: `host`, `host:port`, `nats://…`, `tls://…`, `ws://…` or `wss://…`, optionally with `user:password@`
+/// or `token@` before the host. A WebSocket address may have a path. An error message never contains a secret.
 pub fn parse(text: &str) -> Result<(Endpoint, Option<Credentials>), String> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("nats", text));
     let (tls, is_websocket, default_port) = match scheme.to_ascii_lowercase().as_str() {
@@ -73,10 +70,7 @@ fn percent_decode(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Reads `host` or `host:port`; an IPv6 address with a port stands in brackets.
-///
-/// # Errors
-/// Says what is wrong with it, without quoting it.
+/// Parses `host` or `host:port`; an IPv6 address with a port is in brackets. An error message never quotes the input.
 pub fn parse_host_port(text: &str, default_port: u16) -> Result<(String, u16), String> {
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
         let (host, port) = rest.split_once(']').ok_or("has a '[' without a closing ']'")?;

@@ -3,6 +3,9 @@
 pub mod address;
 pub mod nats;
 pub mod net;
+#[allow(missing_docs)]
 pub mod router;
+#[allow(missing_docs)]
 pub mod streams;
+#[allow(missing_docs)]
 pub mod traces;

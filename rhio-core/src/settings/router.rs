@@ -50,15 +50,12 @@ pub struct Settings {
 pub struct Desired {
     /// This node's own name.
     pub name: Option<String>,
-    /// Known peers.
     pub nodes: Vec<Node>,
     /// Whether any node may read a publication without an `allow` list.
     pub is_open: bool,
     /// Bytes per second that are sent to all peers together.
     pub max_rate: Option<u64>,
-    /// Publications.
     pub publish: Publish,
-    /// Subscriptions.
     pub subscribe: Subscribe,
     /// Streams whose missing messages a layer above recovers from other peers. A loss there does not degrade health.
     pub repaired_streams: Vec<String>,
@@ -89,7 +86,6 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
 /// A peer as an entry refers to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PeerRef {
-    /// By its public key.
     Key(PublicKey),
     /// By the name of a configured or joined peer. It may not have joined yet.
     Name(String),
@@ -114,12 +110,10 @@ impl fmt::Display for PeerRef {
     }
 }
 
-/// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// A local label for it.
     pub name: Option<String>,
-    /// Its public key.
     pub public_key: PublicKey,
     /// Where to reach it; empty when only it dials us, or a relay leads there.
     pub endpoints: Vec<NodeEndpoint>,
@@ -127,7 +121,6 @@ pub struct Node {
     pub max_rate: Option<u64>,
 }
 
-/// This node's publications.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publish {
     /// Local buckets.
@@ -136,7 +129,6 @@ pub struct Publish {
     pub nats_subjects: Vec<PublishSubject>,
 }
 
-/// A bucket publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishBucket {
     /// A label for commands and status.
@@ -153,12 +145,10 @@ pub struct PublishBucket {
     pub max_direct: u32,
 }
 
-/// A subject publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishSubject {
     /// A label for commands and status.
     pub name: Option<String>,
-    /// The subject filter.
     pub subject: Filter,
     /// The local stream that captures it.
     pub stream: String,
@@ -172,7 +162,6 @@ pub struct PublishSubject {
     pub consumers: ConsumerPatterns,
 }
 
-/// This node's subscriptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscribe {
     /// Other nodes' buckets. No two go into the same local bucket.
@@ -181,7 +170,6 @@ pub struct Subscribe {
     pub nats_subjects: Vec<SubscribeSubject>,
 }
 
-/// A bucket subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeBucket {
     /// A label for commands and status.
@@ -192,7 +180,6 @@ pub struct SubscribeBucket {
     pub local_bucket: Option<String>,
     /// Which objects it stores.
     pub fetch: Fetch,
-    /// The author.
     pub author: PeerRef,
     /// Whether the author's deletes are replicated.
     pub deletes: Deletes,
@@ -227,7 +214,6 @@ impl SubscribeBucket {
 /// Which objects a subscription stores. It always follows the whole catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Fetch {
-    /// All of them.
     #[default]
     All,
     /// Those under a pinned prefix.
@@ -257,20 +243,16 @@ impl Fetch {
     }
 }
 
-/// A subject subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeSubject {
     /// A label for commands and status.
     pub name: Option<String>,
-    /// The subject filter.
     pub subject: Filter,
     /// The local stream that must capture it.
     pub stream: String,
-    /// The author.
     pub author: PeerRef,
     /// What to do when the author is offline and no replica has the next message.
     pub missing: Missing,
-    /// Where it starts.
     pub start: Start,
     /// How its subjects are mapped to local ones.
     pub subjects: SubjectMap,
@@ -354,12 +336,9 @@ pub enum S3Endpoint {
     Folder(PathBuf),
 }
 
-/// Keys for S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3Credentials {
-    /// The access key id.
     pub access_key: String,
-    /// Its secret.
     pub secret_key: Secret,
     /// Token of a temporary session.
     pub session_token: Option<Secret>,

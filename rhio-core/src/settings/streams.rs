@@ -14,7 +14,6 @@ impl ConsumerPatterns {
     /// The most patterns in one entry.
     pub const MAX: usize = 64;
 
-    /// Whether it selects nothing.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -56,7 +55,6 @@ pub struct CreateStream {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum StreamSetting {
-    /// A flag.
     Flag(bool),
     /// A count, bytes or nanoseconds.
     Number(i64),

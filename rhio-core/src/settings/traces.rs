@@ -22,7 +22,6 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Every batch.
     pub const ALL: Self = Self { below: 1 << 63 };
 
     /// A share from 0 to 1; `None` for any other number.

@@ -4,4 +4,5 @@ pub mod balancer;
 pub mod fan_out;
 pub mod providers;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod redirect;

@@ -67,7 +67,6 @@ pub(super) fn batch_len<'a>(operation: &Bytes, slots: impl Iterator<Item = SlotR
     4 + operation.len() + slots.map(slot_len).sum::<usize>()
 }
 
-/// Appends a batch.
 pub(super) fn put_batch<'a>(out: &mut BytesMut, operation: &Bytes, slots: impl Iterator<Item = SlotRef<'a>>) {
     out.put_u32(operation.len() as u32);
     out.put_slice(operation);
@@ -97,7 +96,6 @@ pub(super) fn put_omission(out: &mut BytesMut, omission: &Bytes) {
 }
 
 impl Slot {
-    /// Borrows the slot for encoding.
     pub(super) fn as_ref(&self) -> SlotRef<'_> {
         match self {
             Self::Gone => Err(Absent::Gone),

@@ -12,7 +12,6 @@ use crate::subject::{Filter, MAX_SUBJECT_LEN};
 pub const HEADER_LEN: usize = 6;
 /// The kind byte of a batch frame.
 pub(super) const BATCH: u8 = 4;
-/// Length of an encoded [`Head`].
 pub(super) const HEAD_LEN: usize = 8 + 32;
 
 pub(super) fn put_head(out: &mut BytesMut, head: Head) {

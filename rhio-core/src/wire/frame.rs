@@ -52,7 +52,6 @@ pub const MAX_REFERRED: usize = 4;
 
 const MAX_REASON_LEN: usize = 1024;
 
-/// The kinds of frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FrameKind {
     Watch,

@@ -13,10 +13,8 @@ use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Maximum watermarks in a pull.
 pub const MAX_FLOORS: usize = 32;
-/// Longest payload of a Watch frame.
 pub(super) const MAX_INTEREST_LEN: usize =
     1 + 2 + if MAX_SUBJECT_LEN > MAX_BUCKET_LEN { MAX_SUBJECT_LEN } else { MAX_BUCKET_LEN };
-/// Longest payload of a Pull frame.
 pub(super) const MAX_PULL_LEN: usize =
     32 + 8 + 33 + 1 + 2 + MAX_SUBJECT_LEN + 1 + MAX_FLOORS * (16 + 2 + MAX_SUBJECT_LEN);
 

@@ -10,7 +10,6 @@ use crate::log::record::Position;
 use crate::log::total::Total;
 pub use crate::log::watch::LogState;
 
-/// Maximum encoded length of a [`LogState`].
 pub(super) const MAX_LOG_STATE_LEN: usize = MAX_DESCRIPTOR_LEN + 1 + HEAD_LEN + 16 + 16 + 8 + MAX_TOLD_LEN;
 
 const CLOSED: u8 = 1;

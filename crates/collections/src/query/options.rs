@@ -8,7 +8,6 @@ use time::format_description::well_known::Rfc3339;
 use crate::collection::Collection;
 use crate::error::Error;
 
-/// How entities are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOptions {
     /// Every live value with its origin, in place of the resolved one.
@@ -23,7 +22,6 @@ pub struct ReadOptions {
     pub check_import: bool,
 }
 
-/// Selects a page of entities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ListQuery {
     /// Only ids that start with this.
@@ -34,7 +32,6 @@ pub struct ListQuery {
     pub limit: Option<usize>,
 }
 
-/// Selects deltas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeltaQuery {
     /// Only those of this entity.

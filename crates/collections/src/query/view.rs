@@ -16,7 +16,6 @@ use crate::error::Error;
 /// An entity in the requested view.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Found {
-    /// Its id.
     pub id: String,
     /// Its resolved values; in the lossless view, an array of entries for each property.
     pub properties: Properties,

@@ -6,7 +6,6 @@ use rhio_crdt::{Delta, Token, entity_token};
 
 /// Hex digits of an id's hash that lead its index subject, one token each.
 pub(crate) const SHARD_DEPTH: u32 = 4;
-/// The index key of the checkpoint.
 pub(super) const CHECKPOINT: &str = "checkpoint";
 
 /// The subjects that members replicate.
@@ -45,7 +44,6 @@ impl Slot {
         Self(key.map_or_else(|| format!("{entity}._"), |key| format!("{entity}.{key}")))
     }
 
-    /// The slot of a delta.
     pub fn of(delta: &Delta) -> Self {
         Self::new(&delta.entity, delta.key.as_ref().map(|key| &key.token))
     }

@@ -11,7 +11,6 @@ use crate::store::Store;
 
 /// This node's copy of a collection.
 pub trait Local: Send + Sync {
-    /// The definition in effect.
     fn definition(&self) -> Arc<Definition>;
     /// Names and keys of the members, without this node and former members. Only these keys have access.
     fn other_members(&self) -> Vec<(String, Option<PublicKey>)>;
@@ -21,7 +20,6 @@ pub trait Local: Send + Sync {
     fn is_member(&self, peer: &PublicKey) -> bool {
         self.other_members().iter().any(|(_, key)| key.as_ref() == Some(peer))
     }
-    /// Its streams.
     fn store(&self) -> &Store;
     /// How far the fold is. It does no IO.
     fn progress(&self) -> Progress;
@@ -74,7 +72,6 @@ pub enum Phase {
     Ready,
 }
 
-/// The other nodes.
 pub trait Peers: Send + Sync {
     /// Whether there is a connection. It does no IO.
     fn is_connected(&self, peer: &PublicKey) -> bool;
@@ -84,7 +81,6 @@ pub trait Peers: Send + Sync {
     fn request(&self, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Result<Bytes, PeerError>>;
 }
 
-/// The state of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replication {
     /// It is active and has no lag.
@@ -97,10 +93,8 @@ pub enum Replication {
     Paused,
 }
 
-/// Why a peer sent no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerError {
-    /// There is no connection.
     NotConnected,
     /// Its release has no collections.
     Unsupported,

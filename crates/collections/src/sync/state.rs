@@ -66,7 +66,6 @@ pub struct MemberStatus {
     pub name: Option<String>,
     /// `None` while its name does not resolve.
     pub key: Option<PublicKey>,
-    /// The relation with it.
     pub state: MemberState,
     /// Which of `members`, `schema` and `resolvers` differ.
     pub differs: Vec<&'static str>,
@@ -80,7 +79,6 @@ pub struct MemberStatus {
     pub(crate) generation: u64,
 }
 
-/// The anti-entropy state of one collection.
 #[derive(Debug)]
 pub struct State {
     epoch: u64,

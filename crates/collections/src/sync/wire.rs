@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// The longest line of JSON. It fits the lengths of a full page.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// The most deltas in a page.
 pub const MAX_PAGE_DELTAS: usize = 1024;
 
 /// A member's state, in a constant size.

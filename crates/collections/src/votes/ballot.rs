@@ -35,8 +35,7 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    /// # Errors
-    /// When the reason is longer than [`MAX_REASON_LEN`].
+    /// Fails if the reason is longer than [`MAX_REASON_LEN`].
     pub fn new(is_valid: bool, reason: &str) -> Result<Self, Error> {
         if reason.len() > MAX_REASON_LEN {
             return Err(Error::bad_request(format!("the reason is longer than {MAX_REASON_LEN} bytes")));
@@ -51,7 +50,6 @@ impl Ballot {
         Self { is_valid, reason }
     }
 
-    /// Whether it says that the content is valid.
     pub fn is_valid(&self) -> bool {
         self.is_valid
     }

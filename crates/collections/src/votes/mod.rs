@@ -20,7 +20,6 @@ use crate::{Collection, Collections, Error, Member};
 /// Entities that one lookup holds in memory.
 const BATCH: usize = 256;
 
-/// The votes, as this node knows them.
 #[derive(Clone)]
 pub struct Votes(Collection);
 
@@ -30,7 +29,6 @@ impl Votes {
         collections.get(NAME).map(Self)
     }
 
-    /// This node's key.
     pub fn node(&self) -> PublicKey {
         self.0.node()
     }
@@ -49,26 +47,17 @@ impl Votes {
     }
 
     /// The votes on one hash.
-    ///
-    /// # Errors
-    /// While the collection is unavailable.
     pub async fn tally(&self, hash: BlobHash) -> Result<Tally, Error> {
         let state = self.0.state(&hash.to_string()).await?;
         Ok(Tally::count(&state, &self.voters()))
     }
 
     /// One tally for each hash.
-    ///
-    /// # Errors
-    /// While the collection is unavailable.
     pub async fn tallies(&self, hashes: &[BlobHash]) -> Result<Vec<Tally>, Error> {
         self.map_tallies(hashes, |tally| tally).await
     }
 
     /// One verdict for each hash.
-    ///
-    /// # Errors
-    /// While the collection is unavailable.
     pub async fn verdicts(&self, hashes: &[BlobHash]) -> Result<Vec<Verdict>, Error> {
         self.map_tallies(hashes, |tally| tally.verdict()).await
     }
@@ -84,9 +73,6 @@ impl Votes {
     }
 
     /// Durably records this node's vote.
-    ///
-    /// # Errors
-    /// While the collection is unavailable.
     pub async fn cast(&self, hash: BlobHash, ballot: &Ballot, origin: Origin) -> Result<(), Error> {
         self.0.write(write(self.node(), hash, ballot, origin)).await.map(drop)
     }

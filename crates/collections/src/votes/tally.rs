@@ -11,9 +11,7 @@ use crate::Member;
 /// What more than half of the voters say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The content is valid.
     Valid,
-    /// It is not.
     Invalid,
     /// Neither has a majority.
     Undecided,
@@ -22,15 +20,10 @@ pub enum Verdict {
 /// The vote that counts for one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The voter's name.
     pub node: String,
-    /// The voter's key.
     pub author: PublicKey,
-    /// What it says.
     pub ballot: Ballot,
-    /// Who cast it.
     pub origin: Origin,
-    /// When it was cast.
     pub time: SystemTime,
 }
 
@@ -57,7 +50,6 @@ impl Tally {
         Self { voters: voters.len(), votes: voters.iter().filter_map(vote).collect() }
     }
 
-    /// The result.
     pub fn verdict(&self) -> Verdict {
         let valid = self.votes.iter().filter(|vote| vote.ballot.is_valid()).count();
         if 2 * valid > self.voters {
@@ -69,7 +61,6 @@ impl Tally {
         }
     }
 
-    /// Whether this voter has a vote.
     pub fn has_voted(&self, voter: PublicKey) -> bool {
         self.votes.iter().any(|vote| vote.author == voter)
     }

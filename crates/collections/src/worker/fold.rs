@@ -26,7 +26,6 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeouts in a row that end the session.
 const MAX_STALLS: usize = 8;
 
-/// A message of the delta stream.
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) anchor: Anchor,

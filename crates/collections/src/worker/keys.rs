@@ -6,7 +6,6 @@ use super::admission::admit;
 use super::session::{Fault, Session, retry};
 use crate::store::{Record, Slot};
 
-/// A key of a loaded entity.
 pub(super) struct KeyQuery<'a> {
     pub(super) entity: &'a str,
     pub(super) key: Key,
@@ -15,7 +14,6 @@ pub(super) struct KeyQuery<'a> {
 }
 
 impl Session {
-    /// The result of each query, in their order.
     pub(super) async fn find_keys(&self, queries: &[KeyQuery<'_>]) -> Result<Vec<KeyLookup>, Fault> {
         let mut lookups: Vec<_> =
             queries.iter().map(|query| self.cache.state(query.entity).find_key(&query.key)).collect();

@@ -20,7 +20,6 @@ use crate::spec::Resolved;
 use crate::status::{Recovery, State};
 use crate::store::{Op, Part, Rejection, Store, StoreError, StreamInfo};
 
-/// How often rejected deltas are logged.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the streams hold at the start.

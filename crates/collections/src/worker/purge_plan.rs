@@ -78,9 +78,7 @@ impl Purge {
 #[derive(Debug)]
 pub(super) struct Erased {
     epoch: u64,
-    /// Their stream sequences.
     pub(super) seqs: Vec<u64>,
-    /// The ids of their deltas.
     pub(super) ids: Seen,
     tallies: Vec<Tally>,
 }

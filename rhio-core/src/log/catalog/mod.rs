@@ -161,7 +161,6 @@ impl Catalog {
         self.entries.iter().map(CatalogEntry::amount).fold(Total::default(), Total::plus)
     }
 
-    /// Appends the encoded entries to `out`.
     pub(crate) fn put(&self, out: &mut BytesMut) {
         out.reserve(32 + self.entries.len() * 160);
         put_varint(out, self.entries.len() as u64);
@@ -169,9 +168,6 @@ impl Catalog {
     }
 
     /// Decodes the entries.
-    ///
-    /// # Errors
-    /// If the input is malformed or exceeds a limit.
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let count = reader.varint("entry count")?;
         check_count(count)?;

@@ -25,7 +25,6 @@ pub enum Location {
 pub trait Visitor {
     /// The first local sequence that it needs.
     fn start(&self) -> u64;
-    /// Whether it needs no more messages.
     fn is_done(&self) -> bool;
     /// Whether it needs this message's location.
     fn wants(&self, seq: u64, subject: &[u8]) -> bool;

@@ -15,7 +15,6 @@ pub const MAX_ENTRIES: usize = 1024;
 pub struct Ownership {
     /// The stream's creation time, for which the local sequences are valid.
     pub created: u64,
-    /// The consumers, by name.
     pub entries: BTreeMap<String, Entry>,
 }
 
@@ -35,7 +34,6 @@ pub struct Entry {
     pub base: u64,
     /// The source stream's incarnation and the source consumer's floor, while that consumer is active.
     pub source: Option<(String, u64)>,
-    /// Its term.
     pub term: Term,
     /// The local sequence at which its last promotion started it.
     pub promoted_at: u64,
@@ -94,7 +92,6 @@ impl Ownership {
         }
     }
 
-    /// The term of a local consumer.
     pub fn term(&self, name: &str) -> Term {
         self.entries.get(name).map(|entry| entry.term).unwrap_or_default()
     }

@@ -41,7 +41,6 @@ pub struct Proof {
 }
 
 impl Candidate {
-    /// How the two sites relate.
     pub fn relation(&self) -> Relation {
         compare(self.local, self.source, self.is_shared)
     }

@@ -42,7 +42,6 @@ pub struct Term {
 /// A consumer at one site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Site {
-    /// Its role.
     pub role: Role,
     /// `None` at a 0.4 peer, which sends no terms.
     pub term: Option<Term>,
@@ -69,7 +68,6 @@ impl Site {
         self.term.map_or(0, |term| term.number)
     }
 
-    /// How it became active.
     pub fn promotion(self) -> Option<PromotionKind> {
         self.term?.promotion
     }

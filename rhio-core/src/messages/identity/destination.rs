@@ -15,7 +15,6 @@ pub struct DestinationEvidence {
     pub oldest: Option<(LocalSeq, u64)>,
     /// The sequence at which the stream is configured to start.
     pub first_ever: LocalSeq,
-    /// The stream's last sequence.
     pub last: LocalSeq,
 }
 

@@ -46,7 +46,6 @@ struct Block {
     unloaded: Option<u64>,
 }
 
-/// The index of one destination stream.
 #[derive(Debug)]
 pub struct Index {
     blocks: Vec<Block>,

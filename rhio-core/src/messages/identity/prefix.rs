@@ -26,7 +26,6 @@ pub enum Writer {
 /// A record whose position matches a twin's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate<T> {
-    /// The record.
     pub record: ManifestEntry,
     /// Where the twin is.
     pub twin: T,

@@ -24,9 +24,7 @@ pub struct SourceEvidence {
     pub tail: Position,
     /// Whether the publication has no later log.
     pub is_latest: bool,
-    /// The stream's first sequence.
     pub first: SourceSeq,
-    /// The stream's last sequence.
     pub last: SourceSeq,
     /// The listings of sampled messages that [precede](precedes) the log's tail.
     pub samples: Vec<Listing>,

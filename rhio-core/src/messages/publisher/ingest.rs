@@ -106,9 +106,7 @@ impl<A> Ingest<A> {
     }
 
     /// Records a message. Returns whether this process reads it for the first time, so that a rejection is to be reported.
-    ///
-    /// # Errors
-    /// When the stream has to be identified again.
+    /// Fails when the stream has to be identified again.
     pub fn arrived(&mut self, position: Position) -> Result<bool, Recovery> {
         if std::mem::take(&mut self.source.is_empty) && position.time < self.source.created {
             return Err(Recovery::MirrorFilling);

@@ -13,7 +13,6 @@ const MAX_COMMITS: usize = 256;
 /// One acknowledgement of a subscription.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
-    /// The subscriber.
     pub peer: PublicKey,
     /// What the subscription writes.
     pub subjects: Subjects,
@@ -32,7 +31,6 @@ pub struct Acknowledged {
 pub struct Committed(Vec<Acknowledged>);
 
 impl Committed {
-    /// Records an acknowledgement.
     pub fn record(&mut self, new: Acknowledged) {
         self.0.retain(|old| old.peer != new.peer || old.subjects != new.subjects || old.offset > new.offset);
         self.0.drain(..(self.0.len() + 1).saturating_sub(MAX_COMMITS));

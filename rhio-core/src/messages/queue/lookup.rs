@@ -29,7 +29,6 @@ impl LogRange {
 
 /// The reads that a lookup needs. A log that ends before its range does is an error.
 pub trait Evidence {
-    /// Why a read failed.
     type Error;
     /// A position in a log.
     type Cursor;
@@ -47,7 +46,6 @@ pub trait Evidence {
     fn time_of(&self, seq: SourceSeq) -> impl Future<Output = Result<Option<u64>, Self::Error>>;
 }
 
-/// Messages to look up.
 #[derive(Debug)]
 pub struct Lookup {
     /// Their positions.
@@ -58,9 +56,6 @@ pub struct Lookup {
 
 impl Lookup {
     /// Finds the outcome of each message.
-    ///
-    /// # Errors
-    /// When a read fails.
     pub async fn run<E: Evidence>(self, evidence: E) -> Result<Vec<(Position, Outcome)>, E::Error> {
         let drained = evidence.drained().await?;
         let is_restored = |message: &Position| drained.contains(*message);

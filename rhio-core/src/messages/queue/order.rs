@@ -6,14 +6,11 @@
 
 use std::collections::VecDeque;
 
-/// Maximum backfill requests in flight.
 const MAX_WINDOW: usize = 64;
 /// Bytes that the replies to one window should stay below, estimated from the previous one.
 const WINDOW_BYTES: usize = 2 * 1024 * 1024;
 
-/// A message of the stream.
 pub trait Sequenced {
-    /// Its sequence number.
     fn seq(&self) -> u64;
     /// The size of its payload.
     fn size(&self) -> usize;

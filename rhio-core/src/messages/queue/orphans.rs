@@ -10,7 +10,6 @@ const MIN_QUIET_POLLS: u32 = 2;
 /// The limit of the backoff. The ack wait has ended by then.
 const MAX_QUIET_POLLS: u32 = 64;
 
-/// A consumer's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerCounts {
     /// The deliveries that it has made.

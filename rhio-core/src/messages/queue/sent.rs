@@ -24,7 +24,6 @@ const MAX_RANGES: usize = 4096;
 /// What a pull asks for.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// Its subjects.
     pub subjects: Subjects,
     /// The watermarks up to which it wants no payloads.
     watermarks: Vec<Position>,
@@ -33,7 +32,6 @@ pub struct Wanted {
 /// The subjects that a subscription writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subjects {
-    /// Its filter.
     pub filter: Filter,
     /// What it leaves to an overlapping subscription.
     except: Vec<Filter>,

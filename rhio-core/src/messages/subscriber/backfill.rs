@@ -7,9 +7,7 @@ const OVERHEAD: u64 = 256;
 /// A limit of a stream, and how much of it is used.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// The amount in use.
     pub used: u64,
-    /// The limit, if there is one.
     pub max: Option<u64>,
 }
 
@@ -30,7 +28,6 @@ pub struct Retained {
     pub messages: Usage,
     /// Against `max_bytes`.
     pub bytes: Usage,
-    /// The stream's `max_age`.
     pub max_age: Option<u64>,
     /// The oldest source timestamp that it holds of the subscription.
     pub oldest: Option<u64>,

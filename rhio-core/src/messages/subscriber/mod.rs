@@ -2,21 +2,25 @@
 
 pub mod applier;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod backfill;
 pub mod burst;
 mod found;
 #[cfg(feature = "unstable")]
 pub mod intent;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod original;
 mod outgoing;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod overlap;
 pub mod resume;
 #[cfg(feature = "unstable")]
 pub mod start;
 pub mod window;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod write_strategy;
 #[cfg(feature = "unstable")]
 pub mod writer;

@@ -79,7 +79,6 @@ pub struct Record<'a> {
 pub struct Streams {
     /// Which records can have a copy.
     pub horizon: Horizon,
-    /// When the source was created.
     pub source_created: u64,
     /// How many messages the destination has dropped from its start.
     pub dropped: u64,
@@ -191,7 +190,6 @@ impl Matcher {
         self.window.sort_unstable();
     }
 
-    /// The outcomes so far.
     pub fn counts(&self) -> Counts {
         self.counts
     }

@@ -19,7 +19,6 @@ pub struct Entry<'a> {
     pub filter: &'a Filter,
     /// Their mapping to local subjects.
     pub subjects: &'a SubjectMap,
-    /// Where it starts.
     pub start: Start,
 }
 

@@ -200,7 +200,6 @@ struct Exceeded {
     reconnected_for: u64,
 }
 
-/// A message that exceeds a limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Oversized {
     /// Its position in the source stream.

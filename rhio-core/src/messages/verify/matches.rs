@@ -23,10 +23,7 @@ pub struct TooMany;
 pub struct Matches(BTreeMap<u64, u128>);
 
 impl Matches {
-    /// Adds a sequence. Returns whether it is new.
-    ///
-    /// # Errors
-    /// At the memory limit.
+    /// Adds a sequence. Returns whether it is new, or fails at the memory limit.
     pub fn insert(&mut self, seq: u64) -> Result<bool, TooMany> {
         if self.0.len() > MAX_CHUNKS {
             return Err(TooMany);
@@ -38,7 +35,6 @@ impl Matches {
         Ok(is_new)
     }
 
-    /// Whether the sequence was added.
     pub fn contains(&self, seq: u64) -> bool {
         self.0.get(&(seq / 128)).is_some_and(|chunk| *chunk & (1_u128 << (seq % 128)) != 0)
     }

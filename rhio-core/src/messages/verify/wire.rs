@@ -19,17 +19,14 @@ pub const MAX_BATCH: usize = 512;
 /// A question about the published messages of one source stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The source stream.
     pub stream: String,
     /// The incarnation that the stream must have.
     pub incarnation: String,
     /// Subjects within one publication.
     pub filter: Filter,
-    /// The question.
     pub query: Query,
 }
 
-/// What a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     /// A page of fingerprints.
@@ -38,7 +35,6 @@ pub enum Query {
         from: u64,
         /// The last sequence.
         through: u64,
-        /// How to hash.
         fingerprinter: Fingerprinter,
     },
     /// The messages at these sequences.
@@ -54,7 +50,6 @@ pub struct Listed {
     pub seq: u64,
     /// Where it is published. After a failback, this is a position in an earlier stream.
     pub position: Position,
-    /// Its fingerprint.
     pub fingerprint: u64,
 }
 
@@ -85,7 +80,6 @@ pub enum Response {
 }
 
 impl Request {
-    /// The request's body.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for text in [self.stream.as_str(), self.incarnation.as_str(), self.filter.as_str()] {
@@ -111,10 +105,6 @@ impl Request {
         out
     }
 
-    /// Parses a body.
-    ///
-    /// # Errors
-    /// When it is malformed or exceeds a limit.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let input = &mut Decoder::new(body);
         let stream = input.string16(255, "stream")?;
@@ -137,7 +127,6 @@ impl Request {
 }
 
 impl Response {
-    /// The response's body.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
@@ -160,10 +149,6 @@ impl Response {
         out
     }
 
-    /// Parses a body.
-    ///
-    /// # Errors
-    /// When it is malformed or exceeds a limit.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let input = &mut Decoder::new(body);
         let response = match input.u8("response")? {

@@ -20,8 +20,10 @@ use crate::objects::known::{AttributePool, Etag, ObjectVersion};
 pub use numbering::CatalogPosition;
 
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 mod listing;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 mod numbering;
 
 /// Entries that a log may have beyond twice its live objects before a new epoch compacts it.

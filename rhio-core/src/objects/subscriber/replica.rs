@@ -70,7 +70,6 @@ pub struct CatalogCopy {
 }
 
 impl CatalogCopy {
-    /// Creates an empty copy.
     fn new(descriptor: LogDescriptor) -> Self {
         let chain = Chain::new(descriptor.author, descriptor.id(), Kind::Bucket);
         Self { descriptor, chain, state_seq: 0 }

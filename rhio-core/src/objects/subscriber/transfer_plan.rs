@@ -57,9 +57,11 @@ use withdrawals::Withdrawals;
 mod check;
 mod commits;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 mod expectation;
 mod folder_index;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 mod listing;
 mod nesting;
 mod order;
@@ -68,7 +70,9 @@ mod receive;
 mod recent_deletes;
 mod refused;
 mod renames;
+#[allow(missing_docs)]
 mod screening;
+#[allow(missing_docs)]
 mod selection;
 mod state;
 mod withdrawals;

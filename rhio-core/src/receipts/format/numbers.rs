@@ -153,22 +153,18 @@ pub struct NumberSet {
 }
 
 impl NumberSet {
-    /// Whether it has no number.
     pub fn is_empty(&self) -> bool {
         self.blocks.is_empty()
     }
 
-    /// How many numbers it has.
     pub fn count(&self) -> u64 {
         self.ranges().map(|range| range.end - range.start).sum()
     }
 
-    /// Whether it has this number.
     pub fn contains(&self, number: u64) -> bool {
         self.block_with(number).is_some()
     }
 
-    /// Whether it has every number of the range.
     pub fn contains_range(&self, range: Range<u64>) -> bool {
         let blocks = self.blocks.iter().skip(self.first_block_from(range.start));
         let mut missing = range.start;

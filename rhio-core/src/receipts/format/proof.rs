@@ -24,40 +24,28 @@ const MAX_SIGNERS: usize = 255;
 
 /// Most operation headers that link the item's operation to the heads of receipts.
 pub const MAX_CHAIN_LEN: usize = 64;
-/// Longest proof.
 pub const MAX_PROOF_LEN: usize = MAGIC.len() + statement::max_len::<Envelope>();
 
-/// Why bytes are not a valid proof.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ProofError {
-    /// Another kind of file.
     #[error("not a rhio proof file")]
     Magic,
-    /// The envelope is malformed or the exporter's signature is wrong.
     #[error("proof {0}")]
     Envelope(#[from] StatementError),
-    /// The contents do not follow the layout.
     #[error("proof {0}")]
     Decode(#[from] DecodeError),
-    /// The operation is invalid, or not from the descriptor's log.
     #[error(transparent)]
     Operation(#[from] OperationError),
-    /// The index points at no message or object.
     #[error("the operation lists no message or object at the given index")]
     Item,
-    /// The subject is not the signed message's.
     #[error("the subject does not match the item")]
     Subject,
-    /// A header does not follow the one before it.
     #[error("the chain of operation headers is broken")]
     Chain,
-    /// A receipt is invalid.
     #[error(transparent)]
     Receipt(#[from] ReceiptError),
-    /// A valid receipt does not include the item.
     #[error("the receipt of {0} does not cover the item")]
     NotCovered(PublicKey),
-    /// A receipt's head is not the operation that the proof has at that number.
     #[error("the receipt of {0} is for a different history of the log")]
     Fork(PublicKey),
 }
@@ -78,7 +66,6 @@ pub enum Item {
     Object {
         /// Its entry number in the catalog.
         entry: u64,
-        /// The entry.
         put: Put,
     },
     /// A message of the descriptor's stream.
@@ -102,11 +89,8 @@ pub enum Binding {
 /// A node that signed for the item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signer {
-    /// Its key.
     pub key: PublicKey,
-    /// What its receipt states.
     pub claim: Claim,
-    /// How its receipt is tied to the item.
     pub binding: Binding,
 }
 
@@ -313,9 +297,6 @@ impl Proof {
     }
 
     /// Reads a proof and checks all of it. Whether its author and signers are trustworthy is for the caller to decide.
-    ///
-    /// # Errors
-    /// When any check fails.
     pub fn verify(raw: Bytes) -> Result<Self, ProofError> {
         if !raw.starts_with(MAGIC) {
             return Err(ProofError::Magic);
@@ -372,7 +353,6 @@ impl Proof {
         &self.published.operation
     }
 
-    /// The message or object.
     pub fn item(&self) -> &Item {
         &self.published.item
     }

@@ -25,16 +25,12 @@ const MAX_STATEMENT_LEN: usize = statement::max_len::<Commitment>();
 /// Longest encoded [`Excerpt`].
 pub(crate) const MAX_EXCERPT_LEN: usize = 2 + MAX_STATEMENT_LEN + MAX_BLOCK_LEN + MAX_PATH_LEN;
 
-/// Why bytes are not a valid receipt.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ReceiptError {
-    /// They do not follow the layout.
     #[error("receipt {0}")]
     Decode(#[from] DecodeError),
-    /// The statement is malformed or its signature is wrong.
     #[error("receipt {0}")]
     Statement(#[from] StatementError),
-    /// The blocks are not the ones that were signed.
     #[error("receipt lists numbers that its signer did not sign")]
     Root,
 }
@@ -51,9 +47,7 @@ pub enum Scope {
 /// Everything that a receipt states besides its numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The log's author.
     pub author: PublicKey,
-    /// The log.
     pub log: LogId,
     /// Distinguishes the signer's subscriptions to one log.
     pub subscription: u64,
@@ -63,7 +57,6 @@ pub struct Claim {
     pub time: u64,
     /// The last operation that the receipt is about. Without one it covers nothing.
     pub head: Option<Head>,
-    /// What the numbers stand for.
     pub scope: Scope,
 }
 
@@ -162,9 +155,6 @@ impl Receipt {
     }
 
     /// Reads a receipt and verifies it.
-    ///
-    /// # Errors
-    /// When it is malformed, too long, or not what its signer signed.
     pub fn decode(raw: Bytes) -> Result<Self, ReceiptError> {
         field::bounded(raw.len() as u64, MAX_RECEIPT_LEN, "length")?;
         let mut reader = Decoder::new(raw.clone());
@@ -181,12 +171,10 @@ impl Receipt {
         self.raw.clone()
     }
 
-    /// The node that signed it.
     pub fn signer(&self) -> PublicKey {
         self.statement.by()
     }
 
-    /// What it states besides its numbers.
     pub fn claim(&self) -> &Claim {
         &self.statement.statement().claim
     }

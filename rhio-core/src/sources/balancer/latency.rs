@@ -14,7 +14,6 @@ const SMOOTHING: u64 = 8;
 /// One peer's small requests and their latency.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Latency {
-    /// Requests in flight.
     in_flight: u32,
     /// Exponentially weighted moving average.
     average: Option<u64>,

@@ -57,18 +57,15 @@ impl Coverage {
 /// A peer that reads the log from the author now.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
-    /// Its key.
     pub peer: PublicKey,
     /// It has offered, on its current connection, to forward the author's data.
     pub forwards: bool,
-    /// What it has.
     pub coverage: Coverage,
 }
 
 /// A subscriber that asks the author for data.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Its key.
     pub subscriber: PublicKey,
     /// Its subject filter; empty for a bucket.
     pub scope: &'a str,

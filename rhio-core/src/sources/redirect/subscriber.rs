@@ -40,7 +40,6 @@ pub struct Referral {
 }
 
 impl Referral {
-    /// The named replicas.
     pub fn replicas(&self) -> &[PublicKey] {
         &self.replicas
     }

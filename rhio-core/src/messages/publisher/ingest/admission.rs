@@ -12,7 +12,6 @@ use crate::messages::signed::{Inadmissible, Signatures};
 pub enum Content {
     /// An application's message.
     Record {
-        /// Its canonical form.
         record: CanonicalRecord,
         /// It carries an application's signature, which may be wrong.
         is_signed: bool,
@@ -27,7 +26,6 @@ pub enum Content {
 
 /// Why an application's message is not replicated.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "each has its message")]
 pub enum Rejection {
     #[error(transparent)]
     Malformed(RecordError),

@@ -8,7 +8,6 @@ use crate::messages::publisher::signer::{MAX_CLOSED, Tail};
 
 /// The cause of a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
-#[expect(missing_docs, reason = "each has its message")]
 pub enum Recovery {
     #[default]
     #[error("the publisher is starting")]
@@ -58,13 +57,10 @@ impl Recovery {
 pub struct Bounds {
     /// Its `Created` time, in nanoseconds since the Unix epoch.
     pub created: u64,
-    /// Its first sequence number.
     pub first: SourceSeq,
-    /// Its last sequence number.
     pub last: SourceSeq,
     /// Sequence numbers between them that it does not hold, where only a loss explains that.
     pub holes: u64,
-    /// How many messages it holds.
     pub messages: u64,
     /// It removed acknowledged messages when it was opened.
     pub is_queue: bool,
@@ -81,9 +77,6 @@ pub struct Bounds {
 impl Bounds {
     /// Whether the log may continue. `created` is the stream's time when it was identified. `tail` must have been read before the
     /// bounds were requested: the log grows while they are in flight, and would seem to be ahead of the stream.
-    ///
-    /// # Errors
-    /// When it has to be recovered.
     pub fn check(&self, created: u64, tail: Tail) -> Result<(), Recovery> {
         if self.is_retention_changed {
             Err(Recovery::RetentionChanged)

@@ -22,7 +22,6 @@ const DELIVERY_COST: usize = 256;
 pub struct Waste(usize);
 
 impl Waste {
-    /// Records a delivery.
     pub fn record(&mut self, bytes: usize, is_wanted: bool) {
         let cost = bytes.saturating_add(DELIVERY_COST);
         self.0 = if is_wanted { self.0.saturating_sub(cost) } else { self.0.saturating_add(cost) };

@@ -95,7 +95,6 @@ pub struct Writable {
     pub origin: Origin,
 }
 
-/// An author's logs for one publication.
 struct Logs {
     /// The non-empty logs, oldest first.
     known: Vec<KnownLog>,

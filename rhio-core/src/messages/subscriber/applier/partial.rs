@@ -16,9 +16,7 @@ use crate::wire::batch::{Batch, Slot};
 
 /// Maximum buffered bytes. A single operation may exceed this.
 const MAX_BYTES: usize = 4 * 1024 * 1024;
-/// Maximum buffered operations.
 const MAX_OPERATIONS: usize = 64;
-/// Maximum buffered omissions per operation.
 const MAX_OMISSIONS: usize = 8;
 
 /// The verified parts of one operation.
@@ -85,7 +83,6 @@ impl PartialOperations {
         self.0.len() < MAX_OPERATIONS && self.0.values().map(|partial| partial.bytes).sum::<usize>() < MAX_BYTES
     }
 
-    /// The buffered parts of `operation`.
     pub(super) fn of(&self, operation: &Operation) -> Option<&PartialOperation> {
         self.0.get(&operation.seq()).filter(|partial| partial.operation == operation.hash())
     }

@@ -29,7 +29,6 @@ impl Inventory {
         page.fill(seek, |(key, size)| (!is_folder(key, size)).then(|| describe(key, size)));
     }
 
-    /// The size of an unreadable object.
     pub fn unread_size(&self, key: &ObjectKey) -> Option<u64> {
         self.unread.get(key).map(|unread| unread.size)
     }

@@ -12,7 +12,6 @@ use crate::object::ObjectKey;
 /// The end of a commit in a catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatalogPosition {
-    /// The catalog.
     pub log: LogId,
     /// The number of entries up to here.
     pub entries: u64,

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::ScannedObject;
 use crate::object::ObjectKey;
 
-/// The retry state of one object.
 #[derive(Debug, Default)]
 pub(super) struct Failure {
     pub attempts: u32,
@@ -42,7 +41,6 @@ impl Failure {
     }
 }
 
-/// The failing objects of one bucket.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     all: BTreeMap<ObjectKey, Failure>,
@@ -58,7 +56,6 @@ impl Failures {
         self.all.iter()
     }
 
-    /// The number of [pending](Failure::is_pending) failures.
     pub fn pending(&self) -> usize {
         self.pending
     }

@@ -24,7 +24,6 @@ struct Mismatch {
     mtime: (u64, u64),
 }
 
-/// The mismatches of one bucket.
 #[derive(Debug, Default)]
 pub(super) struct Mismatches(BTreeMap<ObjectKey, Mismatch>);
 
@@ -69,7 +68,6 @@ impl Mismatches {
         now_ms < mismatch.mtime.1.saturating_add(MTIME_STABLE_MS)
     }
 
-    /// Forgets the mismatch of a key.
     pub fn clear(&mut self, key: &ObjectKey) {
         self.0.remove(key);
     }

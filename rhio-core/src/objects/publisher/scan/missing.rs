@@ -11,9 +11,7 @@ use crate::object::ObjectKey;
 /// The next step in confirming deletes.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// No request is needed now.
     Nothing,
-    /// Check that this witness exists.
     CheckWitness(ObjectKey),
     /// No witness is left, so these deletes cannot be confirmed now.
     Unknown(BTreeSet<ObjectKey>),

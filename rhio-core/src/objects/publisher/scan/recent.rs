@@ -32,7 +32,6 @@ impl Recent {
         self.0.pop_first().map(|(_, key)| key)
     }
 
-    /// When the next recheck is due.
     pub fn next_due(&self) -> Option<u64> {
         self.0.first().map(|(due, _)| *due)
     }

@@ -32,7 +32,6 @@ pub enum Expectation {
 /// The puts that are [`Expectation::Behind`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outstanding {
-    /// Their number.
     pub objects: u64,
     /// At least one is being transferred.
     pub is_transferring: bool,
@@ -60,7 +59,6 @@ impl TransferPlan {
         }
     }
 
-    /// The expectation for one key.
     pub fn expectation(&self, key: &ObjectKey, cut: u64) -> Expectation {
         match self.objects.slot(key).and_then(|slot| self.objects.get(slot)) {
             Some((_, object)) => self.expectation_of(object, cut),

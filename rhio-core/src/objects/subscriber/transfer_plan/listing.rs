@@ -14,7 +14,6 @@ use crate::ranges::Ranges;
 /// An object that the author has.
 #[derive(Clone, Copy, Debug)]
 pub struct LiveObject<'a> {
-    /// The object key.
     pub key: &'a ObjectKey,
     /// `None` when the author cannot read it.
     pub known: Option<&'a ObjectVersion>,
@@ -24,7 +23,6 @@ pub struct LiveObject<'a> {
     pub entry: Option<u64>,
     /// The bucket has this version for certain.
     pub is_stored: bool,
-    /// Whether the subscription's selector includes the key.
     pub is_selected: bool,
 }
 

@@ -59,7 +59,6 @@ impl Queue {
     }
 }
 
-/// All queues of a bucket.
 #[derive(Debug, Default)]
 pub struct Queues {
     /// Puts of up to [`MAX_SMALL_OBJECT_SIZE`] bytes.

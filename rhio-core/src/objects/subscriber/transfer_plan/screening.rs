@@ -19,22 +19,16 @@ use crate::objects::index::hash_prefix;
 /// Whether content may be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// The content may be stored.
     Granted,
-    /// There is no decision yet.
     Pending,
-    /// The content must not be stored.
     Denied,
 }
 
 /// The puts that are held back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Screened {
-    /// The number of puts that await a decision.
     pub pending: u64,
-    /// The number of denied puts.
     pub denied: u64,
-    /// The total size of the denied puts.
     pub denied_bytes: u64,
 }
 
@@ -162,7 +156,6 @@ impl TransferPlan {
             .find(|object| object.known.is_some_and(|known| known.hash() == *hash))
     }
 
-    /// The totals of the puts that are held back.
     pub fn screened(&self) -> Screened {
         self.screening.counts
     }

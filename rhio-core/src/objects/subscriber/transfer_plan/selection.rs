@@ -276,7 +276,6 @@ impl TransferPlan {
         self
     }
 
-    /// The encoding of its selector.
     pub fn selection(&self) -> &Bytes {
         self.encoded_selector()
     }

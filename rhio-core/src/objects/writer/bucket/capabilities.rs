@@ -40,7 +40,6 @@ pub struct BucketCapabilities {
     pub max_body: Option<u64>,
     /// The largest PUT that starts only once its whole content is in memory. `None` for a folder, which has no PUT.
     pub max_buffered: Option<u64>,
-    /// The part size from the configuration.
     pub configured_part: Option<u64>,
     /// It honours `If-None-Match: *`.
     pub conditional_put: Option<bool>,
@@ -240,7 +239,6 @@ impl WriteStrategy {
         !self.skips_head || before != PriorState::Nothing || self.is_multipart(size)
     }
 
-    /// Whether an object of this size needs a multipart upload.
     pub fn is_multipart(self, size: u64) -> bool {
         size > self.max_single_put
     }

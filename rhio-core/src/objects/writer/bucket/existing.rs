@@ -35,7 +35,6 @@ pub enum Check {
 pub struct Evidence(Vec<(Check, bool)>);
 
 impl Evidence {
-    /// Records a result.
     pub fn record(&mut self, check: Check, result: bool) {
         self.0.push((check, result));
     }

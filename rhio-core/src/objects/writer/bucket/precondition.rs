@@ -10,7 +10,6 @@ use super::BucketCapabilities;
 pub enum Precondition {
     /// No object, but the server wrongly rejects `If-None-Match: *`.
     AbsentUnchecked,
-    /// No object.
     Absent,
     /// A certain version.
     Version,

@@ -30,7 +30,6 @@ pub type KeyId = u64;
 pub enum Mutation {
     /// A PUT, a copy, or the completion of a multipart upload.
     Write(KeyId),
-    /// A DELETE.
     Delete(KeyId),
 }
 
@@ -74,7 +73,6 @@ impl Suspects {
 pub struct Expected {
     /// The author's key.
     pub key: ObjectKey,
-    /// The catalog.
     pub log: LogId,
     /// The entry's index.
     pub entry: u64,
@@ -107,7 +105,6 @@ impl Damage {
 /// A check that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recheck {
-    /// The suspect.
     pub id: KeyId,
     /// What the bucket should have.
     pub expected: Expected,
