@@ -8,6 +8,8 @@
 use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
 
+use crate::subject::{Filter, MAX_SUBJECT_LEN};
+
 /// Input that does not match its format.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum DecodeError {
@@ -145,13 +147,35 @@ impl Decoder {
     /// # Errors
     /// Too long, truncated, or not UTF-8.
     pub fn string16(&mut self, max: usize, what: &'static str) -> Result<String, DecodeError> {
-        let len = usize::from(self.u16(what)?);
-        if len > max {
-            return Err(DecodeError::TooLarge { what, got: len as u64, max: max as u64 });
-        }
-        let bytes = self.take(len, what)?;
+        let bytes = self.bytes16(max, what)?;
         // Copy, because converting the last slice of a buffer in place would keep its whole allocation.
         String::from_utf8(bytes.to_vec()).map_err(|_| DecodeError::Invalid(what))
+    }
+
+    /// At most `max` bytes, with a 16-bit length prefix.
+    pub(crate) fn bytes16(&mut self, max: usize, what: &'static str) -> Result<Bytes, DecodeError> {
+        let len = bounded(self.u16(what)?, max, what)?;
+        self.take(len, what)
+    }
+
+    /// A byte that must be 0 or 1.
+    pub(crate) fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
+        match self.u8(what)? {
+            0 => Ok(false),
+            1 => Ok(true),
+            _ => Err(DecodeError::Invalid(what)),
+        }
+    }
+
+    /// Checks that the next byte, `field`, is the `known` version of the format `what`.
+    pub(crate) fn version(&mut self, field: &'static str, what: &'static str, known: u8) -> Result<(), DecodeError> {
+        let got = self.u8(field)?;
+        if got == known { Ok(()) } else { Err(DecodeError::Version { what, got, known }) }
+    }
+
+    /// A subject filter, with a 16-bit length prefix.
+    pub(crate) fn filter(&mut self) -> Result<Filter, DecodeError> {
+        Filter::parse(&self.string16(MAX_SUBJECT_LEN, "filter")?).map_err(|_| DecodeError::Invalid("filter"))
     }
 
     /// Checks that all input is consumed.
@@ -161,6 +185,13 @@ impl Decoder {
     pub fn finish(&self) -> Result<(), DecodeError> {
         if self.bytes.is_empty() { Ok(()) } else { Err(DecodeError::Trailing(self.bytes.len())) }
     }
+}
+
+/// Checks a length or count against its limit.
+pub(crate) fn bounded(got: impl Into<u64>, max: usize, what: &'static str) -> Result<usize, DecodeError> {
+    let got = got.into();
+    let max = max as u64;
+    if got > max { Err(DecodeError::TooLarge { what, got, max }) } else { Ok(got as usize) }
 }
 
 /// Appends a varint in its shortest form.
@@ -195,6 +226,13 @@ pub fn put_string16(out: &mut impl BufMut, text: &str) {
     let len = text.len().min(usize::from(u16::MAX));
     out.put_u16(len as u16);
     out.put_slice(&text.as_bytes()[..len]);
+}
+
+/// Appends bytes after their 16-bit length. Every such field has a lower limit of its own.
+pub(crate) fn put_bytes16(out: &mut impl BufMut, bytes: &[u8]) {
+    debug_assert!(bytes.len() <= usize::from(u16::MAX));
+    out.put_u16(bytes.len() as u16);
+    out.put_slice(bytes);
 }
 
 #[cfg(test)]

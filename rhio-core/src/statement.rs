@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use p2panda_core::{Signature, SigningKey, VerifyingKey};
 use thiserror::Error;
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::id::PublicKey;
 
 /// Format version that this program writes.
@@ -90,16 +90,9 @@ impl<S: Statement> Signed<S> {
     /// # Errors
     /// As [`Signed::read`].
     pub fn read_cached(raw: Bytes, is_verified: impl FnOnce(&PublicKey, &S) -> bool) -> Result<Self, StatementError> {
-        if raw.len() > max_len::<S>() {
-            let got = raw.len() as u64;
-            let max = max_len::<S>() as u64;
-            return Err(DecodeError::TooLarge { what: "statement", got, max }.into());
-        }
+        bounded(raw.len() as u64, max_len::<S>(), "statement")?;
         let mut reader = Decoder::new(raw.clone());
-        let version = reader.u8("statement version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version { what: "statement", got: version, known: VERSION }.into());
-        }
+        reader.version("statement version", "statement", VERSION)?;
         let by = PublicKey::from_bytes(reader.array32("signer")?).map_err(|_| DecodeError::Invalid("signer"))?;
         let statement = S::read(&mut reader)?;
         let signed = raw.slice(..raw.len() - reader.remaining());

@@ -111,10 +111,7 @@ impl Body {
     /// When the bytes are malformed or exceed a limit.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Decoder::new(bytes);
-        let version = reader.u8("body version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version { what: "body", got: version, known: VERSION });
-        }
+        reader.version("body version", "body", VERSION)?;
         let kind = Kind::read(&mut reader, "body kind")?;
         let before = Total { items: reader.varint("items before")?, bytes: reader.varint("bytes before")? };
         let content = match kind {

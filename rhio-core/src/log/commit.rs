@@ -16,7 +16,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::operation::MAX_OPERATION_LEN;
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::id::LocalSeq;
 use crate::log::omission::Omission;
 use crate::statement;
@@ -108,20 +108,12 @@ impl Commit {
         }
         let mut operations = Vec::with_capacity(count);
         for _ in 0..count {
-            let len = reader.u32("operation length")? as usize;
-            if len > MAX_OPERATION_LEN {
-                let got = len as u64;
-                let max = MAX_OPERATION_LEN as u64;
-                return Err(DecodeError::TooLarge { what: "operation", got, max });
-            }
+            let len = bounded(reader.u32("operation length")?, MAX_OPERATION_LEN, "operation")?;
             operations.push(reader.take(len, "operation")?);
         }
         let mut omissions = Vec::new();
         for _ in 0..(if version == 1 { 0 } else { count }) {
-            let len = usize::from(reader.u16("omission length")?);
-            if len > MAX_OMISSION_LEN {
-                return Err(DecodeError::TooLarge { what: "omission", got: len as u64, max: MAX_OMISSION_LEN as u64 });
-            }
+            let len = bounded(reader.u16("omission length")?, MAX_OMISSION_LEN, "omission")?;
             omissions.push(reader.take(len, "omission")?);
         }
         if version > 1 && omissions.iter().all(Bytes::is_empty) {

@@ -199,10 +199,7 @@ impl LogDescriptor {
     /// # Errors
     /// When the bytes are malformed.
     pub fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let version = reader.u8("descriptor version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version { what: "log descriptor", got: version, known: VERSION });
-        }
+        reader.version("descriptor version", "log descriptor", VERSION)?;
         let kind = Kind::read(reader, "kind of log")?;
         let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
         let epoch = reader.u64("epoch")?;
@@ -210,8 +207,7 @@ impl LogDescriptor {
             Kind::Messages => {
                 let created = reader.u64("created")?;
                 let stream = reader.string16(MAX_STREAM_NAME_LEN, "stream name")?;
-                let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
-                let filter = Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?;
+                let filter = reader.filter()?;
                 About::Messages(Source { stream, created, filter })
             }
             Kind::Bucket => About::Bucket(read_bucket(reader)?),

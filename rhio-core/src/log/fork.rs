@@ -10,7 +10,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::log::operation::{MAX_OPERATION_LEN, Operation, OperationError};
 
 /// Format version that this program writes.
@@ -72,16 +72,9 @@ impl Fork {
     /// # Errors
     /// When the proof is invalid.
     pub fn read(raw: Bytes) -> Result<Self, ForkError> {
-        if raw.len() > MAX_FORK_LEN {
-            let got = raw.len() as u64;
-            let max = MAX_FORK_LEN as u64;
-            return Err(DecodeError::TooLarge { what: "fork", got, max }.into());
-        }
+        bounded(raw.len() as u64, MAX_FORK_LEN, "fork")?;
         let mut reader = Decoder::new(raw);
-        let version = reader.u8("fork version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version { what: "fork", got: version, known: VERSION }.into());
-        }
+        reader.version("fork version", "fork", VERSION)?;
         let len = reader.u32("length of an operation")? as usize;
         let first = Operation::verify(reader.take(len, "operation")?)?;
         let second = Operation::verify(reader.peek())?;

@@ -15,7 +15,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, put_varint};
 use crate::id::{Digest, SourceSeq};
 use crate::log::record::Position;
 use crate::log::total::Total;
@@ -165,13 +165,10 @@ impl Manifest {
 }
 
 fn check_count(count: u64) -> Result<(), DecodeError> {
-    match count {
-        0 => Err(DecodeError::Invalid("record count")),
-        n if n > MAX_RECORDS as u64 => {
-            Err(DecodeError::TooLarge { what: "record count", got: n, max: MAX_RECORDS as u64 })
-        }
-        _ => Ok(()),
+    if count == 0 {
+        return Err(DecodeError::Invalid("record count"));
     }
+    bounded(count, MAX_RECORDS, "record count").map(drop)
 }
 
 const fn zigzag(value: i64) -> u64 {

@@ -83,8 +83,7 @@ impl Statement for Omission {
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let operation = OpHash::from_bytes(reader.array32("operation")?);
-        let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
-        let filter = Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?;
+        let filter = reader.filter()?;
         let dropped = reader.u16("dropped records")?;
         let len = usize::from(reader.u8("record bits")?);
         let bits = reader.take(len, "record bits")?.to_vec();

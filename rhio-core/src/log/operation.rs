@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::body::{Body, MAX_BODY_LEN};
 use super::descriptor::Kind;
 use super::total::Total;
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::id::{LogId, OpHash, OpSeq, PublicKey};
 use crate::log::catalog::CatalogEntry;
 use crate::log::manifest::ManifestEntry;
@@ -178,22 +178,10 @@ impl Operation {
     }
 
     fn parse(raw: Bytes) -> Result<(Header<Extensions>, Self), OperationError> {
-        if raw.len() > MAX_OPERATION_LEN {
-            let got = raw.len() as u64;
-            let max = MAX_OPERATION_LEN as u64;
-            return Err(DecodeError::TooLarge { what: "length", got, max }.into());
-        }
+        bounded(raw.len() as u64, MAX_OPERATION_LEN, "length")?;
         let mut reader = Decoder::new(raw.clone());
-        let version = reader.u8("version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version { what: "operation", got: version, known: VERSION }.into());
-        }
-        let header_len = usize::from(reader.u16("header length")?);
-        if header_len > MAX_HEADER_LEN {
-            let got = header_len as u64;
-            let max = MAX_HEADER_LEN as u64;
-            return Err(DecodeError::TooLarge { what: "header", got, max }.into());
-        }
+        reader.version("version", "operation", VERSION)?;
+        let header_len = bounded(reader.u16("header length")?, MAX_HEADER_LEN, "header")?;
         let header_bytes = reader.take(header_len, "header")?;
         let body = reader.peek();
         let header: Header<Extensions> =

@@ -20,7 +20,7 @@ use crate::log::manifest::MAX_RECORDS;
 use crate::log::omission::Omission;
 use crate::log::operation::Operation;
 use crate::statement::{Signed, Statement};
-use crate::subject::{Filter, MAX_SUBJECT_LEN};
+use crate::subject::Filter;
 
 /// The maximum number of replicas that relay a query.
 pub const MAX_HOPS: u8 = 4;
@@ -79,8 +79,7 @@ impl Query {
         let kind = match reader.u8("kind")? {
             0 => QueryKind::Heartbeat(reader.array32("nonce")?),
             1 => {
-                let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
-                let filter = Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?;
+                let filter = reader.filter()?;
                 let operations = decode_list(reader.take(reader.remaining(), "operations")?)?;
                 QueryKind::Omissions { filter, operations }
             }

@@ -15,7 +15,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::id::{Digest, SourceSeq};
 use crate::subject::{MAX_SUBJECT_LEN, SubjectError, check_subject};
 
@@ -175,10 +175,7 @@ fn read_parts(reader: &mut Decoder) -> Result<RecordParts, DecodeError> {
     let subject = read_subject(reader)?;
     let headers_len = usize::from(reader.u16("header length")?);
     let headers = reader.take(headers_len, "headers")?;
-    let payload_len = reader.u32("payload length")? as usize;
-    if payload_len > MAX_MESSAGE_LEN {
-        return Err(DecodeError::TooLarge { what: "payload", got: payload_len as u64, max: MAX_MESSAGE_LEN as u64 });
-    }
+    let payload_len = bounded(reader.u32("payload length")?, MAX_MESSAGE_LEN, "payload")?;
     let payload = reader.take(payload_len, "payload")?;
     Ok(RecordParts { subject, headers, payload })
 }

@@ -26,7 +26,7 @@ use std::fmt;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, put_string16};
+use crate::codec::{DecodeError, Decoder, bounded, put_string16};
 use crate::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use crate::log::descriptor::{About, Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
 use crate::log::operation::Head;
@@ -192,8 +192,7 @@ impl Offer {
         Ok(match Kind::read(reader, "publication kind")? {
             Kind::Messages => {
                 let stream = reader.string16(MAX_STREAM_NAME_LEN, "stream name")?;
-                let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
-                Self::Messages { stream, filter: Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))? }
+                Self::Messages { stream, filter: reader.filter()? }
             }
             Kind::Bucket => Self::Bucket(read_bucket(reader)?),
         })
@@ -278,10 +277,7 @@ impl Admission {
             _ => return Err(DecodeError::Invalid("access rule")),
         }
         let salt = read_hash(reader, "salt")?;
-        let count = usize::from(reader.u16("reader count")?);
-        if count > MAX_GRANTEES {
-            return Err(DecodeError::TooLarge { what: "reader count", got: count as u64, max: MAX_GRANTEES as u64 });
-        }
+        let count = bounded(reader.u16("reader count")?, MAX_GRANTEES, "reader count")?;
         let marks: Vec<SaltedKeyHash> = (0..count).map(|_| read_hash(reader, "reader")).collect::<Result<_, _>>()?;
         if marks.windows(2).any(|pair| pair[0] >= pair[1]) {
             return Err(DecodeError::Invalid("order of readers"));
@@ -366,10 +362,7 @@ impl Statement for Grant {
         let version = reader.u64("version")?;
         let until = reader.u64("until")?;
         let admission = Admission::read(reader)?;
-        let count = usize::from(reader.u8("log count")?);
-        if count > MAX_LOGS {
-            return Err(DecodeError::TooLarge { what: "log count", got: count as u64, max: MAX_LOGS as u64 });
-        }
+        let count = bounded(reader.u8("log count")?, MAX_LOGS, "log count")?;
         let logs = (0..count).map(|_| LogTerms::read(offer.kind(), reader)).collect::<Result<_, _>>()?;
         Ok(Self { offer, version, until, admission, logs })
     }

@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::id::PublicKey;
 use crate::peers::access::Readers;
 use crate::peers::grant::Admission;
@@ -106,10 +106,7 @@ pub(crate) fn put_addresses(out: &mut BytesMut, addresses: &[SocketAddr]) {
 
 /// Reads a count and that many addresses, all of which must be usable.
 pub(crate) fn read_addresses(reader: &mut Decoder) -> Result<Vec<SocketAddr>, DecodeError> {
-    let count = usize::from(reader.u8("address count")?);
-    if count > MAX_ADDRESSES {
-        return Err(DecodeError::TooLarge { what: "address count", got: count as u64, max: MAX_ADDRESSES as u64 });
-    }
+    let count = bounded(reader.u8("address count")?, MAX_ADDRESSES, "address count")?;
     (0..count).map(|_| read_address(reader)?.ok_or(DecodeError::Invalid("address"))).collect()
 }
 

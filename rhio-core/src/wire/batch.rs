@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded};
 use crate::log::manifest::MAX_RECORDS;
 use crate::log::omission::Omission;
 use crate::log::operation::MAX_OPERATION_LEN;
@@ -113,10 +113,7 @@ impl Batch {
     }
 
     pub(super) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let len = reader.u32("operation length")? as usize;
-        if len > MAX_OPERATION_LEN {
-            return Err(DecodeError::TooLarge { what: "operation", got: len as u64, max: MAX_OPERATION_LEN as u64 });
-        }
+        let len = bounded(reader.u32("operation length")?, MAX_OPERATION_LEN, "operation")?;
         let operation = reader.take(len, "operation")?;
         let mut slots = Vec::new();
         while reader.remaining() > 0 {
@@ -145,10 +142,7 @@ impl Batch {
 
 /// Reads the omission, which must be the last field of the batch.
 fn read_omission(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
-    let len = usize::from(reader.u16("omission length")?);
-    if len > MAX_OMISSION_LEN {
-        return Err(DecodeError::TooLarge { what: "omission", got: len as u64, max: MAX_OMISSION_LEN as u64 });
-    }
+    let len = bounded(reader.u16("omission length")?, MAX_OMISSION_LEN, "omission")?;
     let omission = reader.take(len, "omission")?;
     reader.finish()?;
     Ok(omission)

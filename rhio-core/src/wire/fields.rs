@@ -6,7 +6,6 @@ use crate::codec::{DecodeError, Decoder};
 use crate::id::{OpHash, OpSeq, SourceSeq};
 use crate::log::operation::Head;
 use crate::log::record::Position;
-use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Length of a frame header.
 pub const HEADER_LEN: usize = 6;
@@ -32,11 +31,7 @@ pub(super) fn put_hash(out: &mut BytesMut, hash: Option<OpHash>) {
 }
 
 pub(super) fn read_hash(reader: &mut Decoder) -> Result<Option<OpHash>, DecodeError> {
-    match reader.u8("held flag")? {
-        0 => Ok(None),
-        1 => Ok(Some(OpHash::from_bytes(reader.array32("held hash")?))),
-        _ => Err(DecodeError::Invalid("held flag")),
-    }
+    if reader.flag("held flag")? { Ok(Some(OpHash::from_bytes(reader.array32("held hash")?))) } else { Ok(None) }
 }
 
 pub(super) fn put_position(out: &mut BytesMut, position: Position) {
@@ -46,9 +41,4 @@ pub(super) fn put_position(out: &mut BytesMut, position: Position) {
 
 pub(super) fn read_position(reader: &mut Decoder) -> Result<Position, DecodeError> {
     Ok(Position { seq: SourceSeq(reader.u64("sequence")?), time: reader.u64("time")? })
-}
-
-pub(super) fn read_filter(reader: &mut Decoder) -> Result<Filter, DecodeError> {
-    let text = reader.string16(MAX_SUBJECT_LEN, "filter")?;
-    Filter::parse(&text).map_err(|_| DecodeError::Invalid("filter"))
 }

@@ -34,7 +34,7 @@ use super::fields::{BATCH, HEAD_LEN, HEADER_LEN, put_head, read_head};
 use super::packed::{COMPRESSED, decompress};
 use super::pull::{Interest, MAX_INTEREST_LEN, MAX_PULL_LEN, Pull};
 use super::state::{LogState, MAX_LOG_STATE_LEN};
-use crate::codec::{DecodeError, Decoder, put_string16};
+use crate::codec::{DecodeError, Decoder, bounded, put_string16};
 use crate::id::{OpSeq, PublicKey};
 use crate::log::operation::Head;
 use crate::peers::advertisement::Advertisement;
@@ -171,14 +171,12 @@ impl FrameHeader {
         if version != VERSION {
             return Err(DecodeError::Version { what: "frame", got: version, known: VERSION });
         }
-        let len = u32::from_be_bytes(len) as usize;
+
         let is_compressed = kind == BATCH | COMPRESSED;
         let kind = if is_compressed { BATCH } else { kind };
         let found = FrameKind::ALL.iter().find(|(_, byte, _)| *byte == kind);
         let (kind, _, max) = *found.ok_or(DecodeError::Invalid("frame kind"))?;
-        if len > max {
-            return Err(DecodeError::TooLarge { what: "frame length", got: len as u64, max: max as u64 });
-        }
+        let len = bounded(u32::from_be_bytes(len), max, "frame length")?;
         Ok(Self { kind, is_compressed, len })
     }
 
@@ -262,8 +260,7 @@ impl Frame {
             Self::Refused { code, reason } => {
                 out = start(FrameKind::Refused);
                 out.put_u32(code.code());
-                let end = (0..=reason.len().min(MAX_REASON_LEN)).rev().find(|n| reason.is_char_boundary(*n));
-                put_string16(&mut out, &reason[..end.unwrap_or(0)]);
+                put_string16(&mut out, &reason[..reason.floor_char_boundary(MAX_REASON_LEN)]);
             }
             Self::Blob => out = start(FrameKind::Blob),
             Self::Seek { author, interest } => {
@@ -311,10 +308,7 @@ impl Frame {
         let frame = match header.kind {
             FrameKind::Watch => Self::Watch(Interest::read(&mut reader)?),
             FrameKind::Logs => {
-                let count = usize::from(reader.u16("log count")?);
-                if count > MAX_LOGS {
-                    return Err(DecodeError::TooLarge { what: "log count", got: count as u64, max: MAX_LOGS as u64 });
-                }
+                let count = bounded(reader.u16("log count")?, MAX_LOGS, "log count")?;
                 Self::Logs((0..count).map(|_| LogState::read(&mut reader)).collect::<Result<_, _>>()?)
             }
             FrameKind::Pull => Self::Pull(Pull::read(&mut reader)?),

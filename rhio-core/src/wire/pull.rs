@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::fields::{put_hash, put_position, read_filter, read_hash, read_position};
-use crate::codec::{DecodeError, Decoder, put_string16};
+use super::fields::{put_hash, put_position, read_hash, read_position};
+use crate::codec::{DecodeError, Decoder, bounded, put_string16};
 use crate::id::{LogId, OpHash, OpSeq};
 use crate::log::descriptor::{Kind, read_bucket};
 use crate::log::record::Position;
@@ -85,7 +85,7 @@ impl Interest {
 
     pub(super) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match Kind::read(reader, "kind of interest")? {
-            Kind::Messages => Self::Messages(read_filter(reader)?),
+            Kind::Messages => Self::Messages(reader.filter()?),
             Kind::Bucket => Self::Bucket(read_bucket(reader)?),
         })
     }
@@ -129,12 +129,9 @@ impl Pull {
 }
 
 fn read_messages(reader: &mut Decoder) -> Result<Want, DecodeError> {
-    let filter = read_filter(reader)?;
-    let count = usize::from(reader.u8("floor count")?);
-    if count > MAX_FLOORS {
-        return Err(DecodeError::TooLarge { what: "floor count", got: count as u64, max: MAX_FLOORS as u64 });
-    }
-    let watermark = |reader: &mut Decoder| Ok(Floor { through: read_position(reader)?, filter: read_filter(reader)? });
+    let filter = reader.filter()?;
+    let count = bounded(reader.u8("floor count")?, MAX_FLOORS, "floor count")?;
+    let watermark = |reader: &mut Decoder| Ok(Floor { through: read_position(reader)?, filter: reader.filter()? });
     let floors = (0..count).map(|_| watermark(reader)).collect::<Result<_, DecodeError>>()?;
     Ok(Want::Messages { filter, floors })
 }

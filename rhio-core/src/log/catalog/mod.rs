@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, put_string16, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, put_string16, put_varint};
 use crate::id::BlobHash;
 use crate::log::total::Total;
 use crate::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, ObjectKey};
@@ -177,13 +177,10 @@ impl Catalog {
 }
 
 fn check_count(count: u64) -> Result<(), DecodeError> {
-    match count {
-        0 => Err(DecodeError::Invalid("entry count")),
-        n if n > MAX_ENTRIES as u64 => {
-            Err(DecodeError::TooLarge { what: "entry count", got: n, max: MAX_ENTRIES as u64 })
-        }
-        _ => Ok(()),
+    if count == 0 {
+        return Err(DecodeError::Invalid("entry count"));
     }
+    bounded(count, MAX_ENTRIES, "entry count").map(drop)
 }
 
 /// An upper bound on an entry's encoded size.
@@ -265,10 +262,7 @@ fn read_put(reader: &mut Decoder) -> Result<Put, DecodeError> {
     let size = read_size(reader)?;
     let modified = reader.varint("modified")?;
     let etag = reader.string16(MAX_ETAG_LEN, "etag")?;
-    let count = usize::from(reader.u8("attribute count")?);
-    if count > MAX_ATTRIBUTES {
-        return Err(DecodeError::TooLarge { what: "attribute count", got: count as u64, max: MAX_ATTRIBUTES as u64 });
-    }
+    let count = bounded(reader.u8("attribute count")?, MAX_ATTRIBUTES, "attribute count")?;
     let mut pairs: BTreeMap<String, String> = BTreeMap::new();
     for _ in 0..count {
         let name = reader.string16(MAX_ATTRIBUTES_LEN, "attribute name")?;

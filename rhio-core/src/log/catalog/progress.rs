@@ -21,7 +21,7 @@ use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, put_varint};
 use crate::ranges::Ranges;
 
 /// Format version that this program writes.
@@ -142,10 +142,7 @@ impl Progress {
     /// When the bytes are malformed or exceed a bound.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Decoder::new(bytes);
-        let version = reader.u8("progress version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version { what: "progress", got: version, known: VERSION });
-        }
+        reader.version("progress version", "progress", VERSION)?;
         let progress = Self::read(&mut reader, MAX_RANGES)?;
         reader.finish()?;
         Ok(progress)
@@ -156,10 +153,7 @@ impl Progress {
         let low = reader.varint("low")?;
         let received_above = reader.varint("entries received")?;
         let received = low.checked_add(received_above).ok_or(DecodeError::Invalid("entries received"))?;
-        let count = reader.varint("range count")?;
-        if count > max as u64 {
-            return Err(DecodeError::TooLarge { what: "range count", got: count, max: max as u64 });
-        }
+        let count = bounded(reader.varint("range count")?, max, "range count")?;
         let mut completed = Ranges::from(0..low);
         let mut end = low;
         for _ in 0..count {

@@ -6,7 +6,7 @@
 use bytes::{BufMut, Bytes};
 
 use super::content::Fingerprinter;
-use crate::codec::{DecodeError, Decoder, put_string16, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16, put_string16, put_varint};
 use crate::id::SourceSeq;
 use crate::log::record::{Position, read_subject};
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
@@ -109,13 +109,12 @@ impl Request {
         let input = &mut Decoder::new(body);
         let stream = input.string16(255, "stream")?;
         let incarnation = input.string16(64, "incarnation")?;
-        let filter = input.string16(MAX_SUBJECT_LEN, "filter")?;
-        let filter = Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?;
+        let filter = input.filter()?;
         let query = match input.u8("query")? {
             0 => Query::List {
                 from: input.varint("from")?,
                 through: input.varint("through")?,
-                fingerprinter: Fingerprinter { salt: input.u64("salt")?, deep: read_flag(input)? },
+                fingerprinter: Fingerprinter { salt: input.u64("salt")?, deep: input.flag("flag")? },
             },
             1 => Query::Check(read_list(input, MAX_BATCH, |input| input.varint("sequence"))?),
             2 => Query::Keys(read_list(input, MAX_BATCH, |input| input.string16(MAX_SUBJECT_LEN, "key"))?),
@@ -156,7 +155,7 @@ impl Response {
             1 => Self::Recreated,
             2 => Self::Page(input.varint("through")?, read_list(input, MAX_PAGE, read_listed)?),
             3 => Self::Checked(read_list(input, MAX_BATCH, read_held)?),
-            4 => Self::Present(read_list(input, MAX_BATCH, read_flag)?),
+            4 => Self::Present(read_list(input, MAX_BATCH, |input| input.flag("flag"))?),
             _ => return Err(DecodeError::Invalid("response")),
         };
         input.finish()?;
@@ -184,24 +183,15 @@ fn put_held(out: &mut Vec<u8>, held: Option<&Held>) {
     if let Some(held) = held {
         out.put_u64(held.time);
         out.put_u8(held.is_tombstone.into());
-        out.put_u16(held.subject.len() as u16);
-        out.put_slice(&held.subject);
+        put_bytes16(out, &held.subject);
     }
 }
 
 fn read_held(input: &mut Decoder) -> Result<Option<Held>, DecodeError> {
-    if !read_flag(input)? {
+    if !input.flag("flag")? {
         return Ok(None);
     }
-    Ok(Some(Held { time: input.u64("time")?, is_tombstone: read_flag(input)?, subject: read_subject(input)? }))
-}
-
-fn read_flag(input: &mut Decoder) -> Result<bool, DecodeError> {
-    match input.u8("flag")? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(DecodeError::Invalid("flag")),
-    }
+    Ok(Some(Held { time: input.u64("time")?, is_tombstone: input.flag("flag")?, subject: read_subject(input)? }))
 }
 
 fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
@@ -214,12 +204,8 @@ fn read_list<T>(
     max: usize,
     read: impl Fn(&mut Decoder) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    let got = input.varint("count")?;
-    let max = max as u64;
-    if got > max {
-        return Err(DecodeError::TooLarge { what: "count", got, max });
-    }
-    (0..got).map(|_| read(input)).collect()
+    let count = bounded(input.varint("count")?, max, "count")?;
+    (0..count).map(|_| read(input)).collect()
 }
 
 #[cfg(test)]

@@ -2,8 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder};
-use crate::receipts::format::field;
+use crate::codec::{DecodeError, Decoder, bounded};
 
 pub(crate) type Hash = [u8; 32];
 
@@ -71,9 +70,8 @@ impl Path {
     }
 
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let len = field::bounded(reader.u8("path length")?, MAX_DEPTH, "path length")?;
-        let mut sibling =
-            |_| Ok(Sibling { is_left: field::flag(reader, "sibling side")?, hash: reader.array32("sibling")? });
+        let len = bounded(reader.u8("path length")?, MAX_DEPTH, "path length")?;
+        let mut sibling = |_| Ok(Sibling { is_left: reader.flag("sibling side")?, hash: reader.array32("sibling")? });
         (0..len).map(&mut sibling).collect::<Result<_, _>>().map(Self)
     }
 }

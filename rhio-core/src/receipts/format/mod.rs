@@ -2,7 +2,6 @@
 //!
 //! Both formats are frozen. `docs/reference/proofs.md` specifies them, and `tests/vectors` holds examples.
 
-mod field;
 mod merkle;
 mod numbers;
 mod proof;

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16, put_varint};
 use crate::ranges::{coalesce, normalize};
-use crate::receipts::format::{field, merkle};
+use crate::receipts::format::merkle;
 
 const RUNS: u8 = 1;
 const BITMAP: u8 = 2;
@@ -94,7 +94,7 @@ impl Block {
             Self::Bitmap { start, bits } => {
                 out.put_u8(BITMAP);
                 put_varint(&mut out, *start);
-                field::put_bytes16(&mut out, bits);
+                put_bytes16(&mut out, bits);
             }
         }
         out
@@ -109,7 +109,7 @@ impl Block {
             RUNS => read_runs(reader).map(Self::Runs),
             BITMAP => {
                 let start = reader.varint("bitmap start")?;
-                let bits = field::bytes16(reader, MAX_BITMAP_LEN, "bitmap")?.to_vec();
+                let bits = reader.bytes16(MAX_BITMAP_LEN, "bitmap")?.to_vec();
                 let is_trimmed = bits.first().is_some_and(|byte| byte & 1 == 1) && bits.last() != Some(&0);
                 if !is_trimmed || start.checked_add(bitmap_span(&bits)).is_none() {
                     return Err(DecodeError::Invalid("bitmap"));
@@ -127,7 +127,7 @@ fn bitmap_span(bits: &[u8]) -> u64 {
 }
 
 fn read_runs(reader: &mut Decoder) -> Result<Vec<Range<u64>>, DecodeError> {
-    let count = field::bounded(reader.u16("run count")?, MAX_RUNS, "run count")?;
+    let count = bounded(reader.u16("run count")?, MAX_RUNS, "run count")?;
     if count == 0 {
         return Err(DecodeError::Invalid("run count"));
     }
@@ -214,7 +214,7 @@ impl NumberSet {
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let mut blocks: Vec<Block> = Vec::new();
         while reader.remaining() > 0 {
-            field::bounded(blocks.len() as u64 + 1, MAX_BLOCKS, "block count")?;
+            bounded(blocks.len() as u64 + 1, MAX_BLOCKS, "block count")?;
             let block = Block::read(reader)?;
             if blocks.last().is_some_and(|last| last.end() > block.start()) {
                 return Err(DecodeError::Invalid("block order"));

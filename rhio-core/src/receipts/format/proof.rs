@@ -7,14 +7,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use p2panda_core::SigningKey;
 use thiserror::Error;
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16};
 use crate::id::{OpHash, PublicKey};
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::log::descriptor::{LogDescriptor, MAX_DESCRIPTOR_LEN};
 use crate::log::manifest::ManifestEntry;
 use crate::log::operation::{MAX_HEADER_LEN, MAX_OPERATION_LEN, Operation, OperationError};
 use crate::log::record::SubjectProof;
-use crate::receipts::format::field;
 use crate::receipts::format::receipt::{Claim, Excerpt, MAX_EXCERPT_LEN, Receipt, ReceiptError, Scope};
 use crate::statement::{self, Signed, Statement, StatementError};
 use crate::subject::{MAX_SUBJECT_LEN, check_subject};
@@ -112,7 +111,7 @@ impl Statement for Envelope {
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let time = reader.u64("export time")?;
-        let len = field::bounded(reader.u32("contents")?, MAX_CONTENTS_LEN, "contents")?;
+        let len = bounded(reader.u32("contents")?, MAX_CONTENTS_LEN, "contents")?;
         Ok(Self { time, contents: reader.take(len, "contents")? })
     }
 }
@@ -223,14 +222,14 @@ fn select(operation: &Operation, selector: &Selector) -> Result<Item, ProofError
 fn header_of(operation: &Operation) -> Result<Bytes, DecodeError> {
     let mut reader = Decoder::new(operation.raw().clone());
     reader.u8("version")?;
-    field::bytes16(&mut reader, MAX_HEADER_LEN, "header")
+    reader.bytes16(MAX_HEADER_LEN, "header")
 }
 
 fn put_selector(out: &mut BytesMut, selector: &Selector) {
     out.put_u16(selector.index as u16);
     match &selector.subject {
         Some((subject, rest)) => {
-            field::put_bytes16(out, subject);
+            put_bytes16(out, subject);
             out.put_slice(rest.as_bytes());
         }
         None => out.put_u16(0),
@@ -239,7 +238,7 @@ fn put_selector(out: &mut BytesMut, selector: &Selector) {
 
 fn read_selector(reader: &mut Decoder) -> Result<Selector, DecodeError> {
     let index = usize::from(reader.u16("item index")?);
-    let subject = field::bytes16(reader, MAX_SUBJECT_LEN, "subject")?;
+    let subject = reader.bytes16(MAX_SUBJECT_LEN, "subject")?;
     if subject.is_empty() {
         return Ok(Selector { index, subject: None });
     }
@@ -286,10 +285,10 @@ impl Proof {
         headers.truncate(needed.unwrap_or(0) as usize);
 
         let mut out = BytesMut::from(descriptor.encode());
-        field::put_bytes16(&mut out, operation.raw());
+        put_bytes16(&mut out, operation.raw());
         put_selector(&mut out, selector);
         out.put_u8(headers.len() as u8);
-        headers.iter().for_each(|header| field::put_bytes16(&mut out, header));
+        headers.iter().for_each(|header| put_bytes16(&mut out, header));
         out.put_u8(bound.len() as u8);
         bound.iter().for_each(|(_, excerpt)| excerpt.put(&mut out));
         let envelope = Signed::sign(key, Envelope { time, contents: out.freeze() });
@@ -304,10 +303,10 @@ impl Proof {
         let envelope = Signed::<Envelope>::read(raw.slice(MAGIC.len()..))?;
         let reader = &mut Decoder::new(envelope.statement().contents.clone());
         let descriptor = LogDescriptor::read(reader)?;
-        let operation = Operation::verify(field::bytes16(reader, MAX_OPERATION_LEN, "operation")?)?;
+        let operation = Operation::verify(reader.bytes16(MAX_OPERATION_LEN, "operation")?)?;
         let selector = read_selector(reader)?;
-        let count = field::bounded(reader.u8("header count")?, MAX_CHAIN_LEN, "header count")?;
-        let headers = iter::repeat_with(|| field::bytes16(reader, MAX_HEADER_LEN, "header")).take(count);
+        let count = bounded(reader.u8("header count")?, MAX_CHAIN_LEN, "header count")?;
+        let headers = iter::repeat_with(|| reader.bytes16(MAX_HEADER_LEN, "header")).take(count);
         let published = Published::new(descriptor, operation, &selector, &headers.collect::<Result<Vec<_>, _>>()?)?;
 
         let mut signers: Vec<Signer> = Vec::new();

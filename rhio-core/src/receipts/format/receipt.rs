@@ -8,11 +8,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use p2panda_core::SigningKey;
 use thiserror::Error;
 
-use crate::codec::{DecodeError, Decoder, put_string16};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16, put_string16};
 use crate::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use crate::log::descriptor::Kind;
 use crate::log::operation::Head;
-use crate::receipts::format::field;
 use crate::receipts::format::merkle::{self, MAX_PATH_LEN, Path};
 use crate::receipts::format::numbers::{Block, MAX_BLOCK_LEN, NumberSet};
 use crate::statement::{self, Signed, Statement, StatementError};
@@ -99,17 +98,14 @@ impl Statement for Commitment {
         let subscription = reader.u64("subscription")?;
         let version = reader.u64("version")?;
         let time = reader.u64("time")?;
-        let head = if field::flag(reader, "head flag")? {
+        let head = if reader.flag("head flag")? {
             let seq = OpSeq(reader.u64("head number")?);
             Some(Head { seq, hash: OpHash::from_bytes(reader.array32("head hash")?) })
         } else {
             None
         };
         let scope = match Kind::read(reader, "kind")? {
-            Kind::Messages => {
-                let filter = reader.string16(MAX_SUBJECT_LEN, "filter")?;
-                Scope::Messages(Filter::parse(&filter).map_err(|_| DecodeError::Invalid("filter"))?)
-            }
+            Kind::Messages => Scope::Messages(reader.filter()?),
             Kind::Bucket => Scope::Objects,
         };
         let root = reader.array32("root")?;
@@ -121,7 +117,7 @@ impl Statement for Commitment {
 }
 
 fn read_statement(reader: &mut Decoder) -> Result<Signed<Commitment>, ReceiptError> {
-    Ok(Signed::read(field::bytes16(reader, MAX_STATEMENT_LEN, "statement")?)?)
+    Ok(Signed::read(reader.bytes16(MAX_STATEMENT_LEN, "statement")?)?)
 }
 
 /// A receipt with a valid signature. Clones share their memory.
@@ -149,14 +145,14 @@ impl Receipt {
         numbers.truncate(claim.head.map_or(0, |_| max_len.min(MAX_RECEIPT_LEN).saturating_sub(overhead)));
         let statement = Signed::sign(key, Commitment { claim, root: merkle::root(numbers.leaves()) });
         let mut raw = BytesMut::new();
-        field::put_bytes16(&mut raw, statement.raw());
+        put_bytes16(&mut raw, statement.raw());
         numbers.put(&mut raw);
         Self { statement, numbers: Arc::new(numbers), raw: raw.freeze() }
     }
 
     /// Reads a receipt and verifies it.
     pub fn decode(raw: Bytes) -> Result<Self, ReceiptError> {
-        field::bounded(raw.len() as u64, MAX_RECEIPT_LEN, "length")?;
+        bounded(raw.len() as u64, MAX_RECEIPT_LEN, "length")?;
         let mut reader = Decoder::new(raw.clone());
         let statement = read_statement(&mut reader)?;
         let numbers = NumberSet::read(&mut reader)?;
@@ -235,7 +231,7 @@ impl Excerpt {
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        field::put_bytes16(out, self.statement.raw());
+        put_bytes16(out, self.statement.raw());
         out.put_slice(&self.block.encode());
         self.path.put(out);
     }
