@@ -17,7 +17,7 @@ pub enum Unlisted {
 }
 
 /// The messages that a wait is about.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct MessageBarrier {
     present: Ranges,
     foreign: Ranges,
@@ -31,8 +31,7 @@ pub struct MessageBarrier {
 impl MessageBarrier {
     /// Waits for `nodes` nodes to sign for these sequences.
     pub fn new(present: Ranges, is_queue: bool, nodes: usize) -> Self {
-        let (foreign, unpublished, classified) = Default::default();
-        Self { present, foreign, unpublished, classified, is_queue, seen: vec![Ranges::default(); nodes] }
+        Self { present, is_queue, seen: vec![Ranges::default(); nodes], ..Self::default() }
     }
 
     /// The sequences that the stream held.

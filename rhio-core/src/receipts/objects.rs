@@ -16,7 +16,7 @@ const TIME_PRECISION: u64 = 1_000;
 const MAX_ENTRIES: usize = 256;
 
 /// Identifies an object's content by its size and ETag.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Version([u8; 16]);
 
 impl Version {
@@ -27,7 +27,7 @@ impl Version {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Need {
     listed: Version,
     size: u64,
@@ -101,13 +101,7 @@ pub struct ObjectBarrier {
 impl ObjectBarrier {
     /// Adds a listed object.
     pub fn require(&mut self, key: ObjectKey, size: u64, modified: u64, etag: &str) {
-        let listed = Version::of(size, etag);
-        let entries = Vec::new();
-        let (other, latest, is_replaced, is_unreadable, deleted, seen) = Default::default();
-        self.needs.insert(
-            key,
-            Need { listed, size, modified, entries, other, latest, is_replaced, is_unreadable, deleted, seen },
-        );
+        self.needs.insert(key, Need { listed: Version::of(size, etag), size, modified, ..Need::default() });
     }
 
     /// Takes a required key's state from the inventory, in place of the entries before `start`. That is the inventory's

@@ -32,7 +32,8 @@ pub struct SourceEvidence {
     pub has_returned: bool,
 }
 
-/// Whether a message is at or below a log's tail in both sequence and timestamp, so that the log may list it.
+/// Whether a message is at or below a log's tail, or another watermark, in both sequence and timestamp. The sequence alone is
+/// not enough: a power cut reuses sequences, at later times.
 pub fn precedes(message: Position, tail: Position) -> bool {
     message.seq <= tail.seq && message.time <= tail.time
 }

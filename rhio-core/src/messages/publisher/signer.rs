@@ -79,18 +79,14 @@ pub struct Signer {
 impl Signer {
     /// Continues a log at its durable tail. The consumer starts after the position `after`.
     pub fn new(key: SigningKey, descriptor: LogDescriptor, durable: Tail, after: Position) -> Self {
-        let writer = Writer::new(key, descriptor.id(), durable.head, durable.total);
-        let through = durable.through;
-        let queue = VecDeque::new();
-        let last_read = after.max(through);
         Self {
+            writer: Writer::new(key, descriptor.id(), durable.head, durable.total),
             descriptor,
-            writer,
-            through,
+            through: durable.through,
             staged: Vec::new(),
-            queue,
+            queue: VecDeque::new(),
             queued_bytes: 0,
-            last_read,
+            last_read: after.max(durable.through),
             lost: Losses::default(),
         }
     }

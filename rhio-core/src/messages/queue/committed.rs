@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::LogOffset;
-use super::sent::{Sent, Subjects, is_below};
+use super::sent::{Sent, Subjects};
 use crate::id::PublicKey;
 use crate::log::record::Position;
+use crate::messages::identity::source::precedes;
 
 /// Subscriptions that are tracked per publication. The least recent one is dropped, and returns with its next commit.
 const MAX_COMMITS: usize = 256;
@@ -50,7 +51,7 @@ impl Committed {
     pub(super) fn has_stored(&self, position: Position, offset: LogOffset, subject: &[u8]) -> bool {
         let trusted = self
             .past(offset, subject)
-            .filter(|commit| !is_below(position, commit.skipped) && commit.trusted_from <= Some(offset));
+            .filter(|commit| !precedes(position, commit.skipped) && commit.trusted_from <= Some(offset));
         trusted.flat_map(|commit| &commit.sent).any(|sent| sent.covers(position, offset, subject))
     }
 }

@@ -10,6 +10,7 @@ use crate::id::{OpSeq, SourceSeq};
 use crate::log::descriptor::LogDescriptor;
 use crate::log::operation::Operation;
 use crate::log::record::Position;
+use crate::messages::identity::source::precedes;
 use crate::messages::select::Selected;
 use crate::ranges::Ranges;
 use crate::receipts::coverage::has_losses;
@@ -66,16 +67,11 @@ impl Wanted {
             Selected::Gone | Selected::Dropped => Payload::Gone,
             // Under a narrow filter, a purged message looks like one with another subject.
             Selected::Outside if position.seq < first => Payload::Gone,
-            Selected::LeftOut if self.watermarks.iter().any(|mark| is_below(position, *mark)) => Payload::Withheld,
+            Selected::LeftOut if self.watermarks.iter().any(|mark| precedes(position, *mark)) => Payload::Withheld,
             Selected::LeftOut | Selected::Outside | Selected::Proven(_) => Payload::Unwanted,
         };
         operation.records().iter().map(|entry| entry.position).zip(selected).map(classify).collect()
     }
-}
-
-/// Whether a watermark covers a message. A power cut reuses sequences, at later times.
-pub(super) fn is_below(position: Position, mark: Position) -> bool {
-    position.seq <= mark.seq && position.time <= mark.time
 }
 
 /// What a batch carries for one message.

@@ -232,24 +232,18 @@ impl<N> CatalogReplica<N> {
         }
         plan.start();
         let copy = all.pop();
-        let listed = None;
-        let unstored = VecDeque::new();
-        let older = all;
-        let checkpointing = None;
-        let is_dirty = is_reselected;
-        let storing = 0;
         let stored_head = copy.as_ref().and_then(|copy| copy.chain.head());
         Ok(Some(Self {
             plan,
             copy,
-            older,
+            older: all,
             handle,
-            checkpointing,
-            is_dirty,
+            checkpointing: None,
+            is_dirty: is_reselected,
             unsettled,
-            listed,
-            unstored,
-            storing,
+            listed: None,
+            unstored: VecDeque::new(),
+            storing: 0,
             stored_head,
             #[cfg(feature = "unstable")]
             completeness,
@@ -320,8 +314,7 @@ impl<N> CatalogReplica<N> {
             self.older.push(before);
             #[cfg(feature = "unstable")]
             self.completeness.next_epoch(&self.plan);
-            let plan = std::mem::replace(&mut self.plan, TransferPlan::new(Deletes::default()));
-            self.plan = TransferPlan::next_epoch(plan);
+            self.plan = TransferPlan::next_epoch(std::mem::take(&mut self.plan));
             self.unsettled.clear();
         }
         Ok(())

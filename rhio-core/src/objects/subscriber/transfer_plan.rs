@@ -216,7 +216,7 @@ pub struct UnconfirmedDeletes {
 }
 
 /// What is known to be missing from the entries that were received.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Backlog {
     /// The provider has more entries, or has not reported its total.
@@ -224,11 +224,12 @@ pub enum Backlog {
     /// The author has changes that it has not logged yet.
     Changes,
     /// The received entries are up to date.
+    #[default]
     None,
 }
 
 /// The state and task queues of one subscription's destination bucket.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TransferPlan {
     deletes: Deletes,
     /// Only keys that start with this are wanted.
@@ -291,44 +292,7 @@ pub struct TransferPlan {
 impl TransferPlan {
     /// Creates an empty plan.
     pub fn new(deletes: Deletes) -> Self {
-        Self {
-            deletes,
-            prefix: String::new(),
-            selection: Selection::default(),
-            screening: Screening::default(),
-            scopes: BTreeMap::new(),
-            objects: ObjectTable::default(),
-            nesting: Nesting::default(),
-            pool: AttributePool::default(),
-            epoch: 0,
-            next: 0,
-            progress: Progress::default(),
-            replaying: false,
-            restored: false,
-            restored_end: 0,
-            presumed_gone: Vec::new(),
-            hidden: BTreeSet::new(),
-            complete: None,
-            queues: Queues::default(),
-            large: 0,
-            refused: BTreeMap::new(),
-            delete_burst: None,
-            stored: Usage::default(),
-            lag: Lag::default(),
-            unconfirmed: 0,
-            recent_deletes: RecentDeletes::default(),
-            conflicts: BTreeSet::new(),
-            check: None,
-            order: Order::default(),
-            commits: Commits::default(),
-            withdrawals: Withdrawals::default(),
-            renames: Renames::default(),
-            overdue: BTreeSet::new(),
-            backlog: Backlog::None,
-            is_following: None,
-            missed: Vec::new(),
-            now: 0,
-        }
+        Self { deletes, ..Self::default() }
     }
 
     /// Wants only the keys that start with `prefix`. Entries about other keys are settled on receipt.

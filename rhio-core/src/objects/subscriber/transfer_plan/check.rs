@@ -72,13 +72,13 @@ impl TransferPlan {
         self.lag
     }
 
-    /// Requeues a lost copy. `is_taken` means that another object may have the key, so the write needs a HEAD first.
-    pub(super) fn requeue_missing(&mut self, slot: usize, is_taken: bool) {
+    /// Requeues a lost copy. `may_exist` means that another object may have the key, so the write needs a HEAD first.
+    pub(super) fn requeue_missing(&mut self, slot: usize, may_exist: bool) {
         let Some((_, object)) = self.objects.get(slot) else { return };
         let stored = object.stored.clone();
         let entry = object.entry;
         let is_current_epoch = object.epoch == self.epoch;
-        if is_taken {
+        if may_exist {
             self.set_certainty(slot, Certainty::MaybeChanged);
         } else {
             self.set_stored(slot, None, Certainty::Certain);

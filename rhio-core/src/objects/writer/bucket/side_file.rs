@@ -3,6 +3,7 @@
 //! A side file outlives its object: it is written before a download starts, and stays when the object is overwritten. So it
 //! counts only for content that has its hash.
 
+use data_encoding::BASE32_NOPAD;
 use serde::Deserialize;
 
 use crate::id::{BlobHash, PublicKey};
@@ -45,13 +46,7 @@ impl SideFile {
 
 /// RFC 4648, without padding.
 fn base32(hash: &BlobHash) -> String {
-    let bytes = hash.as_bytes();
-    let bit = |index: usize| bytes.get(index / 8).map_or(0, |byte| byte >> (7 - index % 8) & 1);
-    let digit = |first: usize| match (first..first + 5).fold(0, |value, index| value << 1 | bit(index)) {
-        value @ ..26 => b'a' + value,
-        value => b'2' + value - 26,
-    };
-    (0..bytes.len() * 8).step_by(5).map(digit).map(char::from).collect()
+    BASE32_NOPAD.encode(hash.as_bytes()).to_ascii_lowercase()
 }
 
 #[cfg(test)]

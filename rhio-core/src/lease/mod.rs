@@ -82,7 +82,7 @@ pub enum Decision {
 }
 
 /// What a standby knows of the lease.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Standby {
     me: Record,
     /// The sequence number of the stored record, once it has been read.
@@ -103,17 +103,7 @@ pub struct Standby {
 impl Standby {
     /// A process that knows nothing yet.
     pub fn new(me: Record) -> Self {
-        Self {
-            me,
-            seq: None,
-            holder: None,
-            renewed: Duration::ZERO,
-            is_unavailable: false,
-            grace_end: Duration::ZERO,
-            has_seen_activity: false,
-            is_probed: false,
-            responded: None,
-        }
+        Self { me, ..Self::default() }
     }
 
     /// A process that has just lost the lease. It needs no probe.
