@@ -11,24 +11,20 @@ mod erasure;
 mod error;
 mod ids;
 mod limits;
-mod merge_patch;
 pub mod names;
 mod plan;
-mod property;
-mod ranges;
 mod reference;
 mod reissue;
 mod resolver;
 mod schema;
 mod seen;
-mod signed;
 mod state;
 mod stored;
 mod value;
-mod view;
 mod write;
 
 pub use definition::{Definition, Digests, VOTES};
+pub use delta::signed::{FORMAT, SignedDelta};
 pub use delta::{Delta, DeltaOp, Observed};
 pub use erasure::{confirm_erasure, list_erased};
 pub use error::{DecodeError, Invalid, Rejection, WriteError};
@@ -40,9 +36,8 @@ pub use reissue::{Reissues, SupersededAdds, complete_reissue};
 pub use resolver::Resolver;
 pub use schema::Schema;
 pub use seen::Seen;
-pub use signed::{FORMAT, SignedDelta};
+pub use state::view::{Change, Entry};
 pub use state::{EntityState, KeyLookup};
-pub use view::{Change, Entry};
 pub use write::{Op, Write};
 
 /// The properties of an entity, by name.

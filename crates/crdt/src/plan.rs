@@ -8,18 +8,17 @@ use serde_json::Value;
 use crate::Properties;
 use crate::decimal::Decimal;
 use crate::definition::{Definition, VOTES};
+use crate::delta::signed::FRAMING_BYTES;
 use crate::delta::{Delta, DeltaOp, Observed, Sweep};
 use crate::error::{Invalid, WriteError};
 use crate::ids::DeltaId;
 use crate::limits::{MAX_DELTA_BYTES, MAX_ENTITY_BYTES};
-use crate::merge_patch::merge;
-use crate::property::Cell;
 use crate::resolver::{Live, Resolver, union};
 use crate::seen::Seen;
-use crate::signed::FRAMING_BYTES;
+use crate::state::property::Cell;
+use crate::state::view::live;
 use crate::state::{AuthorState, EntityState};
-use crate::value::{canonical, compare, equal, size};
-use crate::view::live;
+use crate::value::{canonical, compare, equal, merge, size};
 use crate::write::{Op, Write};
 
 /// The start of the year 9000. No clock pushes an author further, so it always has later times left.

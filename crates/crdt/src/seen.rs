@@ -8,8 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::DecodeError;
 use crate::ids::DeltaId;
-use crate::ranges::StoredRanges;
-use crate::stored;
+use crate::stored::{self, StoredRanges};
 
 const VERSION: u8 = 1;
 

@@ -1,4 +1,4 @@
-//! Order, equality, size and depth of JSON values. Numbers compare by value, so `1` equals `1.0`.
+//! Order, equality, size, depth and merging of JSON values. Numbers compare by value, so `1` equals `1.0`.
 
 use std::cmp::Ordering;
 
@@ -111,4 +111,17 @@ fn check_member(name: &str, value: &Value, levels: usize) -> Result<(), String> 
         Value::Object(members) => members.iter().try_for_each(|(name, item)| check_member(name, item, levels - 1)),
         _ => Ok(()),
     }
+}
+
+/// Applies a JSON Merge Patch (RFC 7396). A missing target is null.
+pub(crate) fn merge(target: Value, patch: &Value) -> Value {
+    let Value::Object(changes) = patch else { return patch.clone() };
+    let mut members = if let Value::Object(members) = target { members } else { Default::default() };
+    for (name, change) in changes {
+        let current = members.remove(name).unwrap_or_default();
+        if !change.is_null() {
+            members.insert(name.clone(), merge(current, change));
+        }
+    }
+    Value::Object(members)
 }

@@ -11,9 +11,12 @@ use crate::delta::{Delta, DeltaOp, Sweep};
 use crate::error::DecodeError;
 use crate::ids::{Author, DeltaId, Key};
 use crate::limits::MAX_LISTED_KEYS;
-use crate::property::{Cell, Stamp};
-use crate::ranges::StoredRanges;
+use crate::state::property::{Cell, Stamp};
+use crate::stored::StoredRanges;
 use crate::{stored, value};
+
+pub(crate) mod property;
+pub(crate) mod view;
 
 /// The stored form without an [`Extension`], which 0.3 reads too, and the one with it.
 const VERSION: u8 = 1;

@@ -13,6 +13,8 @@ use crate::limits::{MAX_AUTHORS, MAX_TIME};
 use crate::seen::Seen;
 use crate::value::{check_elements, check_values};
 
+pub(crate) mod signed;
+
 /// What a delta does to the entity's existence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

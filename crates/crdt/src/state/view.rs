@@ -9,9 +9,9 @@ use serde_json::Value;
 use crate::Properties;
 use crate::definition::Definition;
 use crate::ids::{DeltaId, Token};
-use crate::property::{Cell, Stamp};
 use crate::resolver::{Live, Resolver};
 use crate::state::EntityState;
+use crate::state::property::{Cell, Stamp};
 use crate::value;
 
 /// How a value was written.
