@@ -11,11 +11,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, wat
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::Error;
+use crate::peers::Peers;
 use crate::request::{Barrier, Claim, QUEUE_BYTES, QueuedRead, QueuedWrite, Request, Written, size_of_write, weight};
 use crate::spec::{Member, Resolved, Spec};
-use crate::status::{Recovery, State, Status};
+use crate::status::{Phase, Progress, Recovery, Source, State, Status};
 use crate::store::Store;
-use crate::sync::{Local, Peers, Phase, Progress, Source};
 
 /// How long a request waits for the worker.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -349,24 +349,24 @@ impl Collection {
     }
 }
 
-impl Local for Collection {
-    fn definition(&self) -> Arc<Definition> {
-        self.definition()
-    }
-
-    fn other_members(&self) -> Vec<(String, Option<PublicKey>)> {
+/// What anti-entropy reads and reports. None of it does IO.
+impl Collection {
+    /// Names and keys of the members, without this node and former members. Only these keys have access.
+    pub(crate) fn other_members(&self) -> Vec<(String, Option<PublicKey>)> {
         self.0.resolved.borrow().peers()
     }
 
-    fn revoked(&self) -> Vec<PublicKey> {
+    /// Whether this is the current key of another member.
+    pub(crate) fn is_member(&self, peer: &PublicKey) -> bool {
+        self.other_members().iter().any(|(_, key)| key.as_ref() == Some(peer))
+    }
+
+    /// The last keys of members whose names no longer resolve.
+    pub(crate) fn revoked(&self) -> Vec<PublicKey> {
         self.0.resolved.borrow().revoked()
     }
 
-    fn store(&self) -> &Store {
-        self.store()
-    }
-
-    fn progress(&self) -> Progress {
+    pub(crate) fn progress(&self) -> Progress {
         let status = self.0.status.borrow();
         let phase = match status.state {
             State::Ready | State::Recovering => Phase::Ready,
@@ -378,31 +378,32 @@ impl Local for Collection {
         Progress { phase, generation, deltas: status.seen, is_recovering: status.recovery.is_some(), is_holding }
     }
 
-    fn is_compared(&self, member: &PublicKey) -> bool {
+    /// Whether the first comparison with a member is over.
+    pub(crate) fn is_compared(&self, member: &PublicKey) -> bool {
         self.0.status.borrow().compared.contains(member)
     }
 
-    fn note_compared(&self, member: PublicKey) {
+    /// Records that it is, and that both sides have stored each other's delta format.
+    pub(crate) fn note_compared(&self, member: PublicKey) {
         self.0.status.send_if_modified(|status| status.compared.insert(member));
     }
 
-    fn note_format(&self, member: PublicKey, format: u64) {
+    /// Records the newest delta format that a member reads. It is stored before the next [`seen`](Self::seen) returns.
+    pub(crate) fn note_format(&self, member: PublicKey, format: u64) {
         self.0.status.send_if_modified(|status| status.formats.insert(member, format) != Some(format));
     }
 
-    fn note_refill(&self) {
+    /// Notifies a recovery that deltas are in flight.
+    pub(crate) fn note_refill(&self) {
         self.report(|status| status.refills += 1);
     }
 
-    fn note_caught_up(&self, generation: u64, member: PublicKey, source: Source) {
+    /// Notifies a recovery that the fold of this generation has all that a member can supply.
+    pub(crate) fn note_caught_up(&self, generation: u64, member: PublicKey, source: Source) {
         self.report(|status| {
             if status.generation == generation {
                 status.caught_up.insert(member, source);
             }
         });
-    }
-
-    async fn seen(&self) -> Result<Seen, String> {
-        self.seen().await.map_err(|error| error.message)
     }
 }

@@ -16,10 +16,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::collection::{Collection, Registry};
+use crate::peers::Peers;
 use crate::spec::Spec;
 use crate::status::{Failure, History, Recovery, State, Status};
 use crate::store::Store;
-use crate::sync::{self, Local, MemberState, MemberStatus, Peers};
+use crate::sync::{self, MemberState, MemberStatus};
 use crate::worker;
 
 /// What an operator sees of a collection.

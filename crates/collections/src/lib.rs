@@ -9,6 +9,7 @@ mod collection;
 mod collections;
 mod erasure;
 mod error;
+mod peers;
 pub mod query;
 mod request;
 mod spec;

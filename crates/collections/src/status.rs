@@ -8,7 +8,6 @@ use rhio_nats::fault::ServerFault;
 use serde::{Deserialize, Serialize};
 
 use crate::store::StoreError;
-use crate::sync::Source;
 
 /// Whether a collection serves requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,4 +106,39 @@ pub(crate) struct Status {
     pub(crate) rebuilds: u64,
     pub(crate) view_repairs: u64,
     pub(crate) writes: u64,
+}
+
+/// The state of the fold that anti-entropy polls. It changes whenever the set of stored deltas does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// What can be compared.
+    pub(crate) phase: Phase,
+    /// Changes when the fold is reloaded or starts over.
+    pub(crate) generation: u64,
+    /// The number of ids.
+    pub(crate) deltas: u64,
+    /// Whether it lost deltas and has not caught up.
+    pub(crate) is_recovering: bool,
+    /// Whether requests wait for that.
+    pub(crate) is_holding: bool,
+}
+
+/// A member that a recovery has caught up with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// It knows of no loss.
+    Intact,
+    /// It is recovering too.
+    Recovering,
+}
+
+/// What can be compared with other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Nothing: the collection is starting or has failed.
+    Unavailable,
+    /// The definition.
+    Rebuilding,
+    /// The definition and the deltas.
+    Ready,
 }

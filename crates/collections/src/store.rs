@@ -13,7 +13,6 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use bytes::Bytes;
-use rhio_core::messages::headers;
 use rhio_core::settings::nats;
 use rhio_crdt::entity_token;
 use rhio_nats::client::Client;
@@ -255,10 +254,10 @@ impl Store {
         last(&self.streams()?.index, keys).await
     }
 
-    /// Reads the stored states from an index sequence to the end. A state that is replaced meanwhile may come twice.
-    pub async fn scan_states(&self, from: u64) -> Result<Scan, StoreError> {
+    /// Reads all stored states. A state that is replaced meanwhile may come twice.
+    pub async fn scan_states(&self) -> Result<Scan, StoreError> {
         let index = &self.streams()?.index;
-        Box::pin(index.scan(&format!("{}{}>", index.prefix(), subjects::shard_prefix(0, 0)), from, false)).await
+        Box::pin(index.scan(&format!("{}{}>", index.prefix(), subjects::shard_prefix(0, 0)), 1, false)).await
     }
 
     /// Reads the subjects of the whole index. See [`record_id`].
@@ -300,15 +299,15 @@ impl Store {
         is_held.then_some(()).ok_or_else(|| StoreError::new(ServerFault::Other, "this replica's lease has expired"))
     }
 
-    /// The last messages of KV keys, in their order. See [`is_deleted`].
+    /// The last messages of KV keys, in their order.
     pub async fn views(&self, keys: &[impl AsRef<str>]) -> Result<Vec<Option<Record>>, StoreError> {
         let keys: Vec<_> = keys.iter().map(|key| key.as_ref().to_owned()).collect();
         last(&self.streams()?.view, keys).await
     }
 
-    /// Reads the KV bucket from a sequence to its end. See [`view_key`] and [`is_deleted`].
-    pub async fn scan_view(&self, from: u64, headers_only: bool) -> Result<Scan, StoreError> {
-        Box::pin(self.streams()?.view.scan(">", from, headers_only)).await
+    /// Reads the KV bucket from a sequence to its end. See [`view_key`].
+    pub async fn scan_view(&self, from: u64) -> Result<Scan, StoreError> {
+        Box::pin(self.streams()?.view.scan(">", from, false)).await
     }
 }
 
@@ -320,12 +319,6 @@ pub(crate) fn record_id(record: &Record) -> Option<String> {
 /// The key of a message of the KV bucket.
 pub fn view_key(record: &Record) -> Option<&str> {
     std::str::from_utf8(&record.subject).ok()?.splitn(3, '.').nth(2)
-}
-
-/// Whether a message of the KV bucket is a delete or purge marker.
-pub fn is_deleted(record: &Record) -> bool {
-    matches!(headers::get(&record.headers, "KV-Operation"), Some(b"DEL" | b"PURGE"))
-        || headers::get(&record.headers, "Nats-Marker-Reason").is_some()
 }
 
 async fn last(

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use crate::collection::Collection;
+
 mod backlog;
 mod client;
-mod ports;
 mod search;
 mod server;
 mod state;
@@ -17,14 +18,14 @@ mod state;
 #[doc(hidden)]
 pub mod wire;
 
-pub use ports::{Local, PeerError, Peers, Phase, Progress, Replication, Source};
+pub use crate::peers::{PeerError, Peers, Replication};
 pub use server::serve;
 pub use state::{MemberState, MemberStatus, State};
 
 const MEMBERS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Synchronizes with each member until it is dropped. It follows changes of the definition.
-pub async fn run(local: impl Local, state: Arc<State>, peers: Arc<dyn Peers>) {
+pub async fn run(local: Collection, state: Arc<State>, peers: Arc<dyn Peers>) {
     loop {
         let members = local.other_members();
         state.set_members(&members);

@@ -38,6 +38,7 @@ pub use schema::Schema;
 pub use seen::Seen;
 pub use state::view::{Change, Entry};
 pub use state::{EntityState, KeyLookup};
+pub use value::size as json_len;
 pub use write::{Op, Write};
 
 /// The properties of an entity, by name.

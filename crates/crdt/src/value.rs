@@ -72,7 +72,7 @@ pub(crate) fn text(value: &Value) -> String {
 }
 
 /// The length of the compact JSON text.
-pub(crate) fn size(value: &impl Serialize) -> usize {
+pub fn size(value: &impl Serialize) -> usize {
     struct Counter(usize);
     impl std::io::Write for Counter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {

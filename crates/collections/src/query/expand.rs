@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use rhio_crdt::{Properties, Reference, references, replace_references};
+use rhio_crdt::{Properties, Reference, json_len, references, replace_references};
 use serde_json::Value;
 
-use super::page::{json_len, max_bytes};
+use super::page::max_bytes;
 use super::view::{Found, View};
 use crate::collection::Collection;
 use crate::error::Error;

@@ -1,8 +1,8 @@
 //! Bounds a page by items, bytes and time.
 
-use std::io;
 use std::time::Duration;
 
+use rhio_crdt::json_len;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -58,25 +58,4 @@ impl<T: Serialize> Page<T> {
     pub fn into_items(self) -> Vec<T> {
         self.items
     }
-}
-
-/// The length of a value's compact JSON.
-pub(super) fn json_len(value: &impl Serialize) -> usize {
-    struct Counter(usize);
-
-    impl io::Write for Counter {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0 += bytes.len();
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    let mut counter = Counter(0);
-    // The counter accepts every write.
-    _ = serde_json::to_writer(&mut counter, value);
-    counter.0
 }

@@ -10,10 +10,12 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::backlog::{Backlog, Outlook};
-use super::ports::{Local, PeerError, Peers, Phase, Progress, Replication, Source};
 use super::search::Search;
 use super::state::{MemberState, State};
 use super::wire::{self, Query, Request, Response, Summary};
+use crate::collection::Collection;
+use crate::peers::{PeerError, Peers, Replication};
+use crate::status::{Phase, Progress, Source};
 use crate::store::{Rejection, Slot, deltas_stream};
 
 /// How often changes are polled for, without IO. The shorter interval applies during [`STARTUP`], and while a recovery
@@ -63,8 +65,8 @@ struct Trigger {
     is_subscribed: bool,
 }
 
-struct Client<'a, L> {
-    local: &'a L,
+struct Client<'a> {
+    local: &'a Collection,
     state: &'a State,
     peers: &'a dyn Peers,
     collection: String,
@@ -88,7 +90,7 @@ struct Client<'a, L> {
 }
 
 /// Runs until it is dropped.
-pub async fn run(local: &impl Local, state: &State, peers: &dyn Peers, name: &str, peer: PublicKey) {
+pub async fn run(local: &Collection, state: &State, peers: &dyn Peers, name: &str, peer: PublicKey) {
     let collection = local.definition().name.clone();
     let stream = deltas_stream(&collection);
     let started = Instant::now();
@@ -167,7 +169,7 @@ fn round_interval(is_settled: bool, is_subscribed: bool) -> Duration {
     }
 }
 
-impl<L: Local> Client<'_, L> {
+impl Client<'_> {
     /// Compares, and fetches what is due. Returns whether nothing is left to wait for.
     async fn round(&mut self, Trigger { progress, digests, .. }: Trigger) -> Result<bool, Failure> {
         let seen = match progress.phase {
@@ -434,7 +436,7 @@ impl<L: Local> Client<'_, L> {
     }
 }
 
-fn outlook(local: &impl Local, peers: &dyn Peers, author: &PublicKey) -> Outlook {
+fn outlook(local: &Collection, peers: &dyn Peers, author: &PublicKey) -> Outlook {
     if !local.is_member(author) {
         return Outlook::Never;
     }

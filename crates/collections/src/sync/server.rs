@@ -9,9 +9,10 @@ use rhio_crdt::{Seen, SignedDelta};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::ports::{Local, Phase};
 use super::state::State;
 use super::wire::{self, MAX_PAGE_DELTAS, Query, Request, Response, Summary};
+use crate::collection::Collection;
+use crate::status::Phase;
 use crate::store::{Part, Store, StoreError};
 
 /// A page ends with the delta that reaches this size, or when the scan has taken this long.
@@ -19,10 +20,10 @@ const MAX_PAGE_BYTES: usize = 1024 * 1024;
 const MAX_SCAN_TIME: Duration = Duration::from_secs(2);
 
 /// Responds to a request from `peer`, the key that its connection has authenticated. `find` looks a collection up by name.
-pub async fn serve<L: Local>(
+pub async fn serve(
     peer: PublicKey,
     request: Bytes,
-    find: impl FnOnce(&str) -> Option<(L, Arc<State>)>,
+    find: impl FnOnce(&str) -> Option<(Collection, Arc<State>)>,
 ) -> Bytes {
     let Some((Request { collection, query }, data)) = wire::decode(&request) else {
         return wire::encode(&Response::Unavailable, &[]);
@@ -50,12 +51,12 @@ pub async fn serve<L: Local>(
     })
 }
 
-async fn compare(local: &impl Local, state: &State, theirs: Summary) -> Result<Bytes, String> {
+async fn compare(local: &Collection, state: &State, theirs: Summary) -> Result<Bytes, String> {
     let progress = local.progress();
     let seen = match progress.phase {
         Phase::Unavailable => return Err("the collection is not ready".into()),
         Phase::Rebuilding => None,
-        Phase::Ready => Some(local.seen().await?),
+        Phase::Ready => Some(local.seen().await.map_err(|error| error.message)?),
     };
     let summary = state.summary(progress, local.definition().digests(), seen.as_ref());
     let (last_seq, data) = match seen.filter(|_| theirs.seen.is_some() && theirs.seen != summary.seen) {

@@ -8,8 +8,8 @@ use rhio_core::id::PublicKey;
 use rhio_crdt::{Digests, FORMAT, Seen};
 use tokio::time::Instant;
 
-use super::ports::Progress;
 use super::wire::{self, Summary};
+use crate::status::Progress;
 
 /// Non-members that the status shows, and for how long after their last request.
 const MAX_UNLISTED: usize = 16;

@@ -7,8 +7,7 @@ use rhio_core::id::PublicKey;
 use rhio_crdt::Seen;
 
 use super::checkpoint::Checkpoint;
-use crate::status::Recovery;
-use crate::sync::Source;
+use crate::status::{Recovery, Source};
 
 /// How long requests are held while no member helps.
 pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(10);

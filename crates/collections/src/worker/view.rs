@@ -1,13 +1,14 @@
 //! Keeps the KV bucket equal to the resolved view. Repairs write only the keys that differ, so watchers keep working.
 
 use bytes::Bytes;
+use rhio_core::messages::verify::content::is_tombstone;
 use rhio_crdt::{id_from_kv_key, kv_key};
 use tracing::info;
 
 use super::session::{Fault, Session};
 use super::stored::view_value;
 use crate::status::State;
-use crate::store::{Op, Part, Record, Rejection, Scan, is_deleted, record_id, view_key};
+use crate::store::{Op, Part, Record, Rejection, Scan, record_id, view_key};
 
 const MAX_PAGE: usize = 512;
 const MAX_PAGE_BYTES: usize = 2 << 20;
@@ -85,7 +86,7 @@ impl Session {
 
     /// Corrects the keys of the bucket's messages in a range. Returns how many of them are entities that exist.
     async fn check_keys(&mut self, from: u64, last: u64) -> Result<u64, Fault> {
-        let mut scan = self.store.scan_view(from, false).await?;
+        let mut scan = self.store.scan_view(from).await?;
         let mut shown = 0;
         loop {
             let (records, is_last) = page(&mut scan, last).await?;
@@ -109,7 +110,7 @@ impl Session {
 
     /// Writes the entities that the bucket has no key for.
     async fn add_missing_keys(&mut self) -> Result<(), Fault> {
-        let mut scan = self.store.scan_states(1).await?;
+        let mut scan = self.store.scan_states().await?;
         loop {
             let (records, is_last) = page(&mut scan, self.index_seq).await?;
             let ids: Vec<_> = records.iter().filter_map(record_id).collect();
@@ -179,7 +180,7 @@ impl Session {
 }
 
 fn shows(record: &Record, value: Option<&Bytes>) -> bool {
-    value == (!is_deleted(record)).then_some(&record.payload)
+    value == (!is_tombstone(&record.headers)).then_some(&record.payload)
 }
 
 /// The next messages up to a sequence, and whether they are the last.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use async_nats::jetstream::{self, kv, stream};
 use bytes::Bytes;
-use rhio_collections::store::{Op, Part, Rejection, Slot, Store, is_deleted, view_key};
+use rhio_collections::store::{Op, Part, Rejection, Slot, Store, view_key};
+use rhio_core::messages::verify::content::is_tombstone;
 use rhio_core::secret::Secret;
 use rhio_core::settings::nats::{Credentials, Nats};
 use rhio_crdt::Token;
@@ -75,7 +76,8 @@ async fn round_trip(store: &Store, app: &jetstream::Context) {
     assert_eq!(bucket.get("id-1").await.unwrap().unwrap(), "id-1");
     assert_eq!(bucket.entry("id-2").await.unwrap().unwrap().operation, kv::Operation::Delete);
     let views = store.views(&["id-1", "id-2"]).await.unwrap();
-    let views: Vec<_> = views.iter().flatten().map(|record| (view_key(record).unwrap(), is_deleted(record))).collect();
+    let views: Vec<_> =
+        views.iter().flatten().map(|record| (view_key(record).unwrap(), is_tombstone(&record.headers))).collect();
     assert_eq!(views, [("id-1", false), ("id-2", true)]);
 
     store.purge_index().await.unwrap();
