@@ -61,7 +61,6 @@ impl<T: Delay> Backoff<T> {
         previous.doubled().max(self.min).min(self.max)
     }
 
-    /// Starts at the first delay.
     pub fn start(self) -> Delays<T> {
         Delays { backoff: self, retries: 0 }
     }

@@ -40,7 +40,6 @@ pub struct CollectionStatus {
     pub purge_failure: Option<String>,
     /// The size of its delta stream, once that has been read.
     pub history: Option<History>,
-    /// Entities that exist.
     pub entities: u64,
     /// Entities that are missing only because their writes break the schema.
     pub hidden: u64,

@@ -21,7 +21,6 @@ pub enum Replication {
     Behind,
     /// It is starting or retrying.
     Waiting,
-    /// An operator has paused it.
     Paused,
 }
 

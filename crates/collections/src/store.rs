@@ -73,7 +73,6 @@ pub enum Op<'a> {
         /// `None` deletes.
         value: Option<Bytes>,
     },
-    /// Replaces the checkpoint.
     Checkpoint {
         payload: Bytes,
         /// The index sequence of the checkpoint that it replaces; 0 for none.

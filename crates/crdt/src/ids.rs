@@ -124,7 +124,6 @@ where
 pub struct Key {
     /// Hash of the author and the client's key.
     pub token: Token,
-    /// Hash of the request.
     pub request: Token,
 }
 

@@ -18,7 +18,6 @@ pub enum Resolver {
     Lww,
     Min,
     Max,
-    /// The sum of the numbers.
     Sum,
     /// The sorted, distinct elements of the arrays.
     Union,

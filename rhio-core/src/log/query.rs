@@ -38,7 +38,6 @@ pub struct Query {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryKind {
-    /// A [`Heartbeat`] with this nonce.
     Heartbeat([u8; 32]),
     /// The records that the author would no longer send.
     Omissions {

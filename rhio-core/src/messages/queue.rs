@@ -62,7 +62,6 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stall<'a> {
     pub count: usize,
-    /// The oldest of them.
     pub oldest: SourceSeq,
     pub subject: &'a [u8],
 }

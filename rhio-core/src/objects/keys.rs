@@ -72,7 +72,6 @@ impl KeyPatterns {
         Ok(Self { patterns: patterns.into(), rules: rules.map_err(PatternError::Invalid)? })
     }
 
-    /// Whether any pattern matches.
     pub fn matches(&self, key: &str) -> bool {
         self.rules.iter().any(|rule| rule.matches(key))
     }

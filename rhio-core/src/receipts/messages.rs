@@ -49,7 +49,6 @@ impl MessageBarrier {
         self.present.within(0..examined.saturating_add(1)).minus(listed).minus(&self.classified)
     }
 
-    /// Records what one of them is.
     pub fn classify(&mut self, seq: u64, kind: Unlisted) {
         match kind {
             Unlisted::Foreign => self.foreign.insert_one(seq),

@@ -41,7 +41,6 @@ pub struct Settings {
     pub forwarding: Forwarding,
     /// The local object store, if there is one.
     pub s3: Option<S3>,
-    /// What may be imported.
     pub import: Import,
 }
 
@@ -133,9 +132,7 @@ pub struct Publish {
 pub struct PublishBucket {
     /// A label for commands and status.
     pub name: Option<String>,
-    /// The local bucket.
     pub bucket: String,
-    /// Which of its keys are published.
     pub filter: KeyFilter,
     /// Keys that are signed only after the data written before them. `None`: those of Spark, Delta and Iceberg.
     pub commit_markers: Option<KeyPatterns>,
@@ -298,7 +295,6 @@ impl Default for Forwarding {
     }
 }
 
-/// The local S3.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct S3 {
     /// Where it is. Default `http://localhost:9000`.
@@ -319,7 +315,6 @@ pub struct S3 {
     pub events: Option<Filter>,
     /// The server-side encryption of written objects. Default: the bucket's.
     pub encryption: Option<String>,
-    /// The KMS key for that.
     pub kms_key_id: Option<String>,
     /// The storage class of written objects. Default: the bucket's.
     pub storage_class: Option<String>,
@@ -340,7 +335,6 @@ pub enum S3Endpoint {
 pub struct S3Credentials {
     pub access_key: String,
     pub secret_key: Secret,
-    /// Token of a temporary session.
     pub session_token: Option<Secret>,
 }
 

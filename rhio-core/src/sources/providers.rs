@@ -58,7 +58,6 @@ struct PeerState {
     is_exhausted: bool,
 }
 
-/// The gap that blocks the subscriber.
 #[derive(Clone, Copy, Debug)]
 struct BlockingGap {
     log: LogId,

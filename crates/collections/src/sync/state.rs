@@ -25,7 +25,6 @@ pub enum MemberState {
     Synced,
     /// The member has deltas that this node lacks.
     Syncing,
-    /// There is no connection.
     Unreachable,
     /// Its name does not resolve, so it has no access. It may be a former member.
     Unresolved,

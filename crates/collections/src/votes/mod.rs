@@ -46,18 +46,15 @@ impl Votes {
         voters
     }
 
-    /// The votes on one hash.
     pub async fn tally(&self, hash: BlobHash) -> Result<Tally, Error> {
         let state = self.0.state(&hash.to_string()).await?;
         Ok(Tally::count(&state, &self.voters()))
     }
 
-    /// One tally for each hash.
     pub async fn tallies(&self, hashes: &[BlobHash]) -> Result<Vec<Tally>, Error> {
         self.map_tallies(hashes, |tally| tally).await
     }
 
-    /// One verdict for each hash.
     pub async fn verdicts(&self, hashes: &[BlobHash]) -> Result<Vec<Verdict>, Error> {
         self.map_tallies(hashes, |tally| tally.verdict()).await
     }

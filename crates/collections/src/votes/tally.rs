@@ -30,7 +30,6 @@ pub struct Vote {
 /// The votes on one hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
-    /// The number of configured voters.
     pub voters: usize,
     /// In the order of the voters.
     pub votes: Vec<Vote>,

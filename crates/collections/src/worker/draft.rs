@@ -68,7 +68,6 @@ struct Speculative {
     keys: HashSet<Token>,
 }
 
-/// One batch.
 pub(super) struct Draft<'a> {
     definition: &'a Definition,
     author: &'a mut Author,

@@ -30,7 +30,6 @@ pub(super) struct Carryover {
 pub(super) struct Evidence<'a> {
     /// The other members that have a key.
     pub(super) members: &'a [PublicKey],
-    /// Those that this site has caught up with.
     pub(super) caught_up: &'a BTreeMap<PublicKey, Source>,
     /// Whether every delta that it knew is back.
     pub(super) has_known: bool,

@@ -60,7 +60,6 @@ impl Schema {
         self.digest
     }
 
-    /// Checks all the properties of an entity.
     pub(crate) fn check_entity(&self, properties: Properties) -> Result<(), Invalid> {
         self.entity.check(&Value::Object(properties), |_, _| true).map_err(|invalid| below("/properties", invalid))
     }

@@ -58,7 +58,6 @@ struct Context {
     draft: Draft,
 }
 
-/// A subschema of the source.
 struct Source<'r> {
     schema: &'r Value,
     resolver: Resolver<'r>,

@@ -131,7 +131,6 @@ impl Cell {
         self.counter.as_ref().map_or(0, |counter| counter.newest.time)
     }
 
-    /// How many numeric adds are superseded.
     pub(crate) fn superseded_adds(&self) -> u64 {
         self.counter.as_ref().map_or(0, |counter| counter.superseded.0)
     }

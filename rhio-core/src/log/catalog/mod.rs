@@ -167,7 +167,6 @@ impl Catalog {
         self.entries.iter().for_each(|entry| put_entry(out, entry));
     }
 
-    /// Decodes the entries.
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let count = reader.varint("entry count")?;
         check_count(count)?;

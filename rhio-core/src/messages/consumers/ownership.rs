@@ -1,4 +1,7 @@
 //! Which consumers of a destination stream rhio may change, and for which subscription.
+//!
+//! A standby site keeps a paused *copy* of each source consumer. *Promoting* hands it to the application and starts a new *term*;
+//! *demoting* pauses it again. A *drill* is a forced promotion while the source is still active, as in a failover test.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! What `rhio promote` does with one consumer.
+//!
+//! Promoting hands a paused consumer at a standby site to the application. A planned promotion first proves that the consumer
+//! has its source's position. A forced one does not, and is a *drill* (a failover test) if the source is still active.
 
 use super::roles::{PromotionKind, Relation, Role, Site, compare};
 use super::tally::Tally;

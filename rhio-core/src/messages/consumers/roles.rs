@@ -39,7 +39,6 @@ pub struct Term {
     pub promotion: Option<PromotionKind>,
 }
 
-/// A consumer at one site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Site {
     pub role: Role,

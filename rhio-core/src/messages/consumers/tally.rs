@@ -1,4 +1,7 @@
 //! Counts what a local consumer would deliver, to compare that with the source's backlog.
+//!
+//! A planned promotion runs this before it activates the consumer. A *drill* is an earlier failover test, in which this site
+//! consumed messages while the source stayed active.
 
 use super::cursor::{Location, Visitor, is_selected};
 use crate::subject::Filter;

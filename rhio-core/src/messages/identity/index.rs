@@ -24,7 +24,6 @@ pub struct Entry {
     pub origin: usize,
 }
 
-/// The result of a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lookup {
     /// This message has the position.

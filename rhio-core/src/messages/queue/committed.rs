@@ -11,7 +11,6 @@ use crate::messages::identity::source::precedes;
 /// Subscriptions that are tracked per publication. The least recent one is dropped, and returns with its next commit.
 const MAX_COMMITS: usize = 256;
 
-/// One acknowledgement of a subscription.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
     pub peer: PublicKey,

@@ -12,7 +12,6 @@ use crate::log::record::Position;
 /// Commits that are read without a match before the next message is located by a seek.
 const MAX_SCAN: usize = 1024;
 
-/// A log of the publication.
 #[derive(Clone, Copy, Debug)]
 pub struct LogRange {
     log: LogId,
@@ -48,7 +47,6 @@ pub trait Evidence {
 
 #[derive(Debug)]
 pub struct Lookup {
-    /// Their positions.
     pub messages: Vec<Position>,
     /// The logs that may list them, ordered by epoch.
     pub logs: Vec<LogRange>,

@@ -12,7 +12,6 @@ const WINDOW_BYTES: usize = 2 * 1024 * 1024;
 
 pub trait Sequenced {
     fn seq(&self) -> u64;
-    /// The size of its payload.
     fn size(&self) -> usize;
 }
 

@@ -66,7 +66,6 @@ impl Horizon {
 pub struct Record<'a> {
     /// Its local subject.
     pub subject: &'a [u8],
-    /// Its [`fingerprint`].
     pub fingerprint: u64,
     /// When the source stored it.
     pub time: u64,

@@ -58,7 +58,6 @@ pub struct Selector {
     pub subject: Option<(Bytes, SubjectProof)>,
 }
 
-/// What a proof is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// An object of the descriptor's bucket.

@@ -78,7 +78,6 @@ pub struct Request<'a> {
 /// The answer to a request for an object's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Send it.
     Serve,
     /// Send it, because the replicas have not delivered it in time.
     TimedOut,

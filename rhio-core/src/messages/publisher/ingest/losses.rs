@@ -45,7 +45,6 @@ impl LossHistory {
     }
 }
 
-/// The possible losses of one log.
 #[derive(Debug)]
 pub(super) struct PossibleLosses {
     log: LogId,

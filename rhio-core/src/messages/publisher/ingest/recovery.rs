@@ -6,7 +6,6 @@ use crate::id::SourceSeq;
 use crate::log::session::Mismatch;
 use crate::messages::publisher::signer::{MAX_CLOSED, Tail};
 
-/// The cause of a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
 pub enum Recovery {
     #[default]

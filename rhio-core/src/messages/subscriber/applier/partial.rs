@@ -19,7 +19,6 @@ const MAX_BYTES: usize = 4 * 1024 * 1024;
 const MAX_OPERATIONS: usize = 64;
 const MAX_OMISSIONS: usize = 8;
 
-/// The verified parts of one operation.
 #[derive(Debug)]
 pub(super) struct PartialOperation {
     operation: OpHash,

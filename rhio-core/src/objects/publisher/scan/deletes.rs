@@ -121,7 +121,6 @@ impl ScanScheduler {
         true
     }
 
-    /// The listing of a table is complete.
     pub(super) fn end_batch_listing(&mut self, table: &str) {
         if let Some(batch) = self.deletes.batch(table) {
             batch.is_listed = true;

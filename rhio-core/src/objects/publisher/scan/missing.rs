@@ -26,7 +26,6 @@ pub(super) struct Missing {
     in_flight: BTreeSet<ObjectKey>,
     /// Keys that were absent before a witness was found, and await their second check.
     witnessed: BTreeSet<ObjectKey>,
-    /// A witness request is queued.
     is_witness_queued: bool,
     /// A sample of the last listing's keys.
     witnesses: Vec<ObjectKey>,

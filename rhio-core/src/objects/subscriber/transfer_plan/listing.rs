@@ -75,7 +75,6 @@ impl TransferPlan {
         self.objects.iter_from(0).filter_map(|(_, key, object)| self.live(key, object)).chain(remote)
     }
 
-    /// Adds the live objects to a page.
     pub fn list<T>(&self, page: &mut Page<T>, describe: impl Fn(LiveObject<'_>) -> T) {
         page.fill(
             |from| self.selection.remote.iter_from_key(from).map(|entry| (entry.0.as_str(), entry)),
@@ -107,7 +106,6 @@ impl TransferPlan {
         self.objects.numbers(phase.stamp(), stored).minus(&lost)
     }
 
-    /// The live object under a key.
     pub fn live_object(&self, key: &ObjectKey) -> Option<LiveObject<'_>> {
         let remote = &self.selection.remote;
         match remote.slot(key).and_then(|slot| remote.get(slot)) {

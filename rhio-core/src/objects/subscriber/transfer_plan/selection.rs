@@ -68,7 +68,6 @@ impl Remote {
 #[derive(Debug, Default)]
 pub(super) struct Selection {
     selector: Option<Arc<dyn Selector>>,
-    /// The selector's encoding.
     pub encoded: Bytes,
     pub remote: ObjectTable<Remote>,
     /// The unselected entries whose objects are stored.

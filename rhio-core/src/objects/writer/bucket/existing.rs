@@ -52,7 +52,6 @@ pub enum Origin {
     None,
     /// It was written for another key: an application copied the object, or the server takes two keys for one.
     OtherKey,
-    /// It was written for this key.
     ThisKey {
         /// It names the subscription's author.
         same_author: bool,

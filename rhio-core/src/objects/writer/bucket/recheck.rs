@@ -38,7 +38,6 @@ pub enum Mutation {
 pub struct Suspect {
     /// When it was last reported, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// The request may be a delete.
     pub may_delete: bool,
 }
 
