@@ -66,6 +66,7 @@ impl Record {
 
 /// What a standby does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: StandbyDecision
 pub enum Decision {
     /// Another replica holds the lease, or may.
     Wait,

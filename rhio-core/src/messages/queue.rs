@@ -60,6 +60,7 @@ pub enum Outcome {
 
 /// Messages that wait for a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: QueueStall
 pub struct Stall<'a> {
     pub count: usize,
     pub oldest: SourceSeq,
@@ -67,6 +68,7 @@ pub struct Stall<'a> {
 }
 
 /// The unacknowledged messages of one queue. `A` is the handle that acknowledges one.
+// rename: AckLedger
 pub struct Ledger<A> {
     /// The consumer's `max_ack_pending`.
     capacity: usize,

@@ -1,6 +1,6 @@
 //! Which messages of a log a destination stream stores.
 //!
-//! A session reports what it commits as [`Delta`]s, and the stream's [`Extent`] reveals removals. Whatever these leave open
+//! A session reports what it commits as [`CoverageDelta`]s, and the stream's [`Extent`] reveals removals. Whatever these leave open
 //! is settled by an [`Audit`], which compares the log with the stream.
 
 use std::ops::Range;
@@ -55,6 +55,7 @@ fn next(mark: Option<Mark>) -> u64 {
 /// Builds ranges from a log's records. A range spans the sequences between two stored records, which the log does not list,
 /// unless the author reports losses there or operations are missing.
 #[derive(Debug, Default)]
+// rename: StoredRangeBuilder
 pub struct Spans {
     next_operation: u64,
     /// The last record, if it is stored.
@@ -85,6 +86,7 @@ pub fn has_losses(operation: &Operation) -> bool {
 
 /// Consecutive operations that a session has committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: CoverageDelta
 pub struct Delta {
     /// The checkpoint before them.
     pub after: Option<Head>,

@@ -7,6 +7,7 @@ use crate::ranges::Ranges;
 
 /// What a message that no log lists turns out to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: UnlistedMessage
 pub enum Unlisted {
     /// A replica of another author's message. It is not waited for.
     Foreign,

@@ -42,6 +42,7 @@ pub struct Missing {
 
 /// Collects what is missing, by node and reason.
 #[derive(Clone, Debug, Default)]
+// rename: MissingItems
 pub struct Tally(pub Vec<Missing>);
 
 impl Tally {

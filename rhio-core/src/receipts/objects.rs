@@ -80,6 +80,7 @@ impl Need {
 }
 
 /// A node's receipts for the current catalog.
+// rename: NodeReceipts
 pub trait Signed {
     /// Whether one of them covers this entry.
     fn covers(&self, entry: u64) -> bool;

@@ -46,6 +46,7 @@ pub struct Settings {
 
 /// The peers and entries that a router reconciles to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: DesiredEntries
 pub struct Desired {
     /// This node's own name.
     pub name: Option<String>,
@@ -349,6 +350,7 @@ pub struct Import {
 
 /// What a subscription does when its author is offline and no replica has the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: OnMissingMessage
 pub enum Missing {
     /// It waits: the author may have it.
     #[default]

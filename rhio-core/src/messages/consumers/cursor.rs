@@ -22,6 +22,7 @@ pub enum Location {
 }
 
 /// Takes the destination's messages in order.
+// rename: DestinationVisitor
 pub trait Visitor {
     /// The first local sequence that it needs.
     fn start(&self) -> u64;
@@ -41,6 +42,7 @@ pub fn is_selected(filters: &[Filter], subject: &[u8]) -> bool {
 
 /// Why a cursor goes no further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: StopReason
 pub enum Stop {
     /// It has passed the last message.
     End,
@@ -54,6 +56,7 @@ pub enum Stop {
 
 /// One consumer's scan of the destination. It passes only messages that are acknowledged or outside its filters.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ConsumerCursor
 pub struct Cursor {
     /// The consumer's local filters; empty for all subjects.
     pub filters: Vec<Filter>,

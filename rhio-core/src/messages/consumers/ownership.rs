@@ -58,6 +58,7 @@ pub struct Challenge {
 
 /// What a subscription does with a consumer that it selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ConsumerAction
 pub enum Claim {
     /// Create it if necessary, and move it.
     Follow,

@@ -8,6 +8,7 @@ use super::tally::Tally;
 
 /// A consumer that exists at both sites.
 #[derive(Clone, Copy, Debug)]
+// rename: PromotionCandidate
 pub struct Candidate {
     /// At the site that is being promoted.
     pub local: Site,
@@ -16,17 +17,19 @@ pub struct Candidate {
     /// This site publishes the consumer too.
     pub is_shared: bool,
     /// The source has just replied.
+    // rename: is_source_current
     pub is_fresh: bool,
 }
 
 /// What a planned promotion needs before it activates a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: PromotionPlan
 pub enum Plan {
     /// Nothing: it is active, and the source follows it.
     Keep,
     /// Nothing: it is paused, and no site has a newer position.
     Resume,
-    /// A [`Proof`] that its position equals the source's.
+    /// A [`BacklogDifference`] that its position equals the source's.
     Prove,
     /// It is refused, because both sites are active.
     RefuseBothActive,
@@ -36,6 +39,7 @@ pub enum Plan {
 
 /// The difference between the messages that are pending at the source and at this site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: BacklogDifference
 pub struct Proof {
     /// Pending at the source only.
     pub skipped: u64,

@@ -40,6 +40,7 @@ pub struct Term {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ConsumerAtSite
 pub struct Site {
     pub role: Role,
     /// `None` at a 0.4 peer, which sends no terms.
@@ -50,6 +51,7 @@ pub struct Site {
 
 /// How the local consumer relates to the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: SiteRelation
 pub enum Relation {
     /// It is paused, and takes the source's position.
     Follows,

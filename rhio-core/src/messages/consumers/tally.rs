@@ -8,6 +8,7 @@ use crate::subject::Filter;
 
 /// One consumer's scan from its position to the end of the destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// rename: BacklogScan
 pub struct Tally {
     /// The local sequence up to which this site has acknowledged the messages that the source lacks.
     pub base: u64,

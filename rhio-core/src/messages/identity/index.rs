@@ -17,6 +17,7 @@ const MAX_ENTRIES: usize = 1 << 18;
 
 /// A message of the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: IndexedMessage
 pub struct Entry {
     /// Its sequence in the destination.
     pub local: LocalSeq,
@@ -25,12 +26,13 @@ pub struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: IndexLookup
 pub enum Lookup {
     /// This message has the position.
     Found(Entry),
     /// No message has it.
     Absent,
-    /// [Insert](Index::insert) the messages from the first to the last of these sequences, then look up again.
+    /// [Insert](DestinationIndex::insert) the messages from the first to the last of these sequences, then look up again.
     Load(LocalSeq, LocalSeq),
 }
 
@@ -46,6 +48,7 @@ struct Block {
 }
 
 #[derive(Debug)]
+// rename: DestinationIndex
 pub struct Index {
     blocks: Vec<Block>,
     block_len: usize,
@@ -69,6 +72,7 @@ impl Index {
     }
 
     /// Adds the next message of the first scan to the zone map.
+    // rename: add_to_zone_map
     pub fn survey(&mut self, local: LocalSeq, Position { time, .. }: Position) {
         let one = Block { first: local, last: local, len: 1, oldest: time, newest: time, unloaded: Some(time) };
         match self.blocks.last_mut().filter(|block| block.len < self.block_len) {
@@ -118,7 +122,7 @@ impl Index {
         self.entries.get(&(time, position.seq)).map_or(Lookup::Absent, |entry| Lookup::Found(*entry))
     }
 
-    /// Adds a message of a block that [`Lookup::Load`] asked for. Of two with one position, the earlier one stays.
+    /// Adds a message of a block that [`IndexLookup::Load`] asked for. Of two with one position, the earlier one stays.
     pub fn insert(&mut self, position: Position, entry: Entry) {
         if position.time < self.time {
             return;

@@ -14,6 +14,7 @@ const CONCLUSIVE_RUN: usize = 4;
 
 /// Who wrote a twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: TwinWriter
 pub enum Writer {
     /// An application, a restore or a mirror.
     Local,
@@ -35,6 +36,7 @@ pub struct Candidate<T> {
 
 /// Collects the last twins while a log is read in order.
 #[derive(Debug)]
+// rename: TwinPrefix
 pub struct Prefix<T> {
     /// Records before this timestamp predate their own stream, so their author has copied them.
     inherited_before: u64,
@@ -50,7 +52,7 @@ impl<T> Prefix<T> {
         Self { inherited_before: created, candidates: BTreeMap::new(), run: 0, has_gap: false }
     }
 
-    /// Whether a twin vouches for this record alone. Its digest must then be verified before [`Prefix::twin`].
+    /// Whether a twin vouches for this record alone. Its digest must then be verified before [`TwinPrefix::twin`].
     pub fn is_exact(&self, record: &ManifestEntry, writer: Writer) -> bool {
         writer == Writer::Rival && record.position.time >= self.inherited_before
     }
@@ -60,7 +62,7 @@ impl<T> Prefix<T> {
         !(self.has_gap && self.is_exact(record, writer))
     }
 
-    /// The next record has an [accepted](Prefix::accepts) twin from the origin with this number.
+    /// The next record has an [accepted](TwinPrefix::accepts) twin from the origin with this number.
     pub fn twin(&mut self, record: ManifestEntry, origin: usize, writer: Writer, twin: T) {
         self.run += 1;
         // A mirror drops some headers, so a local copy can have another digest.

@@ -5,6 +5,7 @@ use crate::log::record::Position;
 
 /// Whether a log lists a message of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ListedInLog
 pub enum Listing {
     /// An operation lists the message, with the same sequence and timestamp.
     Listed,

@@ -27,6 +27,7 @@ const ATTRIBUTION_TTL_MS: u64 = 100;
 
 /// The source stream and its reader when signing starts.
 #[derive(Clone, Copy, Debug)]
+// rename: SourceAtStart
 pub struct Source {
     /// The stream's `Created` time, in nanoseconds since the Unix epoch.
     pub created: u64,
@@ -58,6 +59,7 @@ enum Attribution {
 
 /// Messages that left the stream before they were signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: UnsignedLoss
 pub struct Gap {
     /// How many were not counted before.
     pub count: u64,

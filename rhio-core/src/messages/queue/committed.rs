@@ -12,6 +12,7 @@ use crate::messages::identity::source::precedes;
 const MAX_COMMITS: usize = 256;
 
 #[derive(Clone, Debug)]
+// rename: SubscriberAck
 pub struct Acknowledged {
     pub peer: PublicKey,
     /// What the subscription writes.
@@ -28,6 +29,7 @@ pub struct Acknowledged {
 
 /// The latest acknowledgement of each subscription.
 #[derive(Clone, Debug, Default)]
+// rename: SubscriberAcks
 pub struct Committed(Vec<Acknowledged>);
 
 impl Committed {

@@ -27,6 +27,7 @@ impl LogRange {
 }
 
 /// The reads that a lookup needs. A log that ends before its range does is an error.
+// rename: LookupReads
 pub trait Evidence {
     type Error;
     /// A position in a log.
@@ -46,6 +47,7 @@ pub trait Evidence {
 }
 
 #[derive(Debug)]
+// rename: RedeliveryLookup
 pub struct Lookup {
     pub messages: Vec<Position>,
     /// The logs that may list them, ordered by epoch.

@@ -17,6 +17,7 @@ pub trait Sequenced {
 
 /// The numbers of one delivery.
 #[derive(Clone, Copy, Debug)]
+// rename: DeliveryNumbers
 pub struct Numbered {
     /// The message's sequence number in the stream.
     pub seq: u64,

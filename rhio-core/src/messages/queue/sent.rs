@@ -24,6 +24,7 @@ const MAX_RANGES: usize = 4096;
 
 /// What a pull asks for.
 #[derive(Clone, Debug)]
+// rename: RequestedPayloads
 pub struct Wanted {
     pub subjects: Subjects,
     /// The watermarks up to which it wants no payloads.
@@ -32,6 +33,7 @@ pub struct Wanted {
 
 /// The subjects that a subscription writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: SubscribedSubjects
 pub struct Subjects {
     pub filter: Filter,
     /// What it leaves to an overlapping subscription.
@@ -76,6 +78,7 @@ impl Wanted {
 
 /// What a batch carries for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: PayloadStatus
 pub enum Payload {
     /// Its payload.
     Sent,

@@ -23,6 +23,7 @@ impl Usage {
 
 /// The destination when a resync starts.
 #[derive(Clone, Copy, Debug, Default)]
+// rename: DestinationUsage
 pub struct Retained {
     /// Against `max_msgs`.
     pub messages: Usage,
@@ -35,6 +36,7 @@ pub struct Retained {
 
 /// The budget of one resync.
 #[derive(Debug)]
+// rename: BackfillBudget
 pub struct Backfill {
     /// Older messages would have been removed by the stream's limits.
     pub not_before: u64,

@@ -46,6 +46,7 @@ pub fn fingerprint(subject: &[u8], block: &[u8], payload: &[u8]) -> u64 {
 
 /// Which source timestamps can have a copy.
 #[derive(Clone, Copy, Debug)]
+// rename: MigrationHorizon
 pub struct Horizon {
     /// When the author's first log began. The original had stopped by then.
     pub migrated: u64,
@@ -119,6 +120,7 @@ impl Stored {
 
 /// Matches a log's records, in their order, against a sliding window of copies.
 #[derive(Debug)]
+// rename: LegacyCopyMatcher
 pub struct Matcher {
     streams: Streams,
     capacity: usize,
@@ -157,7 +159,7 @@ impl Matcher {
     }
 
     /// Advances the window to records from `time` on, if half of it is spent. Returns whether it needs a refill:
-    /// [`add`](Self::add) copies while it [has capacity](Self::has_room), then [`seal`](Self::seal) it.
+    /// [`add`](Self::add) copies while it [has capacity](Self::has_capacity), then call [`end_refill`](Self::end_refill).
     pub fn slide(&mut self, time: u64) -> bool {
         let (Some(median), earliest) = (self.median, time.saturating_sub(self.skew)) else { return true };
         if self.is_complete || self.used < self.capacity / 2 && median >= earliest {
@@ -169,6 +171,7 @@ impl Matcher {
     }
 
     /// Whether the window takes another copy.
+    // rename: has_capacity
     pub fn has_room(&self) -> bool {
         self.window.len() < self.capacity
     }
@@ -179,6 +182,7 @@ impl Matcher {
     }
 
     /// Ends a refill. Spare capacity means that no copies follow.
+    // rename: end_refill
     pub fn seal(&mut self) {
         self.is_complete = self.has_room();
         let middle = self.window.len() / 2;

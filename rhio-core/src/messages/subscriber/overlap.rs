@@ -57,6 +57,7 @@ impl Entry<'_> {
 
 /// The subjects that a subscription writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: SubscriptionScope
 pub struct Scope {
     /// What it subscribes to.
     pub filter: Filter,
@@ -102,6 +103,7 @@ impl Scope {
     }
 
     /// Watermarks that leave out everything that the primaries write.
+    // rename: watermarks
     pub fn floors(&self) -> impl Iterator<Item = Floor> {
         let through = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
         self.primaries.iter().filter_map(move |of| Some(Floor { filter: of.intersection(&self.filter)?, through }))

@@ -48,6 +48,7 @@ fn split_size(block: &[u8]) -> Option<(Vec<u8>, u64)> {
 }
 
 /// Whether a subject is a key of a KV bucket.
+// rename: is_kv_key
 pub fn is_key(subject: &[u8]) -> bool {
     subject.starts_with(b"$KV.")
 }
@@ -58,6 +59,7 @@ pub fn is_versioned(subject: &[u8]) -> bool {
 }
 
 /// Whether a server wrote the message to mark an emptied subject. Each site's server writes its own.
+// rename: is_server_marker
 pub fn is_marker(block: &[u8]) -> bool {
     headers::get(block, "Nats-Marker-Reason").is_some()
 }

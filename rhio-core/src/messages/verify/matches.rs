@@ -10,16 +10,18 @@ use crate::messages::identity::source::precedes;
 
 /// With the map's overhead, about 32 MiB.
 const MAX_CHUNKS: usize = 640_000;
-/// Subjects in each of the two generations that [`Order`] remembers.
+/// Subjects in each of the two generations that [`OrderCheck`] remembers.
 const GENERATION: usize = 100_000;
 
-/// [`Matches`] has reached its memory limit.
+/// [`MatchedSequences`] has reached its memory limit.
 #[derive(Debug, Error)]
 #[error("the destination's messages span too many sequences to compare within the memory limit")]
+// rename: TooManySequences
 pub struct TooMany;
 
 /// A sparse bitmap of local sequences.
 #[derive(Debug, Default)]
+// rename: MatchedSequences
 pub struct Matches(BTreeMap<u64, u128>);
 
 impl Matches {
@@ -42,6 +44,7 @@ impl Matches {
 
 /// Finds where the destination's order departs from the source's.
 #[derive(Debug, Default)]
+// rename: OrderCheck
 pub struct Order {
     hasher: RandomState,
     last: [HashMap<u64, Position>; 2],

@@ -45,6 +45,7 @@ pub enum Query {
 
 /// A message in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: FingerprintEntry
 pub struct Listed {
     /// Where the source stores it.
     pub seq: u64,
@@ -55,6 +56,7 @@ pub struct Listed {
 
 /// A message that the source holds and publishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: PublishedMessage
 pub struct Held {
     /// The timestamp of its published position.
     pub time: u64,

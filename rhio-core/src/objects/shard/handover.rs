@@ -3,7 +3,7 @@
 //! It needs a confirmation from every owner under its own configuration. An owner confirms only a key that it owns under
 //! *its* configuration, has verified, and is not deleting. Confirmations are void once the requester's configuration changes.
 //!
-//! So a member deletes a copy that it has confirmed only in a [`Round`] that starts after the confirmation. The owners of the
+//! So a member deletes a copy that it has confirmed only in a [`HandoverRound`] that starts after the confirmation. The owners of the
 //! last round to start therefore keep their copies, however the configurations differ.
 
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,7 @@ pub enum Verdict {
 
 /// What a member knows about a copy before it reads its bucket.
 #[derive(Clone, Copy, Debug)]
+// rename: LocalCopyState
 pub struct Holding {
     /// It has replicated the requested version.
     pub is_stored: bool,
@@ -66,6 +67,7 @@ impl Verdict {
 
 /// One attempt to hand over one copy. It is never stored, so a restart asks again.
 #[derive(Clone, Debug)]
+// rename: HandoverRound
 pub struct Round {
     generation: u64,
     verdicts: Vec<(PublicKey, Option<Verdict>)>,
@@ -96,7 +98,7 @@ impl Round {
         self.verdicts.iter().all(|(_, verdict)| matches!(verdict, Some(Verdict::Stored | Verdict::Confirmed)))
     }
 
-    /// Whether the copy may be deleted now. The member must count as [deleting](Holding::is_deleting) it from before this call.
+    /// Whether the copy may be deleted now. The member must count as [deleting](LocalCopyState::is_deleting) it from before this call.
     pub fn may_delete(&self, generation: u64) -> bool {
         generation == self.generation && self.verdicts.iter().all(|(_, verdict)| *verdict == Some(Verdict::Confirmed))
     }

@@ -13,10 +13,12 @@ const MAX_KEYS: usize = 10_000;
 
 /// The large objects that have been attempted and are not up to date: the last catalog entry, and how many came before it.
 #[derive(Debug, Default)]
+// rename: ReplacementTracker
 pub struct Churn(HashMap<ObjectKey, (u64, u32)>);
 
 /// A transfer of one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: VersionAttempt
 pub struct Attempt {
     size: u64,
     /// Versions that were attempted since the object was last up to date.

@@ -25,6 +25,7 @@ const MAX_REQUESTS: usize = 32;
 
 /// What to do with the next blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: DeltaStep
 pub enum Step {
     /// Fetch them all.
     Fetch(Range<u64>),
@@ -41,6 +42,7 @@ pub enum Step {
 
 /// The plan for one object. Its parts share it.
 #[derive(Clone, Copy, Debug)]
+// rename: DeltaPlanner
 pub struct Planner {
     /// Leading blocks of the new version for which the copy has all bytes.
     overlap: u64,
@@ -62,7 +64,7 @@ impl Planner {
         start..self.overlap.min(start + WINDOW)
     }
 
-    /// The step for the front of a range that is not empty. Only [`Step::Fetch`] can leave a window.
+    /// The step for the front of a range that is not empty. Only [`DeltaStep::Fetch`] can leave a window.
     pub fn step(&self, Range { start, end }: Range<u64>) -> Step {
         if start >= self.overlap || self.failures >= MAX_FAILURES {
             return Step::Fetch(start..end);

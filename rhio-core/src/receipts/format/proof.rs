@@ -51,6 +51,7 @@ pub enum ProofError {
 
 /// Picks an item of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ItemSelector
 pub struct Selector {
     /// The item's index in the operation.
     pub index: usize,
@@ -77,6 +78,7 @@ pub enum Item {
 
 /// How a receipt is tied to the item's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+// rename: ReceiptBinding
 pub enum Binding {
     /// Hashes link the receipt's head to the operation, so the signer saw exactly this item.
     Chain,

@@ -36,6 +36,7 @@ pub enum ReceiptError {
 
 /// What the numbers of a receipt stand for.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ReceiptScope
 pub enum Scope {
     /// Source sequences. Only messages that the log lists and that match the filter are covered.
     Messages(Filter),
@@ -45,6 +46,7 @@ pub enum Scope {
 
 /// Everything that a receipt states besides its numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ReceiptClaim
 pub struct Claim {
     pub author: PublicKey,
     pub log: LogId,

@@ -25,6 +25,7 @@ pub(super) const MAX_ENTRIES: usize = 4096;
 
 /// How much of what a subscriber wants another subscriber has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ReplicaCoverage
 pub enum Coverage {
     /// Enough to serve it.
     Enough,
@@ -56,6 +57,7 @@ impl Coverage {
 
 /// A peer that reads the log from the author now.
 #[derive(Clone, Copy, Debug)]
+// rename: ReplicaCandidate
 pub struct Candidate {
     pub peer: PublicKey,
     /// It has offered, on its current connection, to forward the author's data.
@@ -65,6 +67,7 @@ pub struct Candidate {
 
 /// A subscriber that asks the author for data.
 #[derive(Clone, Copy, Debug)]
+// rename: RedirectRequest
 pub struct Request<'a> {
     pub subscriber: PublicKey,
     /// Its subject filter; empty for a bucket.
@@ -77,6 +80,7 @@ pub struct Request<'a> {
 
 /// The answer to a request for an object's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ContentDecision
 pub enum Content {
     Serve,
     /// Send it, because the replicas have not delivered it in time.

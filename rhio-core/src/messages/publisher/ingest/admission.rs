@@ -9,6 +9,7 @@ use crate::messages::signed::{Inadmissible, Signatures};
 
 /// A message's classification, including any evidence that had to be read from the stream.
 #[derive(Debug)]
+// rename: MessageClass
 pub enum Content {
     /// An application's message.
     Record {

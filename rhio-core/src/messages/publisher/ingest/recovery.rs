@@ -7,6 +7,7 @@ use crate::log::session::Mismatch;
 use crate::messages::publisher::signer::{MAX_CLOSED, Tail};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
+// rename: RecoveryCause
 pub enum Recovery {
     #[default]
     #[error("the publisher is starting")]
@@ -53,6 +54,7 @@ impl Recovery {
 
 /// The result of a poll of the source stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: SourceBounds
 pub struct Bounds {
     /// Its `Created` time, in nanoseconds since the Unix epoch.
     pub created: u64,

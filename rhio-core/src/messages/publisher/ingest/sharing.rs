@@ -19,6 +19,7 @@ const DELIVERY_COST: usize = 256;
 
 /// Detects a shared consumer that delivers more unwanted than wanted bytes.
 #[derive(Clone, Copy, Debug, Default)]
+// rename: UnwantedBytes
 pub struct Waste(usize);
 
 impl Waste {

@@ -26,6 +26,7 @@ pub enum Admission {
 
 /// The puts that are held back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: AdmissionCounts
 pub struct Screened {
     pub pending: u64,
     pub denied: u64,

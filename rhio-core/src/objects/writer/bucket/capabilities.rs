@@ -200,6 +200,7 @@ impl fmt::Display for BucketCapabilities {
 
 /// What the writer has observed besides the server's capabilities.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+// rename: WriteObservations
 pub struct Observations {
     /// HEADs that must find nothing before they are skipped again.
     heads_required: u32,

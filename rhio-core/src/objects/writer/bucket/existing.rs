@@ -6,14 +6,15 @@
 //! - One with the same content is adopted and becomes a replica, except in a bucket that this node publishes. There, two nodes
 //!   that subscribe to each other would both adopt theirs, publish its deletion, and delete it.
 //!
-//! A decision starts from one HEAD. Where that is not enough it returns `Err` with the [`Check`] that it needs. The caller
-//! runs the check, records it in the [`Evidence`] and calls again.
+//! A decision starts from one HEAD. Where that is not enough it returns `Err` with the [`ObjectCheck`] that it needs. The caller
+//! runs the check, records it in the [`ObjectCheckResults`] and calls again.
 
 use crate::object::ObjectKey;
 use crate::objects::subscriber::transfer_plan::PriorState;
 
 /// A question that costs a request. Each is asked at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ObjectCheck
 pub enum Check {
     /// Does a listing contain exactly this key?
     IsListed,
@@ -32,6 +33,7 @@ pub enum Check {
 
 /// The results of the checks so far.
 #[derive(Clone, Debug, Default)]
+// rename: ObjectCheckResults
 pub struct Evidence(Vec<(Check, bool)>);
 
 impl Evidence {
@@ -47,6 +49,7 @@ impl Evidence {
 
 /// rhio's metadata on an object, compared with the source's object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ObjectOrigin
 pub enum Origin {
     /// It has none.
     None,
@@ -64,6 +67,7 @@ pub enum Origin {
 
 /// An object at the destination, as a HEAD shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: DestinationObject
 pub struct Existing {
     /// Who wrote it, according to its metadata.
     pub origin: Origin,

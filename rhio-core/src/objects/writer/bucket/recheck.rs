@@ -69,6 +69,7 @@ impl Suspects {
 
 /// The catalog's latest entry for a suspect.
 #[derive(Clone, Debug, PartialEq, Eq)]
+// rename: ExpectedEntry
 pub struct Expected {
     /// The author's key.
     pub key: ObjectKey,
@@ -81,6 +82,7 @@ pub struct Expected {
 
 /// What a late request has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: LateWriteDamage
 pub enum Damage {
     /// An older version has replaced the current one.
     Outdated,
@@ -153,6 +155,7 @@ impl Watched {
 
 /// The schedule of one subscription's checks.
 #[derive(Debug, Default)]
+// rename: RecheckSchedule
 pub struct Rechecks {
     watched: BTreeMap<KeyId, Watched>,
     follows_deletes: bool,
