@@ -85,7 +85,7 @@ impl Stream for Subscription {
     type Item = Message;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Message>> {
-        let next = self.0.poll_next(context);
+        let next = self.0.receiver.poll_recv(context);
         next.map(|message| message.map(|message| Message { payload: message.shared_payload() }))
     }
 }
@@ -112,19 +112,19 @@ pub struct Client {
 impl Client {
     /// Sets how many publications and subscriptions poll their streams through this client.
     pub fn set_pollers(&self, count: usize) {
-        self.pool.settings().pollers.store(count, Ordering::Relaxed);
+        self.pool.servers.pollers.store(count, Ordering::Relaxed);
         self.polls.prune();
     }
 
     /// The [idle interval](crate::connection::idle::idle_interval) of this client's pollers.
     pub fn idle_interval(&self) -> Duration {
-        self.pool.settings().idle_interval()
+        self.pool.servers.idle_interval()
     }
 
     /// Replaces the credentials of new connections and of reconnects. Established connections stay, so the credentials must
     /// be for the same account.
     pub fn set_credentials(&self, credentials: Option<Credentials>) {
-        self.pool.settings().set_credentials(credentials);
+        self.pool.servers.set_credentials(credentials);
     }
 
     /// Whether the CA file held the server's own certificate when this client was made. That choice of verifier is final.
@@ -147,18 +147,18 @@ impl Client {
 
     /// Whether the streams are in another JetStream domain than the connected server.
     pub(crate) fn is_remote_domain(&self) -> bool {
-        self.pool.settings().domain.is_some() && self.is_other_domain(&self.reconnecting.server_info())
+        self.pool.servers.domain.is_some() && self.is_other_domain(&self.reconnecting.server_info())
     }
 
     /// Whether a JetStream domain is configured that is not this server's.
     fn is_other_domain(&self, server: &reconnecting::ServerInfo) -> bool {
-        let domain = &self.pool.settings().domain;
+        let domain = &self.pool.servers.domain;
         domain.is_some() && *domain != server.domain
     }
 
     /// Updates [`Self::server_id`] if the streams are in another domain.
     pub(crate) async fn refresh_domain_server(&self) {
-        if let Some(domain) = self.pool.settings().domain.as_ref().filter(|_| self.is_remote_domain()) {
+        if let Some(domain) = self.pool.servers.domain.as_ref().filter(|_| self.is_remote_domain()) {
             self.domain_server.refresh(&self.pool, domain).await;
         }
     }
@@ -180,7 +180,7 @@ impl Client {
 
     /// The prefix of reply subjects, below which this user may publish and subscribe.
     pub fn inbox_prefix(&self) -> &str {
-        &self.pool.settings().inbox_prefix
+        &self.pool.servers.inbox_prefix
     }
 
     /// Whether the connected server is in a cluster that holds the streams.
@@ -210,7 +210,7 @@ impl Client {
 
     /// Whether this process is registered as one of several replicas.
     pub(crate) fn is_replica(&self) -> bool {
-        self.pool.settings().replica.get().is_some()
+        self.pool.servers.replica.get().is_some()
     }
 
     /// Whether the reconnecting connection is up.

@@ -57,7 +57,7 @@ pub(crate) struct JetStream {
 impl JetStream {
     /// The API of the configured domain.
     pub fn new(connection: Arc<Reconnecting>, pool: Arc<Pool>) -> Self {
-        Self { api: Arc::new(Api::new(pool.settings())), connection, pool, timeout: None }
+        Self { api: Arc::new(Api::new(&pool.servers)), connection, pool, timeout: None }
     }
 
     pub fn with_timeout(&self, timeout: Duration) -> Self {
@@ -127,7 +127,7 @@ impl JetStream {
             Err(error) => return Some(error),
         };
         for request in requests {
-            match pooled.exchange().ok()?.request(&self.api.subject(request), Bytes::new(), DENIAL_TIMEOUT).await {
+            match pooled.request(&self.api.subject(request), Bytes::new(), DENIAL_TIMEOUT).await {
                 Ok(_) | Err(AskError::TimedOut(_)) => {}
                 Err(error) => return Some(error),
             }

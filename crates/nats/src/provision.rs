@@ -87,7 +87,7 @@ pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_
         return Ok(last.seq);
     }
     let mut pooled = client.pool.checkout().await?;
-    let mut jetstream = client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
+    let mut jetstream = client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
     Ok(jetstream.get_message(stream, &LastRequest { filter }).await?.map_or(0, |last| last.seq))
 }
 

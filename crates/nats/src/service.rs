@@ -50,8 +50,7 @@ pub enum CallError {
 
 /// Sends a request to a service. Unlike [`Client::request`], it reports a missing permission at once.
 pub async fn call(client: &Client, subject: &str, payload: Bytes, timeout: Duration) -> Result<Reply, CallError> {
-    let mut pooled = client.pool.checkout().await.map_err(CallError::NotSent)?;
-    let exchange = pooled.exchange().map_err(|lost| CallError::NotSent(lost.into()))?;
+    let mut exchange = client.pool.checkout().await.map_err(CallError::NotSent)?;
     let reply = exchange.request(subject, payload, timeout).await.map_err(|error| match &error {
         AskError::Denied(denied) if denied.operation != Operation::Subscribe => CallError::Denied(error),
         AskError::Write(_) | AskError::Connect(_) => CallError::NotSent(error),
@@ -69,11 +68,10 @@ pub async fn call(client: &Client, subject: &str, payload: Bytes, timeout: Durat
 /// would log a permissions violation after every reconnect.
 pub async fn denied_subjects(client: &Client, subjects: &[&str]) -> Vec<String> {
     let probe = async {
-        let mut pooled = client.pool.checkout().await?;
-        let exchange = pooled.exchange()?;
+        let mut exchange = client.pool.checkout().await?;
         for (sid, subject) in (PROBE_SID..).zip(subjects) {
-            exchange.writer.queue_subscribe(subject.as_bytes(), GROUP.as_bytes(), sid).await?;
-            exchange.writer.unsubscribe(sid, None).await?;
+            exchange.writer.subscribe_in(subject.as_bytes(), Some(GROUP.as_bytes()), sid).await?;
+            exchange.writer.unsubscribe(sid).await?;
         }
         // The errors precede the first PONG, but have certainly reached the reader only by the second.
         exchange.writer.round_trip().await?;
@@ -169,7 +167,7 @@ impl Service {
 /// subscription that covers the service's subjects. Cancel-safe.
 async fn next_local(messages: &mut Messages) -> Option<Message> {
     loop {
-        let message = messages.next().await?;
+        let message = messages.receiver.recv().await?;
         if headers::get(message.headers(), headers::PUBLIC_KEY).is_none() && message.headers() != PROBE_HEADERS {
             return Some(message);
         }

@@ -82,7 +82,7 @@ impl Sink {
     pub async fn open(client: &Client, name: &str, filter: &Filter, author: PublicKey) -> Result<Self, SinkError> {
         let purpose = format!("writes {name}");
         let needs = Requirements { max_payload: client.pool.required_max_payload(), small_buffers: true };
-        let connecting = timeout(CONNECT_TIMEOUT, Exchange::open_with(client.pool.settings(), &purpose, needs));
+        let connecting = timeout(CONNECT_TIMEOUT, Exchange::open_with(&client.pool.servers, &purpose, needs));
         let mut exchange = connecting.await.map_err(|_| AskError::TimedOut(CONNECT_TIMEOUT))??;
         let destination = Destination::open(client, &mut exchange, name, filter, author).await?;
 

@@ -55,8 +55,7 @@ impl DomainServer {
             state.requested_at = Some(Instant::now());
             state.server.clone()
         };
-        let Ok(mut pooled) = pool.checkout().await else { return };
-        let Ok(exchange) = pooled.exchange() else { return };
+        let Ok(mut exchange) = pool.checkout().await else { return };
         // Every server of a cluster may respond, in any order. The previous id wins, or else the lowest.
         let mut chosen: Option<String> = None;
         let on_response = |payload: &[u8]| {

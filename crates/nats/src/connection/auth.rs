@@ -46,10 +46,7 @@ pub async fn login(credentials: Option<&Credentials>, nonce: Option<&str>) -> Re
             let key = nkeys::KeyPair::from_seed(seed.expose().trim()).map_err(|_| AuthError::Nkey)?;
             Login { nkey: Some(key.public_key()), sig: sign(&key, nonce), ..Login::default() }
         }
-        Some(Credentials::CredsFile(path)) => {
-            let creds = read_creds(path).await?;
-            Login { jwt: Some(Secret::new(creds.jwt)), sig: sign(&creds.key, nonce), ..Login::default() }
-        }
+        Some(Credentials::CredsFile(path)) => login_from_file(path, nonce).await?,
     })
 }
 
@@ -60,13 +57,8 @@ fn sign(key: &nkeys::KeyPair, nonce: Option<&str>) -> Option<Secret> {
     Some(Secret::new(BASE64URL_NOPAD.encode(&signature)))
 }
 
-/// A user's JWT and its nkey.
-struct Creds {
-    jwt: String,
-    key: nkeys::KeyPair,
-}
-
-async fn read_creds(path: &Path) -> Result<Creds, AuthError> {
+/// The login with the user's JWT and nkey in a `.creds` file.
+async fn login_from_file(path: &Path, nonce: Option<&str>) -> Result<Login, AuthError> {
     const KEY: &str = "nats.credentials.creds_file";
     let failed = |reason: &str| AuthError::File { key: KEY, path: path.into(), reason: reason.into() };
     let owned = path.to_owned();
@@ -76,7 +68,7 @@ async fn read_creds(path: &Path) -> Result<Creds, AuthError> {
     let jwt = section(text, "NATS USER JWT").ok_or_else(|| failed("contains no user JWT"))?;
     let seed = section(text, "USER NKEY SEED").ok_or_else(|| failed("contains no user nkey seed"))?;
     let key = nkeys::KeyPair::from_seed(seed).map_err(|_| failed("contains an invalid nkey seed"))?;
-    Ok(Creds { jwt: jwt.to_owned(), key })
+    Ok(Login { jwt: Some(Secret::new(jwt.to_owned())), sig: sign(&key, nonce), ..Login::default() })
 }
 
 /// The line between `-----BEGIN name-----` and `------END name------`.

@@ -22,40 +22,35 @@ const MAX_SEGMENT: u32 = 1460;
 
 /// The subjects of one replica.
 #[derive(Debug)]
-pub(crate) struct ReplicaSubjects(String);
+pub(crate) struct ReplicaSubjects {
+    /// Has a member of [`GROUP`] for each evictable connection.
+    pub presence: String,
+    /// Reaches every evictable connection.
+    pub small_flood: String,
+    /// Reaches at most [`LARGE_SLOTS`] of them.
+    pub large_flood: String,
+    /// The standby that floods holds a lock on this subject, so that no other one floods too.
+    pub evictor: String,
+}
 
 impl ReplicaSubjects {
     pub fn new(inbox_prefix: &str, replica_id: &str) -> Self {
         // Hashed, because the id of another replica is read from the state stream and need not be a valid token.
         let hash = blake3::hash(replica_id.as_bytes()).to_hex();
-        Self(format!("{inbox_prefix}.rhio-replica.{}", &hash[..32]))
-    }
-
-    /// Has a member of [`GROUP`] for each evictable connection.
-    pub fn presence(&self) -> &str {
-        &self.0
-    }
-
-    /// Reaches every evictable connection.
-    pub fn small_flood(&self) -> String {
-        format!("{}.flood.small", self.0)
-    }
-
-    /// Reaches at most [`LARGE_SLOTS`] of them.
-    pub fn large_flood(&self) -> String {
-        format!("{}.flood.large", self.0)
-    }
-
-    /// Claimed by the standby that floods.
-    pub fn evictor(&self) -> String {
-        format!("{}.evictor", self.0)
+        let presence = format!("{inbox_prefix}.rhio-replica.{}", &hash[..32]);
+        Self {
+            small_flood: format!("{presence}.flood.small"),
+            large_flood: format!("{presence}.flood.large"),
+            evictor: format!("{presence}.evictor"),
+            presence,
+        }
     }
 }
 
 /// The replica that a client belongs to.
 #[derive(Debug)]
 pub(crate) struct Replica {
-    subjects: ReplicaSubjects,
+    pub subjects: ReplicaSubjects,
     large_slots: Arc<Semaphore>,
 }
 
@@ -64,15 +59,11 @@ impl Replica {
         Self { subjects, large_slots: Arc::new(Semaphore::new(LARGE_SLOTS)) }
     }
 
-    pub fn presence(&self) -> &str {
-        self.subjects.presence()
-    }
-
     /// The flood subjects for one more connection, with its slot for the large flood if one is free.
     pub fn flood_filter(&self) -> (String, Option<OwnedSemaphorePermit>) {
         match Arc::clone(&self.large_slots).try_acquire_owned() {
-            Ok(slot) => (format!("{}.flood.*", self.subjects.0), Some(slot)),
-            Err(_) => (self.subjects.small_flood(), None),
+            Ok(slot) => (format!("{}.flood.*", self.subjects.presence), Some(slot)),
+            Err(_) => (self.subjects.small_flood.clone(), None),
         }
     }
 }

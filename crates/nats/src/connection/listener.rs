@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::protocol::parse::Message;
 use super::raw::connect::{ConnectError, Requirements, connect_with};
 use super::raw::exchange::AskError;
-use super::raw::{Incoming, Lost, ReadHalf, WriteError, WriteHalf};
+use super::raw::{Incoming, Lost, ReadHalf, WriteHalf};
 use super::servers::Servers;
 
 pub(crate) mod shared;
@@ -29,47 +29,31 @@ pub enum ListenerEvent {
     Interrupted(String),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
-    /// A command-line or library client.
-    Client,
-    /// A daemon's connection, which other replicas can evict.
-    Service,
-}
-
 #[derive(Debug)]
 struct Interest {
     subject: String,
     group: Option<&'static str>,
 }
 
-impl Interest {
-    async fn subscribe(&self, writer: &WriteHalf, sid: u64) -> Result<(), WriteError> {
-        match self.group {
-            Some(group) => writer.queue_subscribe(self.subject.as_bytes(), group.as_bytes(), sid).await,
-            None => writer.subscribe(self.subject.as_bytes(), sid).await,
-        }
-    }
-}
-
 /// A set of subscriptions and their connection.
 #[derive(Debug)]
 pub struct Listener {
     servers: Arc<Servers>,
-    role: Role,
+    /// It is the daemon's, which another process of the node can evict, and not a command's or a library's.
+    is_service: bool,
     /// By subscription id.
     interests: BTreeMap<u64, Interest>,
     connection: Option<(WriteHalf, ReadHalf)>,
 }
 
 impl Listener {
-    fn new(servers: Arc<Servers>, role: Role) -> Self {
-        Self { servers, role, interests: BTreeMap::new(), connection: None }
+    fn new(servers: Arc<Servers>, is_service: bool) -> Self {
+        Self { servers, is_service, interests: BTreeMap::new(), connection: None }
     }
 
     /// Connects and subscribes to a filter. The server has read the subscription when this returns.
     pub async fn open(settings: Nats, filter: String) -> Result<Self, AskError> {
-        let mut listener = Self::new(Servers::new(settings), Role::Client);
+        let mut listener = Self::new(Servers::new(settings), false);
         listener.interests.insert(1, Interest { subject: filter, group: None });
         listener.connect().await?;
         Ok(listener)
@@ -97,18 +81,17 @@ impl Listener {
 
     /// Makes one attempt to connect, and sends all subscriptions.
     async fn connect(&mut self) -> Result<WriteHalf, AskError> {
-        let is_service = self.role == Role::Service;
-        let purpose = if is_service { "service" } else { "client" };
-        let needs = Requirements { small_buffers: is_service, ..Requirements::default() };
+        let purpose = if self.is_service { "service" } else { "client" };
+        let needs = Requirements { small_buffers: self.is_service, ..Requirements::default() };
         let (writer, reader) = connect_with(&self.servers, purpose, needs).await?;
-        if is_service {
+        if self.is_service {
             // A dead member of a queue group would swallow requests.
             writer.allow_eviction().await?;
         }
         for (sid, interest) in &self.interests {
-            interest.subscribe(&writer, *sid).await?;
+            writer.subscribe_in(interest.subject.as_bytes(), interest.group.map(str::as_bytes), *sid).await?;
         }
-        if !is_service {
+        if !self.is_service {
             // A denial precedes this response, and is read next.
             writer.round_trip().await?;
         }

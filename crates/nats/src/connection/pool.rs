@@ -1,5 +1,6 @@
 //! A pool of raw connections for readers and one-off requests.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +9,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::pull_size::PullSize;
-use super::raw::Lost;
 use super::raw::exchange::{AskError, Exchange};
 use super::servers::Servers;
 
@@ -20,30 +20,26 @@ const PERMISSIONS_RETRY: Duration = Duration::from_secs(60 * 60);
 /// A client's idle raw connections, and what its connections have learned about the servers.
 #[derive(Debug)]
 pub struct Pool {
-    servers: Arc<Servers>,
+    pub servers: Arc<Servers>,
     idle: Mutex<Vec<Exchange>>,
     /// The size of the largest message that exceeded a server's `max_payload`, in bytes.
     max_oversized: AtomicU64,
     /// When a request for the user's permissions last failed.
     permissions_failed_at: Mutex<Option<Instant>>,
-    pull_size: PullSize,
+    /// The size of pull requests, which all readers share.
+    pub pull_size: PullSize,
 }
 
 impl Pool {
     /// An empty pool.
     pub fn new(servers: Arc<Servers>) -> Arc<Self> {
-        let pull_size = PullSize::default();
         Arc::new(Self {
             servers,
             idle: Mutex::default(),
             max_oversized: AtomicU64::default(),
             permissions_failed_at: Mutex::default(),
-            pull_size,
+            pull_size: PullSize::default(),
         })
-    }
-
-    pub fn settings(&self) -> &Arc<Servers> {
-        &self.servers
     }
 
     /// Records that a message exceeded a server's `max_payload`. The servers of a cluster may have different limits.
@@ -58,8 +54,7 @@ impl Pool {
 
     /// Whether a request for the user's permissions is due. A denied one appears in the server's log.
     pub fn may_request_permissions(&self) -> bool {
-        let permissions_failed_at = self.permissions_failed_at.lock();
-        permissions_failed_at.is_none_or(|at| at.elapsed() > PERMISSIONS_RETRY)
+        self.permissions_failed_at.lock().is_none_or(|at| at.elapsed() > PERMISSIONS_RETRY)
     }
 
     pub fn record_permissions_unavailable(&self) {
@@ -86,18 +81,22 @@ impl Pool {
 pub struct PooledConnection {
     /// `None` only during the drop.
     exchange: Option<Exchange>,
-    pool: Arc<Pool>,
+    pub pool: Arc<Pool>,
 }
 
-impl PooledConnection {
-    /// Never fails.
-    pub fn exchange(&mut self) -> Result<&mut Exchange, Lost> {
-        self.exchange.as_mut().ok_or(Lost::GivenUp)
-    }
+#[expect(clippy::expect_used, reason = "only `drop` takes the connection")]
+impl Deref for PooledConnection {
+    type Target = Exchange;
 
-    /// The size of pull requests that the pool's readers share.
-    pub fn pull_size(&self) -> &PullSize {
-        &self.pool.pull_size
+    fn deref(&self) -> &Exchange {
+        self.exchange.as_ref().expect("the connection is checked out")
+    }
+}
+
+#[expect(clippy::expect_used, reason = "only `drop` takes the connection")]
+impl DerefMut for PooledConnection {
+    fn deref_mut(&mut self) -> &mut Exchange {
+        self.exchange.as_mut().expect("the connection is checked out")
     }
 }
 

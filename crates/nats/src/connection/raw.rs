@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::eviction::GROUP;
@@ -137,6 +137,7 @@ pub struct ReadHalf {
     items: std::vec::IntoIter<Incoming>,
     permit: Option<OwnedSemaphorePermit>,
     shared: Arc<Shared>,
+    /// An event so far was a denial. The server does not restore a denied subscription when its permission returns.
     was_denied: bool,
 }
 
@@ -202,8 +203,7 @@ where
     });
     let (read_half, write_half) = tokio::io::split(socket);
     let (sender, batches) = mpsc::channel(MAX_BATCHES);
-    let budget = Arc::new(Semaphore::new(MAX_READ_AHEAD));
-    tokio::spawn(read::run(read_half, buffer, parser, read::Batcher::new(sender, budget), Arc::clone(&shared)));
+    tokio::spawn(read::run(read_half, buffer, parser, sender, Arc::clone(&shared)));
     tokio::spawn(write::run(write_half, Arc::clone(&shared)));
     let reader = ReadHalf {
         batches,
@@ -240,17 +240,10 @@ impl ReadHalf {
         }
     }
 
-    /// Whether any event so far was a denial. The server does not restore a denied subscription when its permission
-    /// returns.
-    pub fn was_denied(&self) -> bool {
-        self.was_denied
-    }
-
     fn take(&mut self, batch: Batch) {
-        let Batch { items, permit } = batch;
-        self.was_denied |= items.iter().any(|item| matches!(item, Incoming::Denied(_)));
-        self.items = items.into_iter();
-        self.permit = Some(permit);
+        self.was_denied |= batch.items.iter().any(|item| matches!(item, Incoming::Denied(_)));
+        self.items = batch.items.into_iter();
+        self.permit = Some(batch.permit);
     }
 }
 
@@ -264,30 +257,30 @@ impl WriteHalf {
     /// Queues a message after all earlier ones, and waits while the queue is full. Nothing is sent if it fails or is
     /// cancelled.
     pub async fn publish(&self, message: &Publish<'_>) -> Result<(), WriteError> {
-        let len = message.len();
+        let len = message.size();
         let max = self.shared.info.borrow().max_payload;
         if max > 0 && len as u64 > max {
             return Err(WriteError::TooLarge { len, max });
         }
-        self.enqueue(|outbox| outbox.publish(message)).await
+        Ok(self.enqueue(|outbox| outbox.publish(message)).await??)
     }
 
     /// Subscribes with this subscription id.
     pub async fn subscribe(&self, subject: &[u8], sid: u64) -> Result<(), WriteError> {
-        self.enqueue(|outbox| outbox.subscribe(subject, sid)).await
+        self.subscribe_in(subject, None, sid).await
     }
 
-    /// Subscribes in a queue group.
-    pub async fn queue_subscribe(&self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), WriteError> {
-        self.enqueue(|outbox| outbox.queue_subscribe(subject, group, sid)).await
+    /// Subscribes, in a queue group if one is given.
+    pub async fn subscribe_in(&self, subject: &[u8], group: Option<&[u8]>, sid: u64) -> Result<(), WriteError> {
+        Ok(self.enqueue(|outbox| outbox.subscribe(subject, group, sid)).await??)
     }
 
     /// Lets other replicas [evict](super::eviction) this connection. Does nothing without high availability.
     pub(crate) async fn allow_eviction(&self) -> Result<(), WriteError> {
         let Some(replica) = self.shared.servers.replica.get() else { return Ok(()) };
         let (flood, slot) = replica.flood_filter();
-        self.shared.set_flood_slot(slot);
-        self.queue_subscribe(replica.presence().as_bytes(), GROUP, PRESENCE_SID).await?;
+        *self.shared.flood_slot.lock() = slot;
+        self.subscribe_in(replica.subjects.presence.as_bytes(), Some(GROUP), PRESENCE_SID).await?;
         self.subscribe(flood.as_bytes(), FLOOD_SID).await
     }
 
@@ -296,17 +289,12 @@ impl WriteHalf {
         if self.shared.servers.replica.get().is_some() {
             self.unsubscribe_now(PRESENCE_SID);
             self.unsubscribe_now(FLOOD_SID);
-            self.shared.set_flood_slot(None);
+            *self.shared.flood_slot.lock() = None;
         }
     }
 
-    /// Unsubscribes, at once or after a total of `after` messages.
-    pub async fn unsubscribe(&self, sid: u64, after: Option<u64>) -> Result<(), WriteError> {
-        self.enqueue(|outbox| {
-            outbox.unsubscribe(sid, after);
-            Ok(())
-        })
-        .await
+    pub async fn unsubscribe(&self, sid: u64) -> Result<(), Lost> {
+        self.enqueue(|outbox| outbox.unsubscribe(sid)).await
     }
 
     /// Queues a message on a best-effort basis, without waiting.
@@ -319,11 +307,7 @@ impl WriteHalf {
 
     /// Unsubscribes without waiting, even if the queue is full.
     pub fn unsubscribe_now(&self, sid: u64) {
-        let mut queue = self.shared.queue.lock();
-        let Ok(()) = self.shared.add(&mut queue.outbox, |outbox| {
-            outbox.unsubscribe(sid, None);
-            Ok::<_, std::convert::Infallible>(())
-        });
+        self.shared.add(&mut self.shared.queue.lock().outbox, |outbox| outbox.unsubscribe(sid));
     }
 
     /// Waits until the server has read everything queued so far. Its `PONG` follows the messages that it has sent, so
@@ -340,11 +324,7 @@ impl WriteHalf {
 
     /// Whether the server accepts a control line with `len` bytes after its verb. If not, it has closed the connection.
     pub async fn accepts_control_line(&self, len: usize) -> Result<bool, WriteError> {
-        self.enqueue(|outbox| {
-            outbox.noop_line(len);
-            Ok(())
-        })
-        .await?;
+        self.enqueue(|outbox| outbox.noop_line(len)).await?;
         match self.round_trip().await {
             Ok(()) => Ok(true),
             Err(lost) if lost.is_long_line() => Ok(false),
@@ -367,16 +347,17 @@ impl WriteHalf {
         self.shared.lost.is_cancelled().then(|| self.shared.reason())
     }
 
-    async fn enqueue(&self, encode: impl FnOnce(&mut Outbox) -> Result<(), EncodeError>) -> Result<(), WriteError> {
+    /// Encodes an operation into the queue, once that has capacity.
+    async fn enqueue<T>(&self, encode: impl FnOnce(&mut Outbox) -> T) -> Result<T, Lost> {
         let shared = &*self.shared;
         loop {
             if shared.lost.is_cancelled() {
-                return Err(shared.reason().into());
+                return Err(shared.reason());
             }
             {
                 let mut queue = shared.queue.lock();
                 if queue.outbox.len() < MAX_QUEUED {
-                    return Ok(shared.add(&mut queue.outbox, encode)?);
+                    return Ok(shared.add(&mut queue.outbox, encode));
                 }
             }
             let mut written = std::pin::pin!(shared.written.notified());
@@ -394,25 +375,22 @@ impl WriteHalf {
 }
 
 impl Shared {
-    fn add<E>(&self, outbox: &mut Outbox, encode: impl FnOnce(&mut Outbox) -> Result<(), E>) -> Result<(), E> {
+    /// Encodes an operation, and wakes the write task if it is the first in the queue.
+    fn add<T>(&self, outbox: &mut Outbox, encode: impl FnOnce(&mut Outbox) -> T) -> T {
         let was_empty = outbox.is_empty();
-        encode(outbox)?;
-        if was_empty {
+        let encoded = encode(outbox);
+        if was_empty && !outbox.is_empty() {
             self.work.notify_one();
         }
-        Ok(())
+        encoded
     }
 
     /// Queues a `PING`, and returns the number of its `PONG`.
     fn ping(&self) -> u64 {
         let mut queue = self.queue.lock();
         queue.pings += 1;
-        let number = queue.pings;
-        let Ok(()) = self.add(&mut queue.outbox, |outbox| {
-            outbox.ping();
-            Ok::<_, std::convert::Infallible>(())
-        });
-        number
+        self.add(&mut queue.outbox, Outbox::ping);
+        queue.pings
     }
 
     /// Queues a `PONG`.
@@ -422,10 +400,8 @@ impl Shared {
         if queue.pongs > MAX_PONGS {
             return Err(Lost::Nonsense("the server sent too many PINGs without reading the PONGs"));
         }
-        self.add(&mut queue.outbox, |outbox| {
-            outbox.pong();
-            Ok(())
-        })
+        self.add(&mut queue.outbox, Outbox::pong);
+        Ok(())
     }
 
     /// Swaps the queue with an empty outbox.
@@ -438,16 +414,7 @@ impl Shared {
     fn close(&self, reason: Lost) {
         let _ = self.lost_reason.set(reason);
         self.lost.cancel();
-        self.set_flood_slot(None);
-    }
-
-    fn set_flood_slot(&self, slot: Option<OwnedSemaphorePermit>) {
-        *self.flood_slot.lock() = slot;
-    }
-
-    fn fail_write(&self, reason: Lost) {
-        let _ = self.write_error.set(reason);
-        self.broken.cancel();
+        *self.flood_slot.lock() = None;
     }
 
     fn reason(&self) -> Lost {

@@ -36,7 +36,7 @@ pub struct Channel {
 
 impl Channel {
     pub fn open(client: &Client, node: PublicKey, private_key: &[u8; 32]) -> Self {
-        let subject = format!("{}.rhio-lease.{node}", client.pool.settings().inbox_prefix);
+        let subject = format!("{}.rhio-lease.{node}", client.pool.servers.inbox_prefix);
         let received = Subscription(client.listener.subscribe(vec![subject.clone()], None));
         let mac_key = blake3::derive_key("rhio lease broadcast 1", private_key);
         Self { client: client.clone(), subject, mac_key, received }

@@ -25,14 +25,14 @@ const SMALL_FLOOD: usize = 1 << 20;
 
 /// Makes a client's connections evictable under a replica's id. Call it before the client is used; later calls have no effect.
 pub fn register(client: &Client, replica_id: &str) {
-    let servers = client.pool.settings();
+    let servers = &client.pool.servers;
     servers.replica.get_or_init(|| Replica::new(ReplicaSubjects::new(&servers.inbox_prefix, replica_id)));
 }
 
 /// Has NATS close a replica's connections unless the replica reads them. Returns when they are gone, or after 30 s. Of several
 /// concurrent callers, one sends the flood. Cancel-safe.
 pub async fn evict(client: &Client, replica_id: &str) {
-    let subjects = ReplicaSubjects::new(&client.pool.settings().inbox_prefix, replica_id);
+    let subjects = ReplicaSubjects::new(&client.pool.servers.inbox_prefix, replica_id);
     let evicting = async {
         let mut flooded = None;
         while let Err(error) = attempt(client, &subjects, &mut flooded).await {
@@ -45,18 +45,17 @@ pub async fn evict(client: &Client, replica_id: &str) {
 }
 
 async fn attempt(client: &Client, subjects: &ReplicaSubjects, flooded: &mut Option<Instant>) -> Result<(), AskError> {
-    let mut pooled = client.pool.checkout().await?;
-    let exchange = pooled.exchange()?;
-    while !claim::is_vacant(exchange, subjects.presence()).await? {
+    let exchange = &mut client.pool.checkout().await?;
+    while !claim::is_vacant(exchange, &subjects.presence).await? {
         match *flooded {
             Some(at) if at.elapsed() < FLOOD_INTERVAL => sleep(RETRY_DELAY).await,
             Some(_) => {
-                claim::flood(exchange, &subjects.large_flood(), claim::LARGE_FLOOD).await?;
+                claim::flood(exchange, &subjects.large_flood, claim::LARGE_FLOOD).await?;
                 *flooded = Some(Instant::now());
             }
-            None if claim::try_acquire(exchange, &subjects.evictor()).await? => {
-                claim::flood(exchange, &subjects.small_flood(), SMALL_FLOOD).await?;
-                claim::flood(exchange, &subjects.large_flood(), claim::LARGE_FLOOD - SMALL_FLOOD).await?;
+            None if claim::try_acquire(exchange, &subjects.evictor).await? => {
+                claim::flood(exchange, &subjects.small_flood, SMALL_FLOOD).await?;
+                claim::flood(exchange, &subjects.large_flood, claim::LARGE_FLOOD - SMALL_FLOOD).await?;
                 *flooded = Some(Instant::now());
             }
             None => {}

@@ -41,6 +41,6 @@ pub async fn responds(client: &Client, node: PublicKey) -> Option<bool> {
         found = has_key(reply, "/metadata/public_key");
         found
     };
-    pooled.exchange().ok()?.scatter_gather("$SRV.PING.rhio", DISCOVERY_WINDOW, is_found).await;
+    pooled.scatter_gather("$SRV.PING.rhio", DISCOVERY_WINDOW, is_found).await;
     Some(found)
 }

@@ -79,8 +79,8 @@ struct Checkout<'a> {
 }
 
 impl Checkout<'_> {
-    fn requests(&mut self, timeout: Duration) -> Result<RawRequests<'_>, AskError> {
-        Ok(self.jetstream.over(self.pooled.exchange()?, timeout))
+    fn requests(&mut self, timeout: Duration) -> RawRequests<'_> {
+        self.jetstream.over(&mut self.pooled, timeout)
     }
 }
 
@@ -132,7 +132,7 @@ impl ManagedStream {
             prefix,
         };
         let described = opened.describe(None, Retries::start()).await?;
-        opened.domain = client.pool.settings().domain.clone().unwrap_or(described.domain);
+        opened.domain = client.pool.servers.domain.clone().unwrap_or(described.domain);
         Ok(opened)
     }
 
@@ -182,7 +182,7 @@ impl ManagedStream {
 
     /// Bytes that the account's limit still admits to this stream; `None` if they are unlimited or unknown.
     pub async fn free_account_bytes(&self) -> Option<u64> {
-        let account = self.checkout().await.ok()?.requests(ACCOUNT_TIMEOUT).ok()?.account().await.ok()?;
+        let account = self.checkout().await.ok()?.requests(ACCOUNT_TIMEOUT).account().await.ok()?;
         let config = &self.stream.cached_info().config;
         let account = AccountFacts::of(&account, config.num_replicas, storage_setting(config.storage));
         let replicas = config.num_replicas.max(1) as u64;
@@ -221,9 +221,9 @@ impl ManagedStream {
     async fn get_chunk(&self, lookups: &[Lookup<'_>], is_direct: bool) -> Result<Vec<Option<Scanned>>, Error> {
         let mut connection = self.checkout().await?;
         let messages = if is_direct {
-            connection.requests(DIRECT_TIMEOUT)?.direct_get_messages(self.name(), lookups).await?
+            connection.requests(DIRECT_TIMEOUT).direct_get_messages(self.name(), lookups).await?
         } else {
-            connection.requests(REQUEST_TIMEOUT)?.get_messages(self.name(), lookups).await?
+            connection.requests(REQUEST_TIMEOUT).get_messages(self.name(), lookups).await?
         };
         Ok(messages.into_iter().map(|message| message.map(Scanned::from)).collect())
     }
@@ -244,7 +244,7 @@ impl ManagedStream {
     /// Removes every message.
     pub async fn purge(&self) -> Result<(), Error> {
         let purging = async {
-            let purged = self.checkout().await?.requests(REQUEST_TIMEOUT)?.purge(self.name(), None, None).await;
+            let purged = self.checkout().await?.requests(REQUEST_TIMEOUT).purge(self.name(), None, None).await;
             purged.map(drop).map_err(Error::with_codes)
         };
         purging.await.map_err(|error| error.on(self.name()))
@@ -255,7 +255,7 @@ impl ManagedStream {
         let deleting = async {
             for chunk in seqs.chunks(WINDOW) {
                 let deleted =
-                    self.checkout().await?.requests(REQUEST_TIMEOUT)?.delete_messages(self.name(), chunk).await;
+                    self.checkout().await?.requests(REQUEST_TIMEOUT).delete_messages(self.name(), chunk).await;
                 deleted.map_err(Error::with_codes)?;
             }
             Ok::<_, Error>(())
@@ -279,7 +279,7 @@ impl ManagedStream {
 
     async fn request_info(&self, filter: Option<&str>) -> Result<StreamSummary, Error> {
         let mut connection = self.checkout().await?;
-        let mut requests = connection.requests(REQUEST_TIMEOUT)?;
+        let mut requests = connection.requests(REQUEST_TIMEOUT);
         let summary = match filter {
             Some(filter) => requests.stream_subjects(self.name(), filter, 0).await,
             None => requests.stream_info(self.name()).await,

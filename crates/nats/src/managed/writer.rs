@@ -90,7 +90,7 @@ impl Writer {
         check(lease)?;
         let name = stream.name();
         let needs = Requirements { max_payload: client.pool.required_max_payload(), small_buffers: true };
-        let mut exchange = Exchange::open_with(client.pool.settings(), &format!("writes {name}"), needs).await?;
+        let mut exchange = Exchange::open_with(&client.pool.servers, &format!("writes {name}"), needs).await?;
         exchange.allow_eviction().await.map_err(AskError::from)?;
         let subject = claim::write_subject(client.inbox_prefix(), &format!("{name} {}", stream.prefix()));
         let flood_at = Instant::now() + if lease.follows_failure() { EVICTION_GRACE } else { FLOOD_DELAY };
@@ -120,7 +120,7 @@ impl Writer {
 pub async fn publish(client: &Client, lease: &Lease, puts: &[Put<'_>]) -> Result<Vec<Result<u64, Rejection>>, Error> {
     let mut pooled = client.pool.checkout().await?;
     let mut window = WINDOW;
-    pipeline(pooled.exchange().map_err(AskError::from)?, lease, &mut window, puts).await
+    pipeline(&mut pooled, lease, &mut window, puts).await
 }
 
 fn check(lease: &Lease) -> Result<(), Error> {
@@ -211,9 +211,9 @@ impl<'r, 'a> Round<'r, 'a> {
             };
             match self.exchange.writer.publish(&message).await {
                 Ok(()) => {
-                    self.sent.push(Some(message.len()));
+                    self.sent.push(Some(message.size()));
                     self.in_flight += 1;
-                    self.bytes += message.len();
+                    self.bytes += message.size();
                 }
                 Err(error @ WriteError::TooLarge { .. }) => {
                     let error = Error::new(ServerFault::Full(Limit::MessageSize), error.to_string());

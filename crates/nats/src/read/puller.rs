@@ -87,15 +87,9 @@ pub(crate) struct Puller {
 impl Drop for Puller {
     /// Deletes a temporary consumer, which would count against `max_consumers` until it expires.
     fn drop(&mut self) {
-        if let (Some(subject), Ok(exchange)) = (&self.delete_subject, self.pooled.exchange()) {
-            let reply = exchange.reply_subject(0);
-            let reply = Some(reply.as_bytes());
-            exchange.writer.try_publish(&Publish {
-                subject: subject.as_bytes(),
-                reply,
-                headers: &[],
-                payload: &Bytes::new(),
-            });
+        if let Some(subject) = &self.delete_subject {
+            let reply = self.pooled.reply_subject(0);
+            self.pooled.writer.try_publish(&Publish::new(subject, &Bytes::new()).reply_to(&reply));
         }
     }
 }
@@ -103,12 +97,12 @@ impl Drop for Puller {
 impl Puller {
     /// Starts reading an existing consumer.
     pub async fn open(client: &Client, stream: &str, consumer: &str) -> Result<Self, ReadError> {
-        let settings = client.pool.settings();
+        let settings = &client.pool.servers;
         let mut pooled = client.pool.checkout().await?;
         let inbox = inbox(settings);
-        let sid = pooled.exchange()?.subscribe(format!("{inbox}.*").as_bytes()).await?;
-        let bytes = pooled.pull_size().bytes();
-        let memory = pooled.pull_size().join();
+        let sid = pooled.subscribe(format!("{inbox}.*").as_bytes()).await?;
+        let bytes = pooled.pool.pull_size.bytes();
+        let memory = pooled.pool.pull_size.join();
         Ok(Self {
             pooled,
             sid,
@@ -133,7 +127,7 @@ impl Puller {
 
     /// For a durable consumer, which would go on delivering to the pull requests of a frozen leader.
     pub async fn evictable(mut self) -> Result<Self, ReadError> {
-        self.pooled.exchange()?.allow_eviction().await?;
+        self.pooled.allow_eviction().await?;
         Ok(self)
     }
 
@@ -153,7 +147,7 @@ impl Puller {
         if let Err(ReadError::Ask(AskError::Lost(_))) = &next {
             // A close for any other reason is unlikely this early.
             if self.opened_at.elapsed() < EARLY_CLOSE {
-                self.pooled.pull_size().shrink(self.bytes, self.received);
+                self.pooled.pool.pull_size.shrink(self.bytes, self.received);
             }
         }
         next
@@ -162,7 +156,7 @@ impl Puller {
     async fn pull(&mut self) -> Result<(Scanned, Delivery), ReadError> {
         loop {
             self.refill().await?;
-            let reader = &mut self.pooled.exchange()?.reader;
+            let reader = &mut self.pooled.reader;
             let incoming = match reader.next_ready() {
                 Some(incoming) => incoming,
                 None => {
@@ -203,10 +197,7 @@ impl Puller {
         let idle_heartbeat = HEARTBEAT.min(self.expires * 2 / 5);
         let payload = PullRequest { batch, max_bytes, expires: self.expires, idle_heartbeat }.json().into();
         let reply = format!("{}.{mark}", self.inbox);
-        let subject = self.next_subject.as_bytes();
-        let reply = Some(reply.as_bytes());
-        let writer = &self.pooled.exchange()?.writer;
-        writer.publish(&Publish { subject, reply, headers: &[], payload: &payload }).await?;
+        self.pooled.writer.publish(&Publish::new(&self.next_subject, &payload).reply_to(&reply)).await?;
         // Nothing is awaited after the publish, so a cancelled call records either both or neither.
         self.mark = mark;
         let bytes = if self.is_oversized { usize::MAX / 2 } else { self.request_bytes };
@@ -243,7 +234,7 @@ impl Puller {
     fn record_delivery(&mut self, len: usize) {
         self.is_oversized = false;
         self.received = self.received.saturating_add(len);
-        if let Some(more) = self.pooled.pull_size().grow(self.bytes, self.received) {
+        if let Some(more) = self.pooled.pool.pull_size.grow(self.bytes, self.received) {
             self.bytes = more;
             self.received = 0;
         }

@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A pooled connection on which only the stream's current leader responds.
 pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<PooledConnection, ReadError> {
     let mut pooled = client.pool.checkout().await?;
-    await_leader(client, pooled.exchange()?, stream).await?;
+    await_leader(client, &mut pooled, stream).await?;
     Ok(pooled)
 }
 
@@ -39,7 +39,7 @@ pub(crate) async fn get_lossy(
     request: GetRequest<'_>,
 ) -> Result<Option<StoredMessage>, ReadError> {
     let mut pooled = checkout(client, stream).await?;
-    Ok(client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT).get_message(stream, &request).await?)
+    Ok(client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).get_message(stream, &request).await?)
 }
 
 /// Reads a message. Fails with [`ReadError::Untold`] if its exact subject is unavailable.
@@ -59,7 +59,7 @@ pub(crate) async fn get_all(
     requests: &[GetRequest<'_>],
 ) -> Result<Vec<Option<StoredMessage>>, ReadError> {
     let mut pooled = checkout(client, stream).await?;
-    get_with_subjects(pooled.exchange()?, client.jetstream.api(), stream, requests).await
+    get_with_subjects(&mut pooled, client.jetstream.api(), stream, requests).await
 }
 
 /// Like [`get`] for several messages, over a given connection and without waiting for a sole leader.

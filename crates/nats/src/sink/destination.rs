@@ -248,7 +248,7 @@ fn capabilities(client: &Client, info: &StreamInfo) -> StreamCapabilities {
 
 /// The JetStream domain that a stream names in its acks. With `default_js_domain`, it can differ from the server's.
 async fn ack_domain(client: &Client, exchange: &mut Exchange, stream: &str) -> Result<String, AskError> {
-    if let Some(domain) = &client.pool.settings().domain {
+    if let Some(domain) = &client.pool.servers.domain {
         return Ok(domain.clone());
     }
     let info = client.jetstream.over(exchange, DOMAIN_TIMEOUT).stream_info(stream).await;

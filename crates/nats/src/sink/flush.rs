@@ -101,7 +101,7 @@ impl Sink {
         }
         let subject = destination.publish_subject(subject.as_bytes());
         let mut pooled = checkout(&destination.client, destination.name()).await?;
-        let mut probe = Probe::on_idle(pooled.exchange()?, &subject, BACKLOG_TIMEOUT);
+        let mut probe = Probe::on_idle(&mut pooled, &subject, BACKLOG_TIMEOUT);
         match Box::pin(probe.flush(destination, self.acks.has_namesake())).await {
             Ok(Flushed::Exact(_) | Flushed::Approximate(_) | Flushed::Unreachable) | Err(SinkError::Denied(_)) => {
                 Ok(())

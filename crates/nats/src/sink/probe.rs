@@ -17,7 +17,6 @@ use crate::client::Client;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::inbox;
-use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::parse_last_sequence;
 use crate::jetstream::types::{ErrorCode, StreamConfig, StreamInfo};
@@ -191,18 +190,13 @@ impl<'a> Probe<'a> {
         let probe = Publish { subject: self.subject, reply, headers: &[block], payload: &payload };
         let Ok(sent) = timeout_at(deadline, self.exchange.writer.publish(&probe)).await else { return Ok(()) };
         sent?;
-        while let Ok(incoming) = timeout_at(deadline, self.exchange.reader.next()).await {
-            match incoming? {
-                Incoming::Message(message) => {
-                    let Some(mark) = Exchange::reply_mark(&message) else { continue };
-                    if mark != self.mark {
-                        self.on_other_reply.iter_mut().for_each(|handle| handle(mark, &message));
-                    } else if is_enough(&message) {
-                        return Ok(());
-                    }
-                }
-                Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
-                Incoming::Info(_) => {}
+        while let Ok(message) = timeout_at(deadline, self.exchange.next_message()).await {
+            let message = message?;
+            let Some(mark) = Exchange::reply_mark(&message) else { continue };
+            if mark != self.mark {
+                self.on_other_reply.iter_mut().for_each(|handle| handle(mark, &message));
+            } else if is_enough(&message) {
+                return Ok(());
             }
         }
         self.exchange.record_timeout();
@@ -215,12 +209,12 @@ async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> R
     let allowed = [(!config.deny_delete).then_some(NoOp::Delete), (!config.deny_purge).then_some(NoOp::Purge)];
     for request in allowed.into_iter().flatten() {
         let mut pooled = client.pool.checkout().await?;
-        let mut jetstream = client.jetstream.over(pooled.exchange()?, timeout);
+        let mut jetstream = client.jetstream.over(&mut pooled, timeout);
         let response = match request {
             // No message has sequence 0. A sequence beyond the last would make old servers reset the stream's replicas.
             NoOp::Delete => jetstream.delete_message(&config.name, 0, false).await,
             // No message has this subject, and none precedes sequence 1.
-            NoOp::Purge => jetstream.purge(&config.name, Some(&inbox(client.pool.settings())), Some(1)).await,
+            NoOp::Purge => jetstream.purge(&config.name, Some(&inbox(&client.pool.servers)), Some(1)).await,
         };
         let is_applied = match response.map_err(jetstream::Error::into_kind) {
             Ok(success) => success,

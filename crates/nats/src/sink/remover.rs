@@ -44,13 +44,13 @@ impl Remover {
         }
         let keep_from = through.map(|through| through.next().0);
         let mut pooled = self.checkout().await?;
-        let mut jetstream = self.client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
+        let mut jetstream = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
         jetstream.purge(&self.stream, Some(filter.as_str()), keep_from).await.map(drop).map_err(SinkError::from_raw)
     }
 
     pub(super) async fn delete(&self, local: LocalSeq) -> Result<(), SinkError> {
         let mut pooled = self.checkout().await?;
-        let mut jetstream = self.client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
+        let mut jetstream = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
         jetstream.delete_message(&self.stream, local.0, true).await.map(drop).map_err(SinkError::from_raw)
     }
 
@@ -58,7 +58,7 @@ impl Remover {
     async fn checkout(&self) -> Result<PooledConnection, SinkError> {
         let mut pooled = self.client.pool.checkout().await?;
         if let Some((subject, owner)) = &self.claim {
-            let sharing = timeout(ROUND_TRIP_TIMEOUT, share_claim(pooled.exchange()?, subject, owner));
+            let sharing = timeout(ROUND_TRIP_TIMEOUT, share_claim(&mut pooled, subject, owner));
             sharing.await.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))??;
         }
         Ok(pooled)
@@ -74,9 +74,7 @@ async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) 
     let mark = exchange.next_mark();
     let inbox = exchange.reply_subject(mark);
     loop {
-        owner
-            .publish(&Publish { subject: inbox.as_bytes(), reply: None, headers: &[], payload: &Bytes::new() })
-            .await?;
+        owner.publish(&Publish::new(&inbox, &Bytes::new())).await?;
         while let Ok(incoming) = timeout(CONFIRM_INTERVAL, exchange.reader.next()).await {
             match incoming? {
                 Incoming::Message(message) if Exchange::reply_mark(&message) == Some(mark) => return Ok(()),

@@ -33,8 +33,7 @@ impl SourceStream {
     /// The current counters. Fails if a consumer is unavailable, or they need more than one page.
     pub async fn deliveries(&self) -> Result<Deliveries, Unlisted> {
         let mut pooled = self.client.pool.checkout().await.map_err(|_| Unlisted::Incomplete)?;
-        let exchange = pooled.exchange().map_err(|_| Unlisted::Incomplete)?;
-        let page = self.client.jetstream.over(exchange, REQUEST_TIMEOUT).list_consumers(&self.name).await;
+        let page = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).list_consumers(&self.name).await;
         let page = page.map_err(|error| match error.fault() {
             ServerFault::Forbidden => Unlisted::Denied,
             _ => Unlisted::Incomplete,

@@ -54,8 +54,7 @@ async fn probe(client: &Client, node: PublicKey) -> Option<IngestLimit> {
     let subject = StateSubject::Address(node).of(node);
     let payload = Bytes::from_static(PROBE_PAYLOAD);
     let message = Publish { subject: subject.as_bytes(), reply: None, headers: &[PROBE_HEADERS], payload: &payload };
-    let mut pooled = client.pool.checkout().await.ok()?;
-    let exchange = pooled.exchange().ok()?;
+    let mut exchange = client.pool.checkout().await.ok()?;
     let replies = exchange.request_each(std::iter::repeat_n(message, PROBE_MESSAGES), PROBE_TIMEOUT).await.ok()?;
     let mut dropped = Vec::with_capacity(PROBE_MESSAGES);
     for reply in &replies {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
@@ -11,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
-use super::{Interest, Listener, Role};
+use super::{Interest, Listener};
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
 use crate::connection::raw::connect::ConnectError;
@@ -58,18 +57,7 @@ enum Command {
 pub(crate) struct Messages {
     listener: Arc<SharedListener>,
     sids: Vec<u64>,
-    receiver: mpsc::Receiver<Message>,
-}
-
-impl Messages {
-    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Message>> {
-        self.receiver.poll_recv(context)
-    }
-
-    /// Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<Message> {
-        self.receiver.recv().await
-    }
+    pub receiver: mpsc::Receiver<Message>,
 }
 
 impl Drop for Messages {
@@ -92,7 +80,7 @@ impl SharedListener {
         self.task.get_or_init(|| {
             let (commands, receiver) = mpsc::unbounded_channel();
             let (current, writer) = watch::channel(None);
-            let listener = Listener::new(Arc::clone(&self.servers), Role::Service);
+            let listener = Listener::new(Arc::clone(&self.servers), true);
             tokio::spawn(Worker { listener, commands: receiver, current, queues: BTreeMap::new() }.run());
             Task { commands, writer }
         })
@@ -199,7 +187,8 @@ impl Worker {
                 command = self.commands.recv() => match command {
                     Some(Command::Subscribe { sid, interest, queue }) => {
                         self.queues.insert(sid, queue);
-                        self.listener.interests.entry(sid).or_insert(interest).subscribe(&writer, sid).await?;
+                        let interest = self.listener.interests.entry(sid).or_insert(interest);
+                        writer.subscribe_in(interest.subject.as_bytes(), interest.group.map(str::as_bytes), sid).await?;
                     }
                     Some(Command::Unsubscribe(sid)) => {
                         self.queues.remove(&sid);

@@ -76,15 +76,19 @@ pub struct Publish<'a> {
     pub payload: &'a Bytes,
 }
 
-impl Publish<'_> {
-    /// The bytes that count against `max_payload`.
-    pub fn len(&self) -> usize {
-        self.header_len() + self.payload.len()
+impl<'a> Publish<'a> {
+    /// A message without headers or a reply subject.
+    pub fn new(subject: &'a str, payload: &'a Bytes) -> Self {
+        Self { subject: subject.as_bytes(), reply: None, headers: &[], payload }
     }
 
-    /// Whether it has neither headers nor payload.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+    pub fn reply_to(self, reply: &'a str) -> Self {
+        Self { reply: Some(reply.as_bytes()), ..self }
+    }
+
+    /// The bytes that count against `max_payload`.
+    pub fn size(&self) -> usize {
+        self.header_len() + self.payload.len()
     }
 
     fn header_len(&self) -> usize {
@@ -137,20 +141,12 @@ impl Outbox {
         self.put(b"PONG\r\n");
     }
 
-    /// `SUB`.
-    pub fn subscribe(&mut self, subject: &[u8], sid: u64) -> Result<(), EncodeError> {
-        self.sub(&[subject], sid)
-    }
-
-    /// `SUB` in a queue group: each message goes to one of its members.
-    pub fn queue_subscribe(&mut self, subject: &[u8], group: &[u8], sid: u64) -> Result<(), EncodeError> {
-        self.sub(&[subject, group], sid)
-    }
-
-    fn sub(&mut self, names: &[&[u8]], sid: u64) -> Result<(), EncodeError> {
-        names.iter().try_for_each(|name| check(name))?;
+    /// `SUB`, in a queue group if one is given.
+    pub fn subscribe(&mut self, subject: &[u8], group: Option<&[u8]>, sid: u64) -> Result<(), EncodeError> {
+        check(subject)?;
+        group.map_or(Ok(()), check)?;
         self.put(b"SUB ");
-        for name in names {
+        for name in std::iter::once(subject).chain(group) {
             self.put(name);
             self.put(b" ");
         }
@@ -159,14 +155,9 @@ impl Outbox {
         Ok(())
     }
 
-    /// `UNSUB`, at once or after a total of `after` messages.
-    pub fn unsubscribe(&mut self, sid: u64, after: Option<u64>) {
+    pub fn unsubscribe(&mut self, sid: u64) {
         self.put(b"UNSUB ");
         self.number(sid);
-        if let Some(after) = after {
-            self.put(b" ");
-            self.number(after);
-        }
         self.put(b"\r\n");
     }
 
@@ -193,7 +184,7 @@ impl Outbox {
             self.number(header_len as u64);
             self.put(b" ");
         }
-        self.number(message.len() as u64);
+        self.number(message.size() as u64);
         self.put(b"\r\n");
         message.headers.iter().for_each(|piece| self.put(piece));
         if message.payload.len() >= ZERO_COPY_THRESHOLD {
@@ -245,14 +236,14 @@ mod tests {
         let bytes = written(|out| {
             out.ping();
             out.pong();
-            out.subscribe(b"a.>", 17).unwrap();
-            out.unsubscribe(17, None);
-            out.unsubscribe(u64::MAX, Some(0));
+            out.subscribe(b"a.>", None, 17).unwrap();
+            out.unsubscribe(17);
+            out.unsubscribe(u64::MAX);
             out.publish(&plain).unwrap();
             out.publish(&request).unwrap();
             out.publish(&with_headers).unwrap();
         });
-        let expected = b"PING\r\nPONG\r\nSUB a.> 17\r\nUNSUB 17\r\nUNSUB 18446744073709551615 0\r\n\
+        let expected = b"PING\r\nPONG\r\nSUB a.> 17\r\nUNSUB 17\r\nUNSUB 18446744073709551615\r\n\
             PUB s.\xFF 5\r\nhello\r\nPUB s.\xFF _INBOX.1 5\r\nhello\r\n\
             HPUB s.\xFF _INBOX.1 18 23\r\nNATS/1.0\r\nA: 1\r\n\r\nhello\r\n";
         assert_eq!(bytes, expected);
@@ -282,7 +273,7 @@ mod tests {
             let bytes = written(|out| {
                 assert_eq!(out.publish(&message), Err(EncodeError::Subject));
                 assert_eq!(out.publish(&reply), Err(EncodeError::Subject));
-                assert_eq!(out.subscribe(bad, 1), Err(EncodeError::Subject));
+                assert_eq!(out.subscribe(bad, None, 1), Err(EncodeError::Subject));
             });
             assert!(bytes.is_empty());
         }

@@ -13,7 +13,7 @@ use rhio_core::settings::nats::{Endpoint, Transport};
 use rustls::pki_types::ServerName;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -222,16 +222,6 @@ enum EndpointFailure {
 }
 
 impl EndpointFailure {
-    fn timed_out(what: &str, deadline: Duration) -> Self {
-        Self::Unreachable(format!("timed out after {} s waiting for {what}", deadline.as_secs()))
-    }
-
-    /// A rejected client certificate shows up as a read error.
-    fn io(error: &io::Error) -> Self {
-        let is_tls = error.get_ref().is_some_and(|inside| inside.is::<rustls::Error>());
-        if is_tls { Self::Tls(error.to_string()) } else { Self::Unreachable(error.to_string()) }
-    }
-
     fn rank(&self) -> u8 {
         match self {
             Self::Auth(_) | Self::Refused(_) => 3,
@@ -256,12 +246,32 @@ impl handshake::Failure for EndpointFailure {
     }
 }
 
+impl From<io::Error> for EndpointFailure {
+    /// A rejected client certificate shows up as a read error.
+    fn from(error: io::Error) -> Self {
+        let is_tls = error.get_ref().is_some_and(|inside| inside.is::<rustls::Error>());
+        if is_tls { Self::Tls(error.to_string()) } else { Self::Unreachable(error.to_string()) }
+    }
+}
+
 impl From<ParseError> for EndpointFailure {
     fn from(error: ParseError) -> Self {
         Self::Unreachable(format!("not a NATS server: {error}"))
     }
 }
 
+/// Runs one step of connecting. `what` names it in the error after a timeout.
+async fn within<T>(limit: Duration, what: &str, step: impl Future<Output = T>) -> Result<T, EndpointFailure> {
+    let timed_out =
+        |_| EndpointFailure::Unreachable(format!("timed out after {} s waiting for {what}", limit.as_secs()));
+    timeout(limit, step).await.map_err(timed_out)
+}
+
+fn parse_info(json: &[u8]) -> Result<ServerInfo, EndpointFailure> {
+    ServerInfo::read(json).ok_or_else(|| EndpointFailure::Unreachable("the server sent a malformed INFO".into()))
+}
+
+/// One error for the failures of the highest rank.
 fn summarize(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
     let worst = failures.iter().map(|(_, failure)| failure.rank()).max().unwrap_or_default();
     let mut servers = Vec::new();
@@ -341,10 +351,10 @@ async fn open(
             if is_required {
                 socket = start_tls(servers, endpoint, socket).await?;
             }
-            let upgraded = timeout(HANDSHAKE_TIMEOUT, WebSocket::upgrade(socket, &endpoint.url())).await;
             let upgraded =
-                upgraded.map_err(|_| EndpointFailure::timed_out("the WebSocket upgrade", HANDSHAKE_TIMEOUT))?;
-            Handshake::new(Box::new(upgraded.map_err(|error| EndpointFailure::io(&error))?), is_required).info().await
+                within(HANDSHAKE_TIMEOUT, "the WebSocket upgrade", WebSocket::upgrade(socket, &endpoint.url()))
+                    .await??;
+            Handshake::new(Box::new(upgraded), is_required).info().await
         }
     }
 }
@@ -354,14 +364,12 @@ async fn start_tls(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Re
     let config = Arc::new(tls::config(servers.tls.as_ref()).await?);
     let name = ServerName::try_from(endpoint.host.clone()).map_err(|error| EndpointFailure::Tls(error.to_string()))?;
     let handshake = timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(config).connect(name, socket)).await;
-    let handshake = handshake.map_err(|_| EndpointFailure::Tls(SLOW_HANDSHAKE.into()))?;
-    Ok(Box::new(handshake.map_err(|error| EndpointFailure::io(&error))?))
+    Ok(Box::new(handshake.map_err(|_| EndpointFailure::Tls(SLOW_HANDSHAKE.into()))??))
 }
 
 /// Resolves a name. The order is random, so that an unresponsive address is not always tried first.
 async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailure> {
-    let found = timeout(DIAL_TIMEOUT, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await;
-    let found = found.map_err(|_| EndpointFailure::timed_out("DNS resolution", DIAL_TIMEOUT))?;
+    let found = within(DIAL_TIMEOUT, "DNS resolution", lookup_host((endpoint.host.as_str(), endpoint.port))).await?;
     let found = found.map_err(|error| EndpointFailure::Unreachable(error.to_string()))?;
     let mut found: Vec<SocketAddr> = found.collect();
     if found.is_empty() {
@@ -373,19 +381,15 @@ async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailu
 }
 
 async fn dial(address: SocketAddr, needs: Requirements) -> Result<Socket, EndpointFailure> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    let socket = socket.map_err(|error| EndpointFailure::io(&error))?;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if needs.small_buffers
         && let Err(error) = limit_buffers(&socket)
     {
         tracing::debug!(%error, "failed to limit the buffers of a NATS socket");
     }
-    let socket = timeout(DIAL_TIMEOUT, socket.connect(address))
-        .await
-        .map_err(|_| EndpointFailure::timed_out("the TCP connection", DIAL_TIMEOUT))?;
-    let socket = socket.map_err(|error| EndpointFailure::io(&error))?;
+    let socket = within(DIAL_TIMEOUT, "the TCP connection", socket.connect(address)).await??;
     // The write task batches already.
-    socket.set_nodelay(true).map_err(|error| EndpointFailure::io(&error))?;
+    socket.set_nodelay(true)?;
     Ok(Box::new(socket))
 }
 
@@ -409,19 +413,14 @@ async fn log_in(
                     out.pong();
                     session.send(&mut out).await?;
                 }
-                ServerOp::Info(json) => {
-                    info = ServerInfo::read(&json)
-                        .ok_or_else(|| EndpointFailure::Unreachable("the server sent a malformed INFO".into()))?;
-                }
+                ServerOp::Info(json) => info = parse_info(&json)?,
                 ServerOp::Error(text) => return Err(server_error(&String::from_utf8_lossy(&text))),
                 ServerOp::Ok | ServerOp::Message(_) => {}
             }
         }
     };
     // One timeout for the whole exchange, however much the server sends.
-    timeout(HANDSHAKE_TIMEOUT, responded)
-        .await
-        .map_err(|_| EndpointFailure::timed_out("a response to CONNECT", HANDSHAKE_TIMEOUT))??;
+    within(HANDSHAKE_TIMEOUT, "a response to CONNECT", responded).await??;
     Ok(super::start(session.socket, session.buffer, session.parser, info, Arc::clone(servers)))
 }
 
@@ -473,14 +472,11 @@ impl Handshake {
 
     /// Reads the server's `INFO`.
     async fn info(mut self) -> Result<(Self, ServerInfo), EndpointFailure> {
-        let json = match self.next(FIRST_OPERATION).await? {
-            ServerOp::Info(json) => json,
-            ServerOp::Error(text) => return Err(server_error(&String::from_utf8_lossy(&text))),
-            _ => return Err(EndpointFailure::Unreachable("not a NATS server: expected INFO".into())),
-        };
-        let info = ServerInfo::read(&json)
-            .ok_or_else(|| EndpointFailure::Unreachable("the server sent a malformed INFO".into()))?;
-        Ok((self, info))
+        match self.next(FIRST_OPERATION).await? {
+            ServerOp::Info(json) => Ok((self, parse_info(&json)?)),
+            ServerOp::Error(text) => Err(server_error(&String::from_utf8_lossy(&text))),
+            _ => Err(EndpointFailure::Unreachable("not a NATS server: expected INFO".into())),
+        }
     }
 
     async fn next(&mut self, what: &'static str) -> Result<ServerOp, EndpointFailure> {
@@ -489,12 +485,12 @@ impl Handshake {
                 if let Some(op) = self.parser.next(&mut self.buffer)? {
                     return Ok(op);
                 }
-                if self.socket.read_buf(&mut self.buffer).await.map_err(|error| EndpointFailure::io(&error))? == 0 {
+                if self.socket.read_buf(&mut self.buffer).await? == 0 {
                     return Err(EndpointFailure::Closed(what));
                 }
             }
         };
-        timeout(HANDSHAKE_TIMEOUT, read).await.map_err(|_| EndpointFailure::timed_out(what, HANDSHAKE_TIMEOUT))?
+        within(HANDSHAKE_TIMEOUT, what, read).await?
     }
 
     async fn send(&mut self, out: &mut Outbox) -> Result<(), EndpointFailure> {
@@ -504,10 +500,7 @@ impl Handshake {
             }
             self.socket.flush().await
         };
-        timeout(HANDSHAKE_TIMEOUT, write)
-            .await
-            .map_err(|_| EndpointFailure::timed_out("the server to read CONNECT", HANDSHAKE_TIMEOUT))?
-            .map_err(|error| EndpointFailure::io(&error))?;
+        within(HANDSHAKE_TIMEOUT, "the server to read CONNECT", write).await??;
         out.clear();
         Ok(())
     }

@@ -87,14 +87,13 @@ impl Exchange {
         let (writer, reader) = connect_with(servers, purpose, needs).await?;
         let inbox = inbox(servers);
         writer.subscribe(format!("{inbox}.*").as_bytes(), INBOX_SID).await?;
-        let subscriptions = Vec::new();
         Ok(Self {
             writer,
             reader,
             inbox,
             last_mark: 0,
             sid: INBOX_SID,
-            subscriptions,
+            subscriptions: Vec::new(),
             has_timed_out: false,
             is_evictable: false,
         })
@@ -146,6 +145,17 @@ impl Exchange {
         }
     }
 
+    /// The next message. Skips `INFO` updates, and fails on a permissions violation. Cancel-safe.
+    pub async fn next_message(&mut self) -> Result<Message, AskError> {
+        loop {
+            match self.reader.next().await? {
+                Incoming::Message(message) => return Ok(message),
+                Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
+                Incoming::Info(_) => {}
+            }
+        }
+    }
+
     /// Subscribes, and returns the subscription id.
     pub async fn subscribe(&mut self, subject: &[u8]) -> Result<u64, WriteError> {
         self.add_subscription(subject, None).await
@@ -158,10 +168,7 @@ impl Exchange {
 
     async fn add_subscription(&mut self, subject: &[u8], group: Option<&[u8]>) -> Result<u64, WriteError> {
         self.sid += 1;
-        match group {
-            Some(group) => self.writer.queue_subscribe(subject, group, self.sid).await?,
-            None => self.writer.subscribe(subject, self.sid).await?,
-        }
+        self.writer.subscribe_in(subject, group, self.sid).await?;
         self.subscriptions.push(self.sid);
         Ok(self.sid)
     }
@@ -171,7 +178,7 @@ impl Exchange {
     pub(crate) async fn is_alone(&mut self, subject: &str, sid: u64) -> Result<bool, AskError> {
         // The payload identifies this connection, because another may be probing too.
         let ours = Bytes::from(self.inbox.clone());
-        let probe = Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload: &ours };
+        let probe = Publish::new(subject, &ours);
         for probes in PROBE_ROUNDS {
             for _ in 0..probes {
                 self.writer.publish(&probe).await?;
@@ -182,13 +189,12 @@ impl Exchange {
             let deadline = Instant::now() + ROUND_TRIP_TIMEOUT;
             let mut returned = 0;
             loop {
-                let incoming = timeout_at(deadline, self.reader.next()).await;
-                match incoming.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))?? {
-                    Incoming::Message(message) if Self::reply_mark(&message) == Some(mark) => break,
-                    Incoming::Message(message) if message.sid() == sid && message.payload() == ours => returned += 1,
-                    Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
-                    Incoming::Message(_) | Incoming::Info(_) => {}
+                let message = timeout_at(deadline, self.next_message()).await;
+                let message = message.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))??;
+                if Self::reply_mark(&message) == Some(mark) {
+                    break;
                 }
+                returned += usize::from(message.sid() == sid && message.payload() == ours);
             }
             if returned < probes {
                 return Ok(false);
@@ -214,20 +220,8 @@ impl Exchange {
 
     /// Sends one request. Other messages are dropped meanwhile.
     pub async fn request(&mut self, subject: &str, request: Bytes, timeout: Duration) -> Result<Message, AskError> {
-        let mut responses = self.request_all(subject, std::iter::once(request), timeout).await?;
+        let mut responses = self.request_each(std::iter::once(Publish::new(subject, &request)), timeout).await?;
         responses.pop().ok_or(AskError::TimedOut(timeout))
-    }
-
-    /// Pipelines requests to one subject, as [`request_each`](Self::request_each) does.
-    pub async fn request_all(
-        &mut self,
-        subject: &str,
-        requests: impl Iterator<Item = Bytes>,
-        timeout: Duration,
-    ) -> Result<Vec<Message>, AskError> {
-        let payloads: Vec<Bytes> = requests.collect();
-        let request = |payload| Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload };
-        self.request_each(payloads.iter().map(request), timeout).await
     }
 
     /// Pipelines requests, and returns the first response to each, in their order. The timeout is for all of them.
@@ -242,27 +236,22 @@ impl Exchange {
         for request in requests {
             self.last_mark += 1;
             let reply = self.reply_subject(self.last_mark);
-            let request = Publish { reply: Some(reply.as_bytes()), ..request };
+            let request = request.reply_to(&reply);
             timeout_at(deadline, self.writer.publish(&request)).await.map_err(|_| AskError::TimedOut(timeout))??;
         }
         let mut responses = vec![None; usize::try_from(self.last_mark + 1 - first).unwrap_or_default()];
         let mut missing = responses.len();
         while missing > 0 {
-            let Ok(incoming) = timeout_at(deadline, self.reader.next()).await else {
+            let Ok(message) = timeout_at(deadline, self.next_message()).await else {
                 self.has_timed_out = true;
                 return Err(AskError::TimedOut(timeout));
             };
-            match incoming? {
-                Incoming::Message(message) => {
-                    let slot = Self::reply_mark(&message).and_then(|mark| mark.checked_sub(first));
-                    let slot = slot.and_then(|at| responses.get_mut(usize::try_from(at).ok()?));
-                    if let Some(slot @ None) = slot {
-                        *slot = Some(message);
-                        missing -= 1;
-                    }
-                }
-                Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
-                Incoming::Info(_) => {}
+            let message = message?;
+            let slot = Self::reply_mark(&message).and_then(|mark| mark.checked_sub(first));
+            let slot = slot.and_then(|at| responses.get_mut(usize::try_from(at).ok()?));
+            if let Some(slot @ None) = slot {
+                *slot = Some(message);
+                missing -= 1;
             }
         }
         Ok(responses.into_iter().flatten().collect())
@@ -273,31 +262,24 @@ impl Exchange {
         // Discards stale events.
         while self.reader.next_ready().is_some() {}
         let is_open = self.writer.close_reason().is_none() && !self.writer.info().lame_duck;
-        is_open && !self.has_timed_out && !self.reader.was_denied()
+        is_open && !self.has_timed_out && !self.reader.was_denied
     }
 
     /// Sends an empty request, and passes the payload of each response to `is_enough`, until that returns `true` or the
     /// timeout. Other messages are dropped meanwhile.
     pub async fn scatter_gather(&mut self, subject: &str, timeout: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
-        self.last_mark += 1;
-        let mark = self.last_mark;
-        let reply = self.reply_subject(self.last_mark);
-        let reply = Some(reply.as_bytes());
+        let mark = self.next_mark();
+        let reply = self.reply_subject(mark);
         let payload = Bytes::new();
-        let request = Publish { subject: subject.as_bytes(), reply, headers: &[], payload: &payload };
+        let request = Publish::new(subject, &payload).reply_to(&reply);
         let deadline = Instant::now() + timeout;
         if !matches!(timeout_at(deadline, self.writer.publish(&request)).await, Ok(Ok(()))) {
             return;
         }
-        while let Ok(Ok(incoming)) = timeout_at(deadline, self.reader.next()).await {
-            match incoming {
-                Incoming::Message(message) if Self::reply_mark(&message) == Some(mark) => {
-                    if is_no_responders(&message) || is_enough(message.payload()) {
-                        return;
-                    }
-                }
-                Incoming::Denied(_) => return,
-                Incoming::Message(_) | Incoming::Info(_) => {}
+        while let Ok(Ok(message)) = timeout_at(deadline, self.next_message()).await {
+            if Self::reply_mark(&message) == Some(mark) && (is_no_responders(&message) || is_enough(message.payload()))
+            {
+                return;
             }
         }
     }

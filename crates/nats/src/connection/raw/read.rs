@@ -32,9 +32,10 @@ pub(super) async fn run<S: AsyncRead + Unpin>(
     mut socket: S,
     mut buffer: BytesMut,
     mut parser: Parser,
-    mut batcher: Batcher,
+    sender: mpsc::Sender<Batch>,
     shared: Arc<Shared>,
 ) {
+    let mut batcher = Batcher { sender, budget: Arc::new(Semaphore::new(MAX_READ_AHEAD)), items: Vec::new(), bytes: 0 };
     let reason = tokio::select! {
         reason = read(&mut socket, &mut buffer, &mut parser, &mut batcher, &shared) => reason,
         () = async {
@@ -141,7 +142,7 @@ fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lo
 }
 
 /// Collects events, and forwards them within the read-ahead budget.
-pub(super) struct Batcher {
+struct Batcher {
     sender: mpsc::Sender<Batch>,
     budget: Arc<Semaphore>,
     items: Vec<Incoming>,
@@ -149,10 +150,6 @@ pub(super) struct Batcher {
 }
 
 impl Batcher {
-    pub(super) fn new(sender: mpsc::Sender<Batch>, budget: Arc<Semaphore>) -> Self {
-        Self { sender, budget, items: Vec::new(), bytes: 0 }
-    }
-
     fn push(&mut self, item: Incoming, len: usize) {
         self.items.push(item);
         self.bytes += len + OVERHEAD;

@@ -13,7 +13,10 @@ use crate::connection::protocol::encode::Outbox;
 /// Writes until the connection closes.
 pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared>) {
     tokio::select! {
-        reason = write(&mut socket, &shared) => shared.fail_write(reason),
+        reason = write(&mut socket, &shared) => {
+            let _ = shared.write_error.set(reason);
+            shared.broken.cancel();
+        }
         () = shared.lost.cancelled() => {}
     }
     // Best effort: a sender that needs confirmation makes a round trip.

@@ -72,7 +72,7 @@ async fn attempt(
     tls_first: bool,
 ) -> Result<async_nats::Client, ConnectError> {
     let config: &Nats = &monitor.shared;
-    let mut options = options(config, &monitor.purpose, settings, Arc::clone(monitor))?;
+    let mut options = options(monitor, settings)?;
     // The library's verifier rejects a self-signed server certificate. Ours is used only then, because with it the
     // library insists on loading the system's CAs.
     if monitor.pins_server {
@@ -94,12 +94,8 @@ async fn attempt(
 }
 
 /// The library's options. Fails if a configured file is unusable.
-fn options(
-    config: &Nats,
-    purpose: &str,
-    settings: ConnectSettings,
-    monitor: Arc<Monitor>,
-) -> Result<ConnectOptions, ConnectError> {
+fn options(monitor: &Arc<Monitor>, settings: ConnectSettings) -> Result<ConnectOptions, ConnectError> {
+    let config: &Nats = &monitor.shared;
     // rustls needs a default provider if a dependency compiles in a second one. An error means that it is set already.
     let _ = rustls::crypto::ring::default_provider().install_default();
 
@@ -111,12 +107,12 @@ fn options(
     if settings.retry_on_initial_connect {
         options = options.retry_on_initial_connect();
     }
-    let events = Arc::clone(&monitor);
-    let attempts = Arc::clone(&monitor);
-    let delays = monitor;
+    let events = Arc::clone(monitor);
+    let attempts = Arc::clone(monitor);
+    let delays = Arc::clone(monitor);
     let endpoints = config.endpoint.len();
     Ok(options
-        .name(format!("rhio {purpose}"))
+        .name(format!("rhio {}", monitor.purpose))
         .custom_inbox_prefix(&config.inbox_prefix)
         .max_reconnects(None)
         .ping_interval(PING_INTERVAL)

@@ -88,7 +88,7 @@ pub(crate) async fn pause() {
 pub(crate) async fn flood(exchange: &mut Exchange, subject: &str, bytes: usize) -> Result<(), AskError> {
     let max = usize::try_from(exchange.writer.info().max_payload).ok().filter(|max| *max > 0);
     let payload = Bytes::from(vec![0; max.unwrap_or(CHUNK).min(CHUNK)]);
-    let message = Publish { subject: subject.as_bytes(), reply: None, headers: &[], payload: &payload };
+    let message = Publish::new(subject, &payload);
     for sent in 1..=bytes.div_ceil(payload.len()) {
         exchange.writer.publish(&message).await?;
         if sent % BURST == 0 {

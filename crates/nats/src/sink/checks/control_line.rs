@@ -85,7 +85,7 @@ impl ControlLines {
     async fn probe_len(&mut self, destination: &Destination, len: usize) -> Result<bool, SinkError> {
         if len > self.longest_accepted && !self.is_rejected(len) {
             let mut pooled = Box::pin(destination.client.pool.checkout()).await?;
-            if pooled.exchange()?.writer.accepts_control_line(len).await? {
+            if pooled.writer.accepts_control_line(len).await? {
                 self.longest_accepted = len;
             } else {
                 self.shortest_rejected = Some(len);

@@ -74,7 +74,7 @@ impl LoopGuard {
         let expected = 1 + usize::from(earlier.other.name == destination.name());
         let subject = destination.publish_subject(&earlier.subject).into_owned();
         let mut pooled = destination.client.pool.checkout().await?;
-        let mut probe = Probe::on_idle(pooled.exchange()?, &subject, REQUEST_TIMEOUT);
+        let mut probe = Probe::on_idle(&mut pooled, &subject, REQUEST_TIMEOUT);
         let rejections = probe.rejections(&earlier.other.name, expected).await?;
         if rejections.iter().filter(|rejection| **rejection != AnswerError::Nobody).count() < expected {
             return Ok(());
@@ -190,7 +190,7 @@ impl LoopGuard {
     ) -> Result<Option<Trace>, SinkError> {
         let publish_subject = destination.publish_subject(subject);
         let mut pooled = destination.client.pool.checkout().await?;
-        let trace = match Probe::on_idle(pooled.exchange()?, &publish_subject, REQUEST_TIMEOUT).trace(|_| false).await {
+        let trace = match Probe::on_idle(&mut pooled, &publish_subject, REQUEST_TIMEOUT).trace(|_| false).await {
             Ok(Some(trace)) => trace,
             // The write will report what is wrong with the subject.
             Ok(None) | Err(AskError::Denied(_) | AskError::Write(_)) => return Ok(None),

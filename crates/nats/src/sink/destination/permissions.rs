@@ -60,8 +60,7 @@ impl PublishPermissions {
         if !client.pool.may_request_permissions() {
             return Self::default();
         }
-        let Ok(mut pooled) = client.pool.checkout().await else { return Self::default() };
-        let Ok(exchange) = pooled.exchange() else { return Self::default() };
+        let Ok(mut exchange) = client.pool.checkout().await else { return Self::default() };
         let permissions = match exchange.request(USER_INFO_SUBJECT, Bytes::new(), REQUEST_TIMEOUT).await {
             // Across a leaf node connection, another server may respond.
             Ok(response) => Self::parse(response.payload(), &exchange.writer.info().server_id, wanted),

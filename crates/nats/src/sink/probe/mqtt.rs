@@ -26,8 +26,7 @@ pub async fn is_used(client: &Client) -> bool {
 
 async fn has_sessions(client: &Client, jetstream: &JetStream) -> bool {
     let Ok(mut pooled) = client.pool.checkout().await else { return false };
-    let Ok(exchange) = pooled.exchange() else { return false };
-    jetstream.over(exchange, INFO_TIMEOUT).stream_info(SESSION_STREAM).await.is_ok()
+    jetstream.over(&mut pooled, INFO_TIMEOUT).stream_info(SESSION_STREAM).await.is_ok()
 }
 
 /// Waits until a stream has processed its ingest queue, without publishing to its subjects. Returns `false` where that is
@@ -42,7 +41,7 @@ pub async fn flush(destination: &Destination, timeout: Duration) -> Result<bool,
     }
     let config = ConsumerConfig {
         // Matches no message, so that an interest stream retains nothing for it.
-        filter_subject: inbox(client.pool.settings()),
+        filter_subject: inbox(&client.pool.servers),
         deliver_policy: DeliverPolicy::New,
         ack_policy: AckPolicy::None,
         inactive_threshold: timeout,
@@ -52,7 +51,7 @@ pub async fn flush(destination: &Destination, timeout: Duration) -> Result<bool,
     let Ok(consumer) = stream.create_consumer(config).await else { return Ok(false) };
     let round_trips = async {
         let mut pooled = client.pool.checkout().await?;
-        let mut jetstream = client.jetstream.over(pooled.exchange()?, timeout);
+        let mut jetstream = client.jetstream.over(&mut pooled, timeout);
         for _ in 0..ROUND_TRIPS {
             if !jetstream.ping_consumer(&consumer.stream_name, &consumer.name).await.map_err(SinkError::from_raw)? {
                 return Ok(false);

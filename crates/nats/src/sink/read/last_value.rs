@@ -35,7 +35,7 @@ pub(super) async fn read<'a>(
         return Ok(found);
     }
     let mut pooled = checkout(&destination.client, destination.name()).await?;
-    let mut jetstream = destination.client.jetstream.over(pooled.exchange()?, REQUEST_TIMEOUT);
+    let mut jetstream = destination.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
     for requests in requests.chunks(MAX_IN_FLIGHT) {
         let messages = jetstream.get_messages(destination.name(), requests).await.map_err(SinkError::from_raw)?;
         for (request, last) in requests.iter().zip(messages) {

@@ -38,7 +38,7 @@ impl Client {
     /// The last message of a subject.
     pub async fn last_stored(&self, stream: &str, subject: &str) -> Result<Option<Scanned>, SinkError> {
         let mut pooled = checkout(self, stream).await?;
-        Ok(last_over(pooled.exchange()?, self.jetstream.api(), stream, subject).await?.map(Scanned::from))
+        Ok(last_over(&mut pooled, self.jetstream.api(), stream, subject).await?.map(Scanned::from))
     }
 
     /// The first message under a filter, at or after sequence `from`.
@@ -49,6 +49,6 @@ impl Client {
 
 async fn subject_page(client: &Client, stream: &str, filter: &str, offset: usize) -> Result<StreamSummary, SinkError> {
     let mut pooled = checkout(client, stream).await?;
-    let mut jetstream = client.jetstream.over(pooled.exchange()?, PAGE_TIMEOUT);
+    let mut jetstream = client.jetstream.over(&mut pooled, PAGE_TIMEOUT);
     jetstream.stream_subjects(stream, filter, offset).await.map_err(SinkError::from_raw)
 }

@@ -62,7 +62,7 @@ impl SourceCheck {
     async fn created(&self) -> Option<u64> {
         let jetstream = self.jetstream.as_ref()?;
         let mut pooled = self.client.pool.checkout().await.ok()?;
-        let mut requests = jetstream.over(pooled.exchange().ok()?, REQUEST_TIMEOUT);
+        let mut requests = jetstream.over(&mut pooled, REQUEST_TIMEOUT);
         requests.stream_info(&self.suspect.other.name).await.ok()?.created()
     }
 
@@ -70,7 +70,7 @@ impl SourceCheck {
     async fn message(&self, seq: u64) -> Option<Option<StoredMessage>> {
         let jetstream = self.jetstream.as_ref()?;
         let mut pooled = self.client.pool.checkout().await.ok()?;
-        let mut requests = jetstream.over(pooled.exchange().ok()?, REQUEST_TIMEOUT);
+        let mut requests = jetstream.over(&mut pooled, REQUEST_TIMEOUT);
         requests.get_message(&self.suspect.other.name, &GetRequest { seq, filter: None }).await.ok()
     }
 }
