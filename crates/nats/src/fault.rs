@@ -68,15 +68,6 @@ pub enum Setting {
 #[error("the stream has no leader, or two; a majority of its replicas must be running and reach each other")]
 pub(crate) struct NoLeader;
 
-const STREAM_NOT_FOUND: u64 = ErrorCode::STREAM_NOT_FOUND.0;
-const NOT_ENABLED: u64 = ErrorCode::JETSTREAM_NOT_ENABLED.0;
-const NOT_ENABLED_FOR_ACCOUNT: u64 = ErrorCode::JETSTREAM_NOT_ENABLED_FOR_ACCOUNT.0;
-const STORE_FAILED: u64 = ErrorCode::STREAM_STORE_FAILED.0;
-const MESSAGE_EXCEEDS_MAXIMUM: u64 = ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM.0;
-const HEADER_EXCEEDS_MAXIMUM: u64 = ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM.0;
-const TOO_MANY_REQUESTS: u64 = ErrorCode::STREAM_TOO_MANY_REQUESTS.0;
-const MAXIMUM_CONSUMERS: u64 = ErrorCode::MAXIMUM_CONSUMERS_LIMIT.0;
-const MAXIMUM_STREAMS: u64 = ErrorCode::MAXIMUM_STREAMS_LIMIT.0;
 /// A compare-and-set failed. The second code means that a competing write is still in flight.
 const WRONG_LAST_SEQUENCE: [u64; 2] =
     [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0];
@@ -88,38 +79,35 @@ const BATCH_DECLINED: [u64; 3] = [10206, 10207, 10211];
 const UNKNOWN_BATCH: u64 = 10208;
 /// A message with the same id is not committed: it is in flight, or was rejected.
 pub(crate) const DUPLICATE_IN_FLIGHT: u64 = 10158;
-const SUBJECTS_OVERLAP: u64 = ErrorCode::STREAM_SUBJECT_OVERLAP.0;
-const SEALED: u64 = ErrorCode::STREAM_SEALED.0;
-const MAX_BYTES_REJECTED: [u64; 2] =
-    [ErrorCode::STREAM_MAX_BYTES_REQUIRED.0, ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED.0];
-/// The last code is that of a tiered account without a tier for this number of replicas.
-const REPLICAS_REJECTED: [u64; 3] =
-    [ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED.0, ErrorCode::CLUSTER_NO_PEERS.0, ErrorCode::NO_LIMITS.0];
-const OUT_OF_STORAGE: [u64; 4] = [
-    ErrorCode::ACCOUNT_RESOURCES_EXCEEDED.0,
-    ErrorCode::INSUFFICIENT_RESOURCES.0,
-    ErrorCode::STORAGE_RESOURCES_EXCEEDED.0,
-    ErrorCode::MEMORY_RESOURCES_EXCEEDED.0,
-];
 
 impl ServerFault {
     /// Classifies a JetStream error by its code. The description matters only for "store failed", which is one code for
     /// all limits.
     pub fn from_api_error(code: u64, text: &str) -> Self {
-        match code {
-            STREAM_NOT_FOUND => Self::Missing,
-            NOT_ENABLED | NOT_ENABLED_FOR_ACCOUNT => Self::Disabled,
-            MESSAGE_EXCEEDS_MAXIMUM | HEADER_EXCEEDS_MAXIMUM => Self::Full(Limit::MessageSize),
-            SEALED => Self::ReadOnly,
-            MAXIMUM_CONSUMERS => Self::Full(Limit::Consumers),
-            MAXIMUM_STREAMS => Self::Full(Limit::Streams),
-            SUBJECTS_OVERLAP => Self::Unsuited(Setting::Subjects),
-            TOO_MANY_REQUESTS => Self::Overrun,
-            STORE_FAILED => limit(text).map_or(Self::Refused(code), Self::Full),
-            code if OUT_OF_STORAGE.contains(&code) => Self::Full(Limit::Storage),
-            code if MAX_BYTES_REJECTED.contains(&code) => Self::Unsuited(Setting::MaxBytes),
-            code if REPLICAS_REJECTED.contains(&code) => Self::Unsuited(Setting::Replicas),
-            code => Self::Refused(code),
+        match ErrorCode(code) {
+            ErrorCode::STREAM_NOT_FOUND => Self::Missing,
+            ErrorCode::JETSTREAM_NOT_ENABLED | ErrorCode::JETSTREAM_NOT_ENABLED_FOR_ACCOUNT => Self::Disabled,
+            ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM | ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM => {
+                Self::Full(Limit::MessageSize)
+            }
+            ErrorCode::STREAM_SEALED => Self::ReadOnly,
+            ErrorCode::MAXIMUM_CONSUMERS_LIMIT => Self::Full(Limit::Consumers),
+            ErrorCode::MAXIMUM_STREAMS_LIMIT => Self::Full(Limit::Streams),
+            ErrorCode::STREAM_SUBJECT_OVERLAP => Self::Unsuited(Setting::Subjects),
+            ErrorCode::STREAM_TOO_MANY_REQUESTS => Self::Overrun,
+            ErrorCode::STREAM_STORE_FAILED => limit(text).map_or(Self::Refused(code), Self::Full),
+            ErrorCode::ACCOUNT_RESOURCES_EXCEEDED
+            | ErrorCode::INSUFFICIENT_RESOURCES
+            | ErrorCode::STORAGE_RESOURCES_EXCEEDED
+            | ErrorCode::MEMORY_RESOURCES_EXCEEDED => Self::Full(Limit::Storage),
+            ErrorCode::STREAM_MAX_BYTES_REQUIRED | ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED => {
+                Self::Unsuited(Setting::MaxBytes)
+            }
+            // The last code is that of a tiered account without a tier for this number of replicas.
+            ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED | ErrorCode::CLUSTER_NO_PEERS | ErrorCode::NO_LIMITS => {
+                Self::Unsuited(Setting::Replicas)
+            }
+            _ => Self::Refused(code),
         }
     }
 

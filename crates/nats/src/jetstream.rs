@@ -79,11 +79,6 @@ impl JetStream {
         RawRequests::new(&self.api, exchange, timeout)
     }
 
-    /// Publishes to streams on the reconnecting connection. Each appender has a task, so keep it.
-    pub fn appender(&self) -> Appender {
-        Appender::new(self.clone())
-    }
-
     /// The account's usage and limits.
     pub async fn account(&self) -> Result<Account, Error> {
         self.request(Operation::Account, "INFO", &json!({})).await
@@ -150,7 +145,7 @@ impl JetStream {
     ) -> Result<Stream, Error> {
         operation.check_name(name)?;
         let info = self.request(operation, &format!("STREAM.{verb}.{name}"), body).await?;
-        Ok(Stream::new(self.clone(), info))
+        Ok(Stream { jetstream: self.clone(), info: Arc::new(info) })
     }
 
     async fn request<T: DeserializeOwned>(

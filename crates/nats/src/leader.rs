@@ -100,7 +100,7 @@ async fn refresh_until_accepted(stream: &mut Stream, mut retries: Retries) -> Re
 
 async fn accept(retries: &mut Retries, stream: &Stream, info: &StreamInfo) -> Result<bool, Error> {
     let accepted = retries.accept(info.config.num_replicas, info.cluster.as_ref()).await;
-    accepted.map_err(|error| stream.jetstream().explain(error))
+    accepted.map_err(|error| stream.jetstream.explain(error))
 }
 
 /// Whether a stream is in a cluster, where it can gain replicas at any time.

@@ -91,11 +91,10 @@ impl CapturingStream {
     /// queue.
     fn new(name: String, config: Option<stream_info::Config>) -> Self {
         let max_len = config.as_ref().and_then(|config| u64::try_from(config.max_msg_size).ok().filter(|max| *max > 0));
-        let answers = config.as_ref().is_none_or(|config| !config.no_ack);
         Self {
             name,
             max_len,
-            acks: answers,
+            acks: config.as_ref().is_none_or(|config| !config.no_ack),
             has_limits_retention: config.is_some_and(|config| config.retention == RetentionPolicy::Limits),
         }
     }
@@ -207,8 +206,7 @@ impl Sender {
     async fn send_once(&mut self, messages: &[Outgoing]) -> Result<(), AskError> {
         let exchange = self.exchange().await?;
         for message in messages {
-            let sent = exchange.writer.publish(&publish(message, &[&message.headers])).await;
-            sent?;
+            exchange.writer.publish(&publish(message, &[&message.headers])).await?;
         }
         confirm(exchange).await
     }

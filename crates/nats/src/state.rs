@@ -98,7 +98,7 @@ impl StateStore {
 
     /// The limit of a standalone server's ingest queues, probed once per server start. `None` if the probe fails. Cancel-safe.
     pub async fn ingest_limit(&self) -> Option<IngestLimit> {
-        self.ingest_probe.limit(self.stream.client(), self.node).await
+        self.ingest_probe.limit(&self.stream.client, self.node).await
     }
 
     /// Stores the missing part of the storage reserve. Replication works without it, so a failure is only logged.

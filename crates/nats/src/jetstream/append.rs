@@ -4,7 +4,7 @@ use std::error::Error as _;
 
 use async_nats::HeaderMap;
 use async_nats::jetstream::Context;
-use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErrorKind};
+use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use bytes::Bytes;
 
 use super::types::ApiError;
@@ -18,25 +18,22 @@ pub(crate) struct Appender {
     context: Context,
 }
 
-/// A message that is queued for sending.
-pub(crate) struct PendingAck<'a> {
-    appender: &'a Appender,
-    ack: PublishAckFuture,
-}
-
 impl Appender {
-    pub(super) fn new(jetstream: JetStream) -> Self {
+    /// Each appender has a task, so keep it.
+    pub fn new(jetstream: JetStream) -> Self {
         // The domain only affects API requests, which this context never sends.
         Self { context: async_nats::jetstream::new(jetstream.connection.client.clone()), jetstream }
     }
 
-    /// Queues a message, within 5 s.
-    pub async fn send(
+    /// Appends a message, and returns its sequence. Queueing it and waiting for its acknowledgement each time out after 5 s.
+    /// `on_sent` runs between the two.
+    pub async fn append(
         &self,
         subject: String,
         headers: &[(&str, &str)],
         payload: Bytes,
-    ) -> Result<PendingAck<'_>, Error> {
+        on_sent: impl FnOnce(),
+    ) -> Result<u64, Error> {
         let sent = if headers.is_empty() {
             self.context.publish(subject, payload).await
         } else {
@@ -44,7 +41,9 @@ impl Appender {
             headers.iter().for_each(|header| map.insert(header.0, header.1));
             self.context.publish_with_headers(subject, map, payload).await
         };
-        Ok(PendingAck { appender: self, ack: sent.map_err(|error| self.classify(&error))? })
+        let ack = sent.map_err(|error| self.classify(&error))?;
+        on_sent();
+        ack.await.map(|ack| ack.sequence).map_err(|error| self.classify(&error))
     }
 
     fn classify(&self, error: &PublishError) -> Error {
@@ -59,12 +58,5 @@ impl Appender {
             },
         };
         self.jetstream.explain(Error::new(fault, error.to_string()))
-    }
-}
-
-impl PendingAck<'_> {
-    /// Waits up to 5 s for the acknowledgement, and returns the message's sequence.
-    pub async fn stored(self) -> Result<u64, Error> {
-        self.ack.await.map(|ack| ack.sequence).map_err(|error| self.appender.classify(&error))
     }
 }

@@ -12,6 +12,7 @@ use super::consumer::ConsumerPage;
 use super::stream_info::StreamSummary;
 use super::types::Account;
 use super::wire::{self, Api, GetRequest, PurgeRequest, StoredMessage, StreamNames};
+use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
 use crate::connection::raw::exchange::{AskError, Exchange};
 
@@ -136,7 +137,7 @@ impl<'a> RawRequests<'a> {
     }
 
     async fn pipeline(&mut self, subject: &str, bodies: Vec<Bytes>) -> Result<Vec<Message>, AskError> {
-        self.exchange.request_all(subject, bodies.into_iter(), self.timeout).await
+        self.exchange.request_each(bodies.iter().map(|body| Publish::new(subject, body)), self.timeout).await
     }
 }
 

@@ -21,8 +21,8 @@ use crate::fault::ServerFault;
 /// A stream, with its info as of when it was opened or last refreshed. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Stream {
-    jetstream: JetStream,
-    info: Arc<StreamInfo>,
+    pub jetstream: JetStream,
+    pub(super) info: Arc<StreamInfo>,
 }
 
 /// A part of a stream's state that the server sends only on request.
@@ -46,14 +46,6 @@ pub(crate) struct StreamDetails {
 }
 
 impl Stream {
-    pub(super) fn new(jetstream: JetStream, info: StreamInfo) -> Self {
-        Self { jetstream, info: Arc::new(info) }
-    }
-
-    pub fn jetstream(&self) -> &JetStream {
-        &self.jetstream
-    }
-
     pub fn name(&self) -> &str {
         &self.info.config.name
     }

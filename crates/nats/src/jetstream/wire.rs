@@ -23,8 +23,6 @@ pub(super) use message::parse_time;
 pub use message::{GetRequest, LastRequest, StoredMessage, subject_of_direct};
 pub use trace::{Trace, TracedStream};
 
-/// The payload that acknowledges a delivery.
-pub const ACK: &[u8] = b"+ACK";
 /// The headers of a probe. It expects a last sequence that no stream has, so every stream rejects it and reports its
 /// real one. `Nmqtt-Pub` keeps the message from MQTT subscribers with QoS 1 or 2.
 pub(crate) const PROBE_HEADERS: &[u8] =
@@ -145,28 +143,14 @@ pub enum Pull<'a> {
     /// 100: the consumer is alive, and has no messages.
     Heartbeat,
     /// 404, 408, or 409 for a complete batch: the request has ended normally.
-    Ended(Remainder),
+    Ended,
     /// 409: the next message exceeds the request's remaining bytes. If it has delivered none, the message needs a
     /// larger request.
-    MaxBytesExceeded(Remainder),
+    MaxBytesExceeded,
     /// 503: the consumer has no responders.
     NoConsumer,
     /// Any other status, mostly 409: the consumer is gone or rejects the request.
     Failed { code: u16, text: &'a [u8] },
-}
-
-/// The undelivered part of a pull request that has ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Remainder {
-    pub messages: u64,
-    pub bytes: u64,
-}
-
-impl Remainder {
-    fn read(block: &[u8]) -> Self {
-        let pending = |name| headers::get(block, name).and_then(decimal).unwrap_or_default();
-        Self { messages: pending("Nats-Pending-Messages"), bytes: pending("Nats-Pending-Bytes") }
-    }
 }
 
 impl<'a> Pulled<'a> {
@@ -185,20 +169,19 @@ impl<'a> Pulled<'a> {
         if message.reply().is_some() || !message.payload().is_empty() {
             return Self::Stray;
         }
-        let block = message.headers();
-        headers::status(block).map_or(Self::Stray, |status| Self::Status(Pull::read(status, block)))
+        headers::status(message.headers()).map_or(Self::Stray, |status| Self::Status(Pull::read(status)))
     }
 }
 
 impl<'a> Pull<'a> {
-    fn read(status: headers::Status<'a>, block: &[u8]) -> Self {
+    fn read(status: headers::Status<'a>) -> Self {
         // "Leadership Change" and "Consumer Deleted" also have code 409, so the description decides.
         let is_described = |text: &str| status.text.eq_ignore_ascii_case(text.as_bytes());
         match status.code {
             100 => Self::Heartbeat,
-            404 | 408 => Self::Ended(Remainder::read(block)),
-            409 if is_described("Batch Completed") => Self::Ended(Remainder::read(block)),
-            409 if is_described("Message Size Exceeds MaxBytes") => Self::MaxBytesExceeded(Remainder::read(block)),
+            404 | 408 => Self::Ended,
+            409 if is_described("Batch Completed") => Self::Ended,
+            409 if is_described("Message Size Exceeds MaxBytes") => Self::MaxBytesExceeded,
             503 => Self::NoConsumer,
             code => Self::Failed { code, text: status.text },
         }

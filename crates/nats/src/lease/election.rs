@@ -84,7 +84,7 @@ impl Election {
         let (leave, leaving) = oneshot::channel();
         let store = LeaseStore(state);
         let mut candidate = Candidate {
-            channel: Channel::open(client, store.node(), private_key),
+            channel: Channel::open(client, store.0.node, private_key),
             client: client.clone(),
             store,
             standby: Standby::new(me.clone()),
@@ -220,7 +220,7 @@ impl Candidate {
     /// Probes for a process without a lease, after a delay.
     fn probe(&self, delay: Duration) -> AbortOnDropHandle<Option<bool>> {
         let client = self.client.clone();
-        let node = self.store.node();
+        let node = self.store.0.node;
         AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(delay).await;
             unleased::responds(&client, node).await
@@ -443,7 +443,7 @@ impl Candidate {
         if matches!(after, Failure::State(_)) && self.stream_check.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
             let store = self.store.clone();
             self.stream_check = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-                if let Ok(Err(error)) = timeout(REQUEST_TIMEOUT, store.ensure_stream()).await {
+                if let Ok(Err(error)) = timeout(REQUEST_TIMEOUT, store.0.ensure()).await {
                     debug!(%error, "failed to check the state stream");
                 }
             })));

@@ -27,11 +27,6 @@ pub(super) enum LeaseWrite {
 pub(super) struct LeaseStore(pub Arc<StateStore>);
 
 impl LeaseStore {
-    /// The node whose replicas compete for the lease.
-    pub fn node(&self) -> PublicKey {
-        self.0.node
-    }
-
     /// The last record and its sequence, which is 0 if there is none. An invalid record counts as an unknown leader's, and
     /// expires.
     pub async fn read(&self) -> Result<(u64, Option<Record>), StateError> {
@@ -60,12 +55,7 @@ impl LeaseStore {
         self.0.stream.purge_before(&self.subject(), keep_from).await
     }
 
-    /// Recreates the state stream if it was deleted.
-    pub async fn ensure_stream(&self) -> Result<(), StateError> {
-        self.0.ensure().await
-    }
-
     fn subject(&self) -> String {
-        StateSubject::Lease.of(self.node())
+        StateSubject::Lease.of(self.0.node)
     }
 }

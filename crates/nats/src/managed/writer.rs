@@ -150,8 +150,11 @@ async fn pipeline(
             stream.await_leader(exchange).await?;
         }
         check(lease)?;
-        let pending = items.iter_mut().filter(|item| item.result.is_none());
-        let Some(dropped) = Round::new(exchange, pending.collect()).run(*window).await? else { continue };
+        let pending: Vec<_> = items.iter_mut().filter(|item| item.result.is_none()).collect();
+        let sent = Vec::with_capacity(pending.len());
+        let first_mark = exchange.next_mark() + 1;
+        let round = Round { exchange, items: pending, sent, first_mark, in_flight: 0, bytes: 0, dropped: None };
+        let Some(dropped) = round.run(*window).await? else { continue };
         if retries == MAX_RETRIES {
             return Err(dropped);
         }
@@ -178,13 +181,7 @@ struct Round<'r, 'a> {
     dropped: Option<Error>,
 }
 
-impl<'r, 'a> Round<'r, 'a> {
-    fn new(exchange: &'r mut Exchange, items: Vec<&'r mut Item<'a>>) -> Self {
-        let sent = Vec::with_capacity(items.len());
-        let first_mark = exchange.next_mark() + 1;
-        Self { exchange, items, sent, first_mark, in_flight: 0, bytes: 0, dropped: None }
-    }
-
+impl Round<'_, '_> {
     /// Returns why the server dropped a message, if it did.
     async fn run(mut self, window: usize) -> Result<Option<Error>, Error> {
         let mut subject = Vec::new();

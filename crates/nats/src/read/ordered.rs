@@ -54,15 +54,15 @@ impl Purpose<'_> {
 
 /// Reads a stream from a start position, and waits for new messages.
 pub struct StreamReader {
-    client: Client,
-    stream: Stream,
-    filter: String,
+    pub(super) client: Client,
+    pub(super) stream: Stream,
+    pub(crate) filter: String,
     headers_only: bool,
     puller: Puller,
     /// The deliveries of the current consumer so far.
     delivered: u64,
-    /// Where a new consumer starts.
-    next: Start,
+    /// Where a new consumer starts: after the last message.
+    pub(crate) resume_at: Start,
     /// The consumer's pending messages, as last reported.
     pending: u64,
     /// Why the last read was interrupted.
@@ -128,11 +128,7 @@ impl StreamReader {
         let stream = stream.clone();
         let filter = filter.to_owned();
         let interruption = String::new();
-        Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, next: start, pending, interruption })
-    }
-
-    pub(crate) fn filter(&self) -> &str {
-        &self.filter
+        Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, resume_at: start, pending, interruption })
     }
 
     /// The name of its consumer.
@@ -155,11 +151,6 @@ impl StreamReader {
     /// Why [`Self::next_contiguous`] returned `None`.
     pub fn interruption(&self) -> &str {
         &self.interruption
-    }
-
-    /// Where a new consumer would start: after the last message.
-    pub fn resume_point(&self) -> Start {
-        self.next
     }
 
     /// Waits for the next message; `None` if the consumer is interrupted, as by a server restart. The stream may have
@@ -208,7 +199,7 @@ impl StreamReader {
             return Ok(None);
         }
         self.delivered = delivery.number;
-        self.next = Start::At(scanned.seq + 1);
+        self.resume_at = Start::At(scanned.seq + 1);
         self.pending = delivery.pending;
         Ok(Some(scanned))
     }
@@ -216,7 +207,7 @@ impl StreamReader {
     /// Replaces the consumer with one that starts after the last message.
     pub async fn restart(&mut self) -> Result<(), ReadError> {
         let purpose = Purpose::Scan { headers_only: self.headers_only };
-        let consuming = consume(&self.client, &self.stream, &self.filter, self.next, purpose);
+        let consuming = consume(&self.client, &self.stream, &self.filter, self.resume_at, purpose);
         (self.puller, self.pending) = Box::pin(consuming).await?;
         self.delivered = 0;
         Ok(())
@@ -262,8 +253,9 @@ async fn consume(
         created = stream.create_consumer(config).await;
     }
     let info = created?;
-    let puller = Puller::open(client, &info.stream_name, &info.name).await?;
-    Ok((puller.temporary(client, &info.stream_name, &info.name), info.num_pending))
+    let mut puller = Puller::open(client, &info.stream_name, &info.name).await?;
+    puller.delete_subject = Some(client.jetstream.api().delete(&info.stream_name, &info.name));
+    Ok((puller, info.num_pending))
 }
 
 /// Creates a consumer. NATS 2.10 may place one with a single replica on a server that is down, and then never responds. So a

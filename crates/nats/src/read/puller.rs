@@ -80,8 +80,8 @@ pub(crate) struct Puller {
     mark: u64,
     /// When the current wait started. Unset while messages are buffered, which saves a clock read for each.
     waiting_since: Option<Instant>,
-    /// The subject that deletes the consumer, if it is temporary.
-    delete_subject: Option<String>,
+    /// For a temporary consumer, the subject that deletes it when this is dropped.
+    pub(super) delete_subject: Option<String>,
 }
 
 impl Drop for Puller {
@@ -97,9 +97,8 @@ impl Drop for Puller {
 impl Puller {
     /// Starts reading an existing consumer.
     pub async fn open(client: &Client, stream: &str, consumer: &str) -> Result<Self, ReadError> {
-        let settings = &client.pool.servers;
         let mut pooled = client.pool.checkout().await?;
-        let inbox = inbox(settings);
+        let inbox = inbox(&client.pool.servers);
         let sid = pooled.subscribe(format!("{inbox}.*").as_bytes()).await?;
         let bytes = pooled.pool.pull_size.bytes();
         let memory = pooled.pool.pull_size.join();
@@ -129,12 +128,6 @@ impl Puller {
     pub async fn evictable(mut self) -> Result<Self, ReadError> {
         self.pooled.allow_eviction().await?;
         Ok(self)
-    }
-
-    /// Deletes the consumer when this is dropped.
-    pub fn temporary(mut self, client: &Client, stream: &str, consumer: &str) -> Self {
-        self.delete_subject = Some(client.jetstream.api().delete(stream, consumer));
-        self
     }
 
     pub fn consumer(&self) -> String {
@@ -253,8 +246,8 @@ impl Puller {
         let is_unserved = self.in_flight.iter().find(|pull| pull.mark == mark).is_some_and(|pull| pull.is_unserved);
         self.in_flight.retain(|pull| pull.mark > mark);
         match status {
-            Pull::Heartbeat | Pull::Ended(_) => Ok(()),
-            Pull::MaxBytesExceeded(_) => {
+            Pull::Heartbeat | Pull::Ended => Ok(()),
+            Pull::MaxBytesExceeded => {
                 self.is_oversized |= is_unserved;
                 Ok(())
             }

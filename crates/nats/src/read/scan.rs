@@ -41,16 +41,8 @@ pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<O
 /// Reads the messages under a filter.
 pub struct Scan {
     reader: StreamReader,
-    /// Set for a replicated stream.
-    leader: Option<Leader>,
-}
-
-/// What is needed to query the leader. `last` is its last sequence when the scan started.
-struct Leader {
-    client: Client,
-    name: String,
-    filter: String,
-    last: u64,
+    /// For a replicated stream, its leader's last sequence when the scan started.
+    leader_last: Option<u64>,
 }
 
 impl Scan {
@@ -64,17 +56,14 @@ impl Scan {
     ) -> Result<Self, ReadError> {
         // In a cluster, the stream may have gained replicas since it was opened.
         let opened = stream.cached_info();
-        let leader = if leader::is_clustered(opened) || opened.config.num_replicas > 1 {
+        let leader_last = if leader::is_clustered(opened) || opened.config.num_replicas > 1 {
             let info = Box::pin(leader::info(stream)).await?;
-            let client = client.clone();
-            let name = info.config.name;
-            let filter = filter.to_owned();
-            (info.config.num_replicas > 1).then_some(Leader { client, name, filter, last: info.state.last_sequence })
+            (info.config.num_replicas > 1).then_some(info.state.last_sequence)
         } else {
             None
         };
         let reader = StreamReader::open(client, stream, filter, Start::At(from), headers_only).await?;
-        Ok(Self { reader, leader })
+        Ok(Self { reader, leader_last })
     }
 
     /// Opens a stream by name, and scans it.
@@ -113,14 +102,12 @@ impl Scan {
     }
 
     async fn leader_has_more(&self) -> Result<bool, ReadError> {
-        let (Some(Leader { client, name, filter, last }), Start::At(next)) = (&self.leader, self.reader.resume_point())
-        else {
-            return Ok(false);
-        };
-        if next > *last {
+        let reader = &self.reader;
+        let (Some(last), Start::At(next)) = (self.leader_last, reader.resume_at) else { return Ok(false) };
+        if next > last {
             return Ok(false);
         }
-        let found = get_lossy(client, name, GetRequest { seq: next, filter: Some(filter) }).await?;
-        Ok(found.is_some_and(|found| found.seq <= *last))
+        let request = GetRequest { seq: next, filter: Some(&reader.filter) };
+        Ok(get_lossy(&reader.client, reader.stream.name(), request).await?.is_some_and(|found| found.seq <= last))
     }
 }

@@ -52,7 +52,7 @@ impl From<StreamMessage> for StateMessage {
 
 #[derive(Clone, Debug)]
 pub(crate) struct StateStream {
-    client: Client,
+    pub client: Client,
     stream: Stream,
     appender: Appender,
     /// The configuration with which a deleted stream is recreated.
@@ -60,10 +60,6 @@ pub(crate) struct StateStream {
 }
 
 impl StateStream {
-    pub fn client(&self) -> &Client {
-        &self.client
-    }
-
     pub fn name(&self) -> &str {
         self.stream.name()
     }
@@ -137,8 +133,7 @@ impl StateStream {
 
     /// Appends a message unconditionally.
     pub async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
-        let ack = self.appender.send(subject, &[], payload).await.map_err(|error| self.failed(error))?;
-        ack.stored().await.map(drop).map_err(|error| self.failed(error))
+        self.appender.append(subject, &[], payload, || {}).await.map(drop).map_err(|error| self.failed(error))
     }
 
     /// Appends a message unconditionally, then purges the subject's earlier ones.
@@ -163,7 +158,7 @@ impl StateStream {
         expected: u64,
         header: Option<(&str, &str)>,
         payload: Bytes,
-        on_sent: impl Fn(),
+        on_sent: impl Fn() + Sync,
     ) -> Result<u64, StateError> {
         let deadline = Instant::now() + COMMIT_TIMEOUT;
         let expected = expected.to_string();
@@ -173,10 +168,7 @@ impl StateStream {
             None => &[condition],
         };
         loop {
-            let sent = self.appender.send(subject.to_owned(), headers, payload.clone()).await;
-            let ack = sent.map_err(|error| self.failed(error))?;
-            on_sent();
-            let error = match ack.stored().await {
+            let error = match self.appender.append(subject.to_owned(), headers, payload.clone(), &on_sent).await {
                 Ok(seq) => return Ok(seq),
                 Err(error) => error,
             };

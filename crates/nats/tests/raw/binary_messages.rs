@@ -8,7 +8,7 @@ use rhio_core::settings::nats::Nats;
 use rhio_nats::connection::protocol::encode::Publish;
 use rhio_nats::connection::protocol::reply::{inbox, mark};
 use rhio_nats::connection::raw::{Incoming, Operation, ReadHalf, WriteHalf};
-use rhio_nats::jetstream::wire::{ACK, AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, StoredMessage};
+use rhio_nats::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, StoredMessage};
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 
@@ -98,8 +98,8 @@ async fn unusual_messages_are_stored_and_delivered_unchanged() {
         let message = message(&mut reader).await;
         match Pulled::read(&message, inbox.as_bytes(), b"S", b"c") {
             Pulled::Status(Pull::Heartbeat) => heartbeats += 1,
-            Pulled::Status(Pull::Ended(remainder)) => {
-                assert_eq!((remainder.messages, heartbeats), (1000 - UNUSUAL.len() as u64, 1));
+            Pulled::Status(Pull::Ended) => {
+                assert_eq!(heartbeats, 1);
                 break;
             }
             other => panic!("{other:?}"),
@@ -117,15 +117,18 @@ async fn get_returns_exact_messages_except_for_binary_subjects() {
     let (inbox, api) = (inbox(&settings), Api::new(&settings));
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
     for (seq, (subject, headers, payload)) in (1..).zip(UNUSUAL) {
-        send_request(&writer, &api.get("S"), &inbox, GetRequest { seq, filter: None }.json()).await;
+        send_request(&writer, &api.get("S"), &inbox, serde_json::to_vec(&GetRequest { seq, filter: None }).unwrap())
+            .await;
         let single = StoredMessage::read(&message(&mut reader).await).unwrap().expect("the message exists");
         let expected = std::str::from_utf8(subject).ok().map(str::as_bytes);
         assert_eq!((single.seq, single.subject.as_deref().ok()), (seq, expected));
         assert_eq!((normalized(&single.headers), &single.payload[..]), (normalized(headers), payload));
     }
-    send_request(&writer, &api.get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
+    send_request(&writer, &api.get("S"), &inbox, serde_json::to_vec(&GetRequest { seq: 100, filter: None }).unwrap())
+        .await;
     assert_eq!(StoredMessage::read(&message(&mut reader).await), Ok(None));
-    send_request(&writer, &api.get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
+    send_request(&writer, &api.get("NONE"), &inbox, serde_json::to_vec(&GetRequest { seq: 1, filter: None }).unwrap())
+        .await;
     assert!(matches!(StoredMessage::read(&message(&mut reader).await), Err(AnswerError::Server { code: 404, .. })));
 }
 
@@ -141,7 +144,8 @@ async fn direct_get_returns_exact_messages() {
     for (seq, (subject, headers, payload)) in (1..).zip(UNUSUAL) {
         let mut read = async |direct: bool| {
             let subject = if direct { api.direct_get("S") } else { api.get("S") };
-            send_request(&writer, &subject, &inbox, GetRequest { seq, filter: None }.json()).await;
+            send_request(&writer, &subject, &inbox, serde_json::to_vec(&GetRequest { seq, filter: None }).unwrap())
+                .await;
             let response = message(&mut reader).await;
             if direct { StoredMessage::read_direct(&response) } else { StoredMessage::read(&response) }
         };
@@ -152,9 +156,21 @@ async fn direct_get_returns_exact_messages() {
         let other = read(false).await.unwrap().expect("the message exists");
         assert_eq!((single.seq, single.time, single.headers), (other.seq, other.time, other.headers));
     }
-    send_request(&writer, &api.direct_get("S"), &inbox, GetRequest { seq: 100, filter: None }.json()).await;
+    send_request(
+        &writer,
+        &api.direct_get("S"),
+        &inbox,
+        serde_json::to_vec(&GetRequest { seq: 100, filter: None }).unwrap(),
+    )
+    .await;
     assert_eq!(StoredMessage::read_direct(&message(&mut reader).await), Ok(None));
-    send_request(&writer, &api.direct_get("NONE"), &inbox, GetRequest { seq: 1, filter: None }.json()).await;
+    send_request(
+        &writer,
+        &api.direct_get("NONE"),
+        &inbox,
+        serde_json::to_vec(&GetRequest { seq: 1, filter: None }).unwrap(),
+    )
+    .await;
     assert_eq!(StoredMessage::read_direct(&message(&mut reader).await), Err(AnswerError::Nobody));
 }
 
@@ -170,7 +186,7 @@ async fn a_work_queue_removes_acknowledged_messages() {
     let inbox = inbox(&settings);
     writer.subscribe(inbox.as_bytes(), 1).await.unwrap();
     send_request(&writer, &Api::new(&settings).next("S", "c"), &inbox, request.json()).await;
-    let payload = Bytes::from_static(ACK);
+    let payload = Bytes::from_static(b"+ACK");
     for _ in UNUSUAL {
         let message = message(&mut reader).await;
         let subject = message.reply().expect("an ack subject");

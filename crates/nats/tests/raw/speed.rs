@@ -92,7 +92,7 @@ async fn read(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats) {
                 seen += 1;
                 assert_eq!((delivery.consumer_seq, message.payload().len()), (seen, SIZE));
             }
-            Pulled::Status(Pull::Heartbeat | Pull::Ended(_)) => {}
+            Pulled::Status(Pull::Heartbeat | Pull::Ended) => {}
             other => panic!("{other:?}"),
         }
     }

@@ -23,25 +23,11 @@ pub struct GetRequest<'a> {
     pub filter: Option<&'a str>,
 }
 
-impl GetRequest<'_> {
-    pub fn json(&self) -> Vec<u8> {
-        // Numbers and strings always serialize.
-        serde_json::to_vec(self).unwrap_or_default()
-    }
-}
-
 /// Requests the last stored message under a filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct LastRequest<'a> {
     #[serde(rename = "last_by_subj")]
     pub filter: &'a str,
-}
-
-impl LastRequest<'_> {
-    pub fn json(&self) -> Vec<u8> {
-        // Strings always serialize.
-        serde_json::to_vec(self).unwrap_or_default()
-    }
 }
 
 /// A stored message that was requested singly.

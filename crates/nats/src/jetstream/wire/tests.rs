@@ -53,7 +53,7 @@ fn deliveries_and_statuses_differ_by_their_subjects() {
     assert!(read(&received("_INBOX.x", "$JS.ACK.S.c.1.1.1.1.0", timeout, "")).starts_with("Delivered"));
     assert_eq!(
         Pulled::read(&received("_INBOX.x", "", timeout, ""), b"_INBOX.x", b"S", b"c"),
-        Pulled::Status(Pull::Ended(Remainder { messages: 3, bytes: 9 }))
+        Pulled::Status(Pull::Ended)
     );
     assert!(read(&received("_INBOX.x.17", "", timeout, "")).starts_with("Status"));
     for stray in [
@@ -150,8 +150,11 @@ fn requests_and_subjects_are_encoded() {
     assert_eq!(text, r#"{"batch":100,"max_bytes":4096,"expires":30000000000,"idle_heartbeat":5000000000}"#);
     request.max_bytes = 0;
     assert!(!String::from_utf8(request.json()).unwrap().contains("max_bytes"));
-    assert_eq!(GetRequest { seq: 3, filter: None }.json(), br#"{"seq":3}"#);
-    assert_eq!(GetRequest { seq: 3, filter: Some("s.>") }.json(), br#"{"seq":3,"next_by_subj":"s.>"}"#);
+    assert_eq!(serde_json::to_vec(&GetRequest { seq: 3, filter: None }).unwrap(), br#"{"seq":3}"#);
+    assert_eq!(
+        serde_json::to_vec(&GetRequest { seq: 3, filter: Some("s.>") }).unwrap(),
+        br#"{"seq":3,"next_by_subj":"s.>"}"#
+    );
     let settings = Nats { domain: Some("hub".into()), inbox_prefix: "_mine".into(), ..Nats::default() };
     assert_eq!(Api::new(&settings).next("S", "c"), "$JS.hub.API.CONSUMER.MSG.NEXT.S.c");
     assert_eq!(Api::new(&Nats::default()).get("S"), "$JS.API.STREAM.MSG.GET.S");

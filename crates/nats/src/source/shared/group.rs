@@ -357,7 +357,7 @@ impl Group {
         let end = state.last_sequence.saturating_add(1);
         let readers = offers.iter().map(|offer| &*offer.reader).chain(self.shared.iter().map(|(reader, _)| reader));
         let mut offered =
-            locate(source, readers.map(|reader| (reader.filter(), next_seq(reader))).collect(), end).await?;
+            locate(source, readers.map(|reader| (reader.filter.as_str(), next_seq(reader))).collect(), end).await?;
         let shared = self.shared.as_ref().and_then(|_| offered.pop());
         let range = join_range(shared, &offered, state.bytes / state.messages.max(1));
         let starts: Vec<_> = offered.into_iter().map(|next| range.contains(&next).then_some(next)).collect();
@@ -365,7 +365,7 @@ impl Group {
         let joining = offers.iter().zip(&starts).filter(|(_, start)| start.is_some()).map(|(offer, _)| &offer.source);
         let sources = self.members.iter().map(|member| &member.source).chain(joining);
         let filter = covering(&sources.map(|source| &source.filter).collect::<Vec<_>>());
-        let is_unchanged = self.shared.as_ref().is_some_and(|(reader, _)| reader.filter() == filter);
+        let is_unchanged = self.shared.as_ref().is_some_and(|(reader, _)| reader.filter == filter);
         if is_unchanged && starts.iter().all(Option::is_none) {
             return Ok(());
         }
@@ -427,7 +427,7 @@ async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) ->
 }
 
 fn next_seq(reader: &StreamReader) -> u64 {
-    match reader.resume_point() {
+    match reader.resume_at {
         Start::At(seq) => seq.max(1),
         Start::After(_) => 1,
     }

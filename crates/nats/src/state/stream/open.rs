@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::fault::ServerFault;
 use crate::jetstream::creation::storage_type;
 use crate::jetstream::types::{DiscardPolicy, StreamConfig};
-use crate::jetstream::{Error, JetStream, Stream};
+use crate::jetstream::{Appender, Error, JetStream, Stream};
 use crate::state::error::StateError;
 use crate::state::subject::{StatePattern, StateSubject};
 
@@ -41,7 +41,7 @@ impl StateStream {
                 return Err(diagnose(jetstream, &wanted.name, error.without_denial(), "UPDATE").await);
             }
         }
-        Ok(Self { client: client.clone(), stream, appender: jetstream.appender(), wanted })
+        Ok(Self { client: client.clone(), stream, appender: Appender::new(jetstream.clone()), wanted })
     }
 
     /// Recreates the stream if it was deleted.
