@@ -27,11 +27,11 @@ use crate::client::Client;
 use crate::connection::raw::connect::Requirements;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::jetstream::wire::batch;
+use crate::lease::fence::claim;
 
 mod acks;
 mod burst;
 mod checks;
-mod claim;
 mod destination;
 mod error;
 mod flush;
@@ -50,7 +50,6 @@ use burst::{BATCH_MARK, Burst};
 use checks::control_line::ControlLines;
 use checks::loops::LoopGuard;
 use checks::mapping::MappingCheck;
-use claim::WriteClaim;
 use destination::Destination;
 pub use error::{Overlap, SinkError};
 pub use info::{PolledState, StreamUsage};
@@ -60,6 +59,12 @@ pub use tally::{Tally, Verdict};
 
 /// Timeout for connecting, over all configured servers.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long an earlier connection may keep its claim before it is flooded, which makes NATS close it unless it reads.
+const FLOOD_DELAY: Duration = Duration::from_secs(1);
+/// How long it may keep it after the flood before the wait fails. NATS's default write deadline is 10 s.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The same timeout for a connection of the previous leader.
+const TAKEOVER_CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection that writes one author's records to one stream.
 ///
@@ -67,7 +72,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Sink {
     destination: Destination,
     exchange: Exchange,
-    claim: WriteClaim,
+    /// The subject of the write claim, once it is acquired.
+    claim: Option<String>,
+    /// When a running eviction should have closed the previous leader's connections.
+    evicted_by: Option<Instant>,
     mapping: MappingCheck,
     control_lines: ControlLines,
     loops: LoopGuard,
@@ -96,7 +104,8 @@ impl Sink {
             acks: Acks::new(destination.id.clone(), Clustering { may_drop: capabilities.may_drop, is_replicated }),
             destination,
             exchange,
-            claim: WriteClaim::default(),
+            claim: None,
+            evicted_by: None,
             // Without acks, the first record's sequence is unknown, so it cannot be read back.
             mapping: if capabilities.acks { MappingCheck::Pending } else { MappingCheck::Done },
             control_lines: ControlLines::default(),
@@ -109,30 +118,55 @@ impl Sink {
     /// Records that the previous leader's connections are being [evicted](crate::lease::fence::evict) and should be closed
     /// by `deadline`. Until then, waiting for a claim does not flood them too.
     pub fn expect_eviction(&mut self, deadline: Instant) {
-        self.claim.expect_eviction(deadline);
+        self.evicted_by = Some(deadline);
     }
 
     /// Waits until no other connection holds the claim `name`, then takes it. Returns whether it had to wait.
     pub async fn claim(&mut self, name: &str) -> Result<bool, SinkError> {
         self.exchange.allow_eviction().await?;
-        self.claim.acquire(&self.destination, &mut self.exchange, name).await
+        let subject = self.claim_subject(name);
+        let waited = self.wait_for_vacancy(&subject, true).await?;
+        self.claim = Some(subject);
+        Ok(waited)
     }
 
     /// Takes a claim that is unique to this connection and returns its name, so that a successor can
     /// [wait for its release](Self::wait_for_release).
     pub async fn claim_unique(&mut self) -> Result<String, SinkError> {
-        claim::acquire_unique(&self.destination, &mut self.exchange).await
+        let name = self.exchange.inbox().to_owned();
+        self.exchange.join_group(&self.claim_subject(&name)).await?;
+        Ok(name)
     }
 
     /// Waits until no connection holds the claim `name`, so that the server has read all of its writes. Returns whether it
     /// had to wait.
     pub async fn wait_for_release(&mut self, name: &str) -> Result<bool, SinkError> {
-        self.claim.wait_for_release(&self.destination, &mut self.exchange, name).await
+        self.wait_for_vacancy(&self.claim_subject(name), false).await
+    }
+
+    async fn wait_for_vacancy(&mut self, subject: &str, acquire: bool) -> Result<bool, SinkError> {
+        let now = Instant::now();
+        let (flood_at, timeout) = match self.evicted_by.filter(|deadline| *deadline > now) {
+            Some(deadline) => (deadline, TAKEOVER_CLOSE_TIMEOUT),
+            None => (now + FLOOD_DELAY, CLOSE_TIMEOUT),
+        };
+        claim::wait_for_vacancy(&mut self.exchange, subject, acquire, flood_at, timeout).await?.ok_or_else(|| {
+            let stream = self.destination.name().to_owned();
+            if self.destination.client.is_replica() {
+                SinkError::NotEvicted(stream)
+            } else {
+                SinkError::Occupied(stream)
+            }
+        })
+    }
+
+    fn claim_subject(&self, name: &str) -> String {
+        claim::write_subject(self.destination.client.inbox_prefix(), name)
     }
 
     /// A handle that purges and deletes under this sink's claim. Call it after [`claim`](Self::claim).
     pub fn remover(&self) -> Remover {
-        Remover::new(&self.destination, self.claim.subject(), &self.exchange.writer)
+        Remover::new(&self.destination, self.claim.as_deref(), &self.exchange.writer)
     }
 
     /// Sets the stream that the records come from, and that writes must not reach. Fails if that is the destination itself,

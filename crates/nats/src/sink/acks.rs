@@ -55,7 +55,8 @@ pub(super) struct Clustering {
 /// The acks of one connection.
 #[derive(Debug)]
 pub(super) struct Acks {
-    own: StreamId,
+    /// The destination stream.
+    pub own: StreamId,
     clustering: Clustering,
     awaited: BTreeSet<u64>,
     /// Outcomes that count unless the destination acks the record.
@@ -66,9 +67,9 @@ pub(super) struct Acks {
     has_stored: bool,
     has_failed: bool,
     /// A stream of the same name captures the records too.
-    has_namesake: bool,
+    pub has_namesake: bool,
     /// Another stream captures the records too, so its acks do not indicate a subject mapping.
-    has_neighbour: bool,
+    pub has_neighbour: bool,
 }
 
 impl Acks {
@@ -85,21 +86,6 @@ impl Acks {
             has_namesake: false,
             has_neighbour: false,
         }
-    }
-
-    /// The destination stream's id.
-    pub fn own(&self) -> &StreamId {
-        &self.own
-    }
-
-    /// Whether a stream of the same name is known to capture the records too.
-    pub fn has_namesake(&self) -> bool {
-        self.has_namesake
-    }
-
-    /// Whether any other stream is known to capture the records too.
-    pub fn has_neighbour(&self) -> bool {
-        self.has_neighbour
     }
 
     /// Whether every record has its outcome.

@@ -22,13 +22,13 @@ const BATCH_BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Burst {
     /// The stream has `allow_batched`, as far as its replies show.
-    allows_batches: bool,
+    pub allows_batches: bool,
     /// When the server last declined a batch.
     declined_at: Option<Instant>,
     /// The batch id, if it is a batch.
     batch: Option<u64>,
     first_mark: u64,
-    tally: Tally,
+    pub tally: Tally,
 }
 
 impl Burst {
@@ -36,17 +36,9 @@ impl Burst {
         Self { allows_batches, ..Self::default() }
     }
 
-    pub fn allows_batches(&self) -> bool {
-        self.allows_batches
-    }
-
     /// Whether the server has declined a batch within the last [`BATCH_BACKOFF`].
     pub fn is_backing_off(&self) -> bool {
         self.declined_at.is_some_and(|at| at.elapsed() < BATCH_BACKOFF)
-    }
-
-    pub fn tally(&self) -> &Tally {
-        &self.tally
     }
 
     /// Starts the next burst, of `len` records.
@@ -60,7 +52,7 @@ impl Burst {
             return self.on_batch_reply(acks, message);
         }
         let reply = PubReply::read(message);
-        let own = acks.own();
+        let own = &acks.own;
         let index = mark.checked_sub(self.first_mark).and_then(|index| usize::try_from(index).ok());
         if let Some(index) = index.filter(|index| *index < self.tally.verdicts().len()) {
             match &reply {
@@ -79,7 +71,7 @@ impl Burst {
 
     fn on_batch_reply<'a>(&mut self, acks: &mut Acks, message: &'a Message) -> Option<PubReply<'a>> {
         let (id, index) = batch::parse_reply_subject(message.subject())?;
-        let own = acks.own();
+        let own = &acks.own;
         match BatchReply::read(message) {
             BatchReply::Ended { stream, domain, seq, .. } if !own.is(&stream, &domain) => {
                 acks.add_neighbour(&stream);

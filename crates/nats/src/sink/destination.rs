@@ -158,17 +158,6 @@ impl Destination {
         Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))
     }
 
-    /// The last sequence that the stream has assigned.
-    pub async fn last_seq(&self) -> Result<LocalSeq, SinkError> {
-        Ok(LocalSeq(self.current_info().await?.state.last_sequence))
-    }
-
-    /// The last sequence, confirmed by a majority of the stream's replicas.
-    pub async fn confirmed_last_seq(&self) -> Result<LocalSeq, SinkError> {
-        let last = Box::pin(leader::confirmed_last(&self.stream)).await;
-        last.map(LocalSeq).map_err(|error| self.failed(error))
-    }
-
     /// Gets the message with this sequence.
     pub async fn message(&self, seq: LocalSeq) -> Result<Option<StoredMessage>, ReadError> {
         get_lossy(&self.client, self.name(), GetRequest { seq: seq.0, filter: None }).await

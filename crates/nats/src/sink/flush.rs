@@ -44,7 +44,7 @@ impl Sink {
     pub async fn probe_end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, SinkError> {
         let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, mark).await?;
         let subject = self.destination.publish_subject(subject);
-        let has_namesake = self.acks.has_namesake();
+        let has_namesake = self.acks.has_namesake;
         let mut on_other_reply = |mark, reply: &Message| _ = self.burst.on_reply(&mut self.acks, mark, reply);
         let mut probe = Probe {
             exchange: &mut self.exchange,
@@ -102,7 +102,7 @@ impl Sink {
         let subject = destination.publish_subject(subject.as_bytes());
         let mut pooled = checkout(&destination.client, destination.name()).await?;
         let mut probe = Probe::on_idle(&mut pooled, &subject, BACKLOG_TIMEOUT);
-        match Box::pin(probe.flush(destination, self.acks.has_namesake())).await {
+        match Box::pin(probe.flush(destination, self.acks.has_namesake)).await {
             Ok(Flushed::Exact(_) | Flushed::Approximate(_) | Flushed::Unreachable) | Err(SinkError::Denied(_)) => {
                 Ok(())
             }

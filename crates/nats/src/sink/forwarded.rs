@@ -143,8 +143,7 @@ impl ForwardedRecords {
 
     /// The source position of a message, if it came from this incarnation of the source stream and the log covers it.
     fn position(&self, message: &Scanned) -> Option<Position> {
-        let (incarnation, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
-        (incarnation == self.incarnation.as_bytes() && self.subject(message).is_some()).then_some(position)
+        source_position(message, &self.incarnation).filter(|_| self.subject(message).is_some())
     }
 
     /// Indexes the messages that follow the last scan. Returns whether it reached the end within the time limit.
@@ -167,6 +166,12 @@ impl ForwardedRecords {
     fn restored(&self, message: &Scanned) -> Option<SourceRecord> {
         restore(message, &self.subject(message)?, &self.incarnation)
     }
+}
+
+/// A replicated message's position in its source stream, if it came from this incarnation of that stream.
+pub(super) fn source_position(message: &Scanned, incarnation: &str) -> Option<Position> {
+    let (origin, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
+    (origin == incarnation.as_bytes()).then_some(position)
 }
 
 /// The record that a replicated message was at its source, under `subject`, if it came from this incarnation of the source stream.

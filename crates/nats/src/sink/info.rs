@@ -8,6 +8,7 @@ use super::destination::captured_subjects;
 use super::{Sink, SinkError};
 use crate::jetstream::facts::StreamFacts;
 use crate::jetstream::types::{RetentionPolicy, StreamConfig, unix_nanos};
+use crate::leader;
 use crate::state::storage_id;
 
 /// The stream's state at one poll.
@@ -141,12 +142,13 @@ impl Sink {
 
     /// The last sequence that the stream has assigned.
     pub async fn last_seq(&self) -> Result<LocalSeq, SinkError> {
-        self.destination.last_seq().await
+        Ok(LocalSeq(self.destination.current_info().await?.state.last_sequence))
     }
 
     /// The last sequence, confirmed by a majority of the stream's replicas.
     pub async fn confirmed_last_seq(&self) -> Result<LocalSeq, SinkError> {
-        self.destination.confirmed_last_seq().await
+        let last = Box::pin(leader::confirmed_last(&self.destination.stream)).await;
+        last.map(LocalSeq).map_err(|error| self.destination.failed(error))
     }
 
     /// Whether no message was ever removed from the stream.

@@ -103,17 +103,17 @@ impl Sink {
     /// Whether bursts are sent as fast ingest batches. A second stream that captures the records might reject a batch, and
     /// its flow acks would be indistinguishable from the destination's.
     pub fn allows_batches(&self) -> bool {
-        self.burst.allows_batches() && !self.acks.has_neighbour()
+        self.burst.allows_batches && !self.acks.has_neighbour
     }
 
     /// Why bursts are not [sent as batches](Self::allows_batches), if they are not.
     pub fn unbatched_reason(&self) -> Option<&'static str> {
         if !self.destination.capabilities.acks {
             Some("it has no_ack")
-        } else if !self.burst.allows_batches() {
+        } else if !self.burst.allows_batches {
             Some("allow_batched is off")
         } else {
-            self.acks.has_neighbour().then_some("a second stream captures its subjects")
+            self.acks.has_neighbour.then_some("a second stream captures its subjects")
         }
     }
 

@@ -1,6 +1,6 @@
 //! Reads what the destination stream holds, to compare it with checkpoints and logs, and deletes misplaced messages.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::log::record::Position;
@@ -9,19 +9,38 @@ use rhio_core::messages::subscriber::applier::{FoundRecords, LastValue};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 
+use super::destination::Destination;
+use super::forwarded::source_position;
 use super::{Sink, SinkError};
 use crate::jetstream;
 use crate::jetstream::wire::GetRequest;
-use crate::read::Scanned;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
+use crate::read::scan::{Scan, peek};
 use crate::read::single::get_lossy;
+use crate::read::{Scanned, first_stored_after};
 pub use last_value::is_queryable;
-use recovery::StoredRecords;
-pub use recovery::{Presence, TransformedRecords};
 
 mod last_value;
-mod recovery;
 mod subjects;
+
+/// Whether the stream still agrees with a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// It has the checkpoint's record, or has removed it by retention or a delete.
+    Present,
+    /// It ends before the checkpoint's sequence, or has reused that sequence.
+    Lost,
+}
+
+/// The source positions of records that the stream has stored under transformed subjects.
+#[derive(Debug, Default)]
+pub struct TransformedRecords(BTreeSet<Position>);
+
+impl TransformedRecords {
+    pub fn contains(&self, position: Position) -> bool {
+        self.0.contains(&position)
+    }
+}
 
 impl Sink {
     /// Reads the messages under a filter, from sequence `first` to `last`.
@@ -72,7 +91,25 @@ impl Sink {
         through: Position,
         committed: u64,
     ) -> Result<Presence, SinkError> {
-        StoredRecords { destination: &self.destination, incarnation }.presence(local, through, committed).await
+        let destination = &self.destination;
+        if local.0 == 0 {
+            return Ok(Presence::Present);
+        }
+        if self.last_seq().await? < local && self.confirmed_last_seq().await? < local {
+            return Ok(Presence::Lost);
+        }
+        if let Some(message) = peek(&destination.client, &destination.stream, local.0).await? {
+            let is_same = source_position(&message, incarnation)
+                .is_some_and(|position| destination.capabilities.confirms(position, message.time, through, committed));
+            return Ok(if is_same { Presence::Present } else { Presence::Lost });
+        }
+        // The message may have been consumed, expired or deleted, which is no loss. But if the stream was truncated, a
+        // message stored after the checkpoint has a sequence that the checkpoint covers.
+        if destination.is_work_queue() {
+            return Ok(Presence::Present);
+        }
+        let later = first_stored_after(&destination.client, &destination.stream, committed).await?;
+        Ok(if later.is_some_and(|seq| seq <= local.0) { Presence::Lost } else { Presence::Present })
     }
 
     /// The records of this `incarnation` of the source stream after sequence `after`, in the destination's order, and the
@@ -86,18 +123,71 @@ impl Sink {
         watermarks: &[Floor],
     ) -> Result<(FoundRecords, Option<Position>), SinkError> {
         let (filter, covered) = filters;
-        StoredRecords { destination: &self.destination, incarnation }.find(filter, covered, after, watermarks).await
+        let destination = &self.destination;
+        let mut found = FoundRecords::default();
+        let mut first = None;
+        if self.last_seq().await? <= after {
+            return Ok((found, first));
+        }
+        let range = Range::new(filter.as_str(), after.next().0..=u64::MAX, BinarySubjects::Empty).headers_only(true);
+        // A work queue refuses consumers that do not acknowledge.
+        let mut reader = if destination.is_work_queue() {
+            RangeReader::singly(&destination.client, destination.name(), range)
+        } else {
+            RangeReader::snapshot(&destination.client, &destination.stream, range).await?
+        };
+        while let Some(message) = reader.next().await? {
+            let Some(position) = source_position(&message, incarnation) else { continue };
+            let subject = &message.subject;
+            let is_wanted = if subject.is_empty() {
+                server_matches(destination, covered, message.seq).await?
+            } else {
+                covered.matches(subject) && !watermarks.iter().any(|watermark| watermark.holds(position, subject))
+            };
+            if is_wanted {
+                found.push_stored(subject, &message.headers, position, LocalSeq(message.seq));
+                first = first.or(Some(position));
+            }
+        }
+        // A per-subject limit explains records that are missing.
+        if let Ok(limit @ 1..) = usize::try_from(destination.config().max_messages_per_subject) {
+            found = found.with_subject_limit(limit);
+        }
+        Ok((found, first))
     }
 
     /// The records after sequence `after` that [`Self::find_records`] misses, because the stream got a `subject_transform`
-    /// while they were written. `found` is the number that it has found.
+    /// while they were written. They lie among the `found` records of that call, or directly after `after`. Finds none in a queue, a stream with sources, or one at its consumer limit.
     pub async fn find_transformed(
         &self,
         incarnation: &str,
         after: LocalSeq,
         found: usize,
     ) -> Result<TransformedRecords, SinkError> {
-        StoredRecords { destination: &self.destination, incarnation }.find_transformed(after, found).await
+        let destination = &self.destination;
+        let mut transformed = TransformedRecords::default();
+        let end = destination.info_at_open().state.last_sequence;
+        let is_all_found = end.saturating_sub(after.0) <= found as u64;
+        if is_all_found || destination.capabilities.is_queue || destination.config().sources.is_some() {
+            return Ok(transformed);
+        }
+        let mut scan = match Scan::new(&destination.client, &destination.stream, ">", after.0 + 1, true).await {
+            Err(error) if error.lacks_consumers() => return Ok(transformed),
+            scan => scan?,
+        };
+        while let Some(message) = scan.next().await? {
+            if let Some(position) = source_position(&message, incarnation)
+                && !destination.captures(&message.subject)
+            {
+                transformed.0.insert(position);
+            }
+            // Other writers may have added many messages, which must not be read at every start.
+            let is_foreign = found == 0 && transformed.0.is_empty();
+            if is_foreign || message.seq >= end || transformed.0.len() >= FoundRecords::MAX {
+                break;
+            }
+        }
+        Ok(transformed)
     }
 
     /// Deletes a message that is out of order. Succeeds if it is already gone.
@@ -112,4 +202,10 @@ impl Sink {
             Err(error) => Err(error),
         }
     }
+}
+
+/// Has the server match a message against a filter. It cannot report a subject that is not UTF-8, but can compare it.
+async fn server_matches(destination: &Destination, filter: &Filter, seq: u64) -> Result<bool, SinkError> {
+    let request = GetRequest { seq, filter: Some(filter.as_str()) };
+    Ok(get_lossy(&destination.client, destination.name(), request).await?.is_some_and(|first| first.seq == seq))
 }

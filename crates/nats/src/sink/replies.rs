@@ -56,7 +56,7 @@ impl Sink {
 
     /// The replies to the last burst so far, including those that arrived during a [probe](Self::probe_end).
     pub fn tally(&self) -> &Tally {
-        self.burst.tally()
+        &self.burst.tally
     }
 
     /// Checks that the rest of the last burst can be sent again. Fails after a permanent rejection, such as by a limit.
