@@ -29,6 +29,7 @@ mod tests {
     fn per_message_futures_are_small() {
         let sizes = [
             size(crate::source::Follower::next),
+            size(crate::source::Follower::next_update),
             size(crate::read::scan::Scan::next),
             size(crate::sink::Sink::next_ack),
         ];

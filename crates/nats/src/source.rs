@@ -21,23 +21,22 @@ use crate::jetstream::types::{RetentionPolicy, StreamConfig, StreamInfo, unix_na
 use crate::jetstream::wire::GetRequest;
 use crate::jetstream::{self, Stream};
 use crate::leader;
-use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::scan::{Scan, peek};
 use crate::read::single::{get, get_all, get_lossy};
 use crate::read::{ReadError, Scanned, Start, StreamReader, first_stored_after};
 
 mod consumer;
 pub mod deliveries;
-mod extent;
-mod lineage;
+mod inspect;
 mod lossy_subject;
 mod progress;
 mod queue;
 pub(crate) mod readers;
 mod shared;
 
+pub use consumer::QueueConsumer;
 use progress::Progress;
-use queue::{Fetch, QueueReader};
+use queue::QueueReader;
 pub use shared::SharedReaders;
 
 /// The most reads of single messages in flight.
@@ -203,31 +202,6 @@ impl SourceStream {
         Ok(single.and_then(|single| recorded(&single.into())))
     }
 
-    /// The next messages under the filter from sequence number `from` on, read from the stream with `window` requests in flight.
-    /// Empty at the end of the stream. `consumer` is the queue's.
-    async fn read_queued(&self, consumer: &str, from: u64, window: u64) -> Result<Vec<Scanned>, SourceError> {
-        let filter = self.filter.as_str();
-        let requests: Vec<_> = (from..from + window).map(|seq| GetRequest { seq, filter: Some(filter) }).collect();
-        let replies = get_all(&self.client, &self.name, &requests).await?;
-        let mut found: Vec<_> = replies.into_iter().map_while(|reply| reply).collect();
-        // Each request gets the first match at or after its number.
-        found.dedup_by(|later, earlier| later.seq <= earlier.seq);
-        if found.first().is_none_or(|first| first.subject.is_ok()) {
-            return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(Scanned::from).collect());
-        }
-        // Only a consumer delivers a subject that is not UTF-8.
-        if matches!(self.stream.cached_info().config.retention, RetentionPolicy::WorkQueue) {
-            // A work queue allows no second consumer. A new one delivers all remaining messages in order.
-            self.delete_consumer(consumer).await?;
-            return Err(SourceError::Interrupted(
-                "recreating it so that the work queue redelivers a message".to_owned(),
-            ));
-        }
-        let mut reader = StreamReader::open(&self.client, &self.stream, filter, Start::At(from), false).await?;
-        let next = tokio::time::timeout(IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)?;
-        Ok(vec![next?])
-    }
-
     /// The first message stored after this time, on any subject. `None` also for a queue, and at the consumer limit.
     pub async fn first_after(&self, time: u64) -> Result<Option<SourceSeq>, SourceError> {
         if self.queue {
@@ -247,55 +221,16 @@ impl SourceStream {
         let filter = &self.filter;
         let gaps_are_losses = gaps_mean_loss(&self.stream.cached_info().config, filter);
         let gaps = GapCounter::new(gaps_are_losses, self.queue, from.0, self.configured_first_seq().0, self.created);
+        let progress = Progress::new(from.0);
         if self.queue {
-            return self.follow_queue(node, from, gaps, former).await;
+            let consumer = QueueConsumer::ensure(self, node, former).await?;
+            let reader = QueueReader::open(consumer, from.0).await?;
+            return Ok(Follower { node, pending: reader.pending, kind: Kind::Queue(Box::new(reader)), gaps, progress });
         }
         let names = consumer::reader_names(node, Some(filter));
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &names);
         let reader = Box::pin(reader).await?;
-        let pending = reader.pending();
-        let kind = Kind::Ordered(Box::new(reader));
-        Ok(Follower { node, pending, kind, gaps, progress: Progress::new(from.0), consumer: None })
-    }
-
-    /// A queue has a durable consumer with a fixed name: a work queue rejects a second one for the same subjects, and
-    /// an interest stream drops its messages with the consumer.
-    ///
-    /// Unacknowledged messages are redelivered, possibly after newer ones. To keep the order, they are read from the
-    /// stream before any delivery.
-    async fn follow_queue(
-        &self,
-        node: PublicKey,
-        from: SourceSeq,
-        gaps: GapCounter,
-        former: &[Filter],
-    ) -> Result<Follower, SourceError> {
-        let filter = &self.filter;
-        let name = consumer::name(node, filter);
-        self.ensure_consumer(node, filter, &name, former).await?;
-        let info = self.stream.consumer_info(&name).await.map_err(|e| self.failed(e))?;
-        let pending = info.num_pending;
-        let limit = info.config.max_ack_pending;
-        if info.num_ack_pending > 0 {
-            self.redeliver(filter, &name, limit).await?;
-        }
-        let puller = Puller::open(&self.client, &self.name, &name).await?.evictable().await?;
-        let consumer = QueueConsumer { source: self.clone(), name: name.clone(), filter: filter.clone(), limit };
-        let source = self.clone();
-        let fetch: Fetch<SourceError> = Box::new(move |from, window| {
-            let source = source.clone();
-            let name = name.clone();
-            Box::pin(async move { source.read_queued(&name, from, window).await })
-        });
-        let reader = QueueReader::new(puller, fetch, from.0, &info.delivered, pending);
-        Ok(Follower {
-            node,
-            kind: Kind::Queue(Box::new(reader)),
-            gaps,
-            progress: Progress::new(from.0),
-            pending,
-            consumer: Some(consumer),
-        })
+        Ok(Follower { node, pending: reader.pending(), kind: Kind::Ordered(Box::new(reader)), gaps, progress })
     }
 
     /// A reader for the messages that operations list.
@@ -307,17 +242,7 @@ impl SourceStream {
 enum Kind {
     Ordered(Box<StreamReader>),
     Shared(Box<shared::Membership>),
-    Queue(Box<QueueReader<SourceError>>),
-}
-
-/// A publication's durable consumer on a queue.
-#[derive(Clone, Debug)]
-pub struct QueueConsumer {
-    source: SourceStream,
-    name: String,
-    filter: Filter,
-    /// Its `max_ack_pending`.
-    limit: i64,
+    Queue(Box<QueueReader>),
 }
 
 /// Delivers a source stream's messages in order, and waits for new ones.
@@ -328,7 +253,6 @@ pub struct Follower {
     progress: Progress,
     /// The backlog, as of the start or the last [`Follower::next_update`].
     pub pending: u64,
-    consumer: Option<QueueConsumer>,
 }
 
 impl Follower {
@@ -339,7 +263,10 @@ impl Follower {
 
     /// The consumer of a queue.
     pub fn consumer(&self) -> Option<&QueueConsumer> {
-        self.consumer.as_ref()
+        match &self.kind {
+            Kind::Ordered(_) | Kind::Shared(_) => None,
+            Kind::Queue(reader) => Some(&reader.consumer),
+        }
     }
 
     /// Whether [`Delivered::gone`] counts every message that the stream has lost since following started, including
@@ -387,23 +314,40 @@ impl Follower {
         }
     }
 
-    /// The next message. After an error, the follower must be replaced. Cancel-safe.
+    /// Like [`Self::next_update`], but waits for a message.
     pub async fn next(&mut self) -> Result<Delivered, SourceError> {
-        match &mut self.kind {
+        loop {
+            if let Some(message) = self.next_update().await? {
+                return Ok(message);
+            }
+        }
+    }
+
+    /// Waits for the next message, and updates [`Self::pending`]. Returns `None` when only that count has changed. After an error, the follower must be replaced. Cancel-safe.
+    pub async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
+        let mut message = match &mut self.kind {
             Kind::Ordered(reader) => {
                 let Some(scanned) = reader.next_contiguous().await? else {
                     return Err(SourceError::Interrupted(reader.interruption().to_owned()));
                 };
-                let gone = self.gaps.gone_before(scanned.position());
-                Ok(Delivered { gone, ..delivered(&scanned, reader.pending(), None) })
+                delivered(&scanned, reader.pending(), None)
             }
-            Kind::Shared(member) => member.next().await,
+            Kind::Shared(member) => {
+                let Some(message) = member.next_update().await? else {
+                    self.pending = member.pending;
+                    return Ok(None);
+                };
+                message
+            }
             Kind::Queue(reader) => {
                 let (scanned, ack) = reader.next().await?;
-                let gone = self.gaps.gone_before(scanned.position());
-                Ok(Delivered { gone, ..delivered(&scanned, reader.pending, ack) })
+                delivered(&scanned, reader.pending, ack)
             }
-        }
+        };
+        message.gone = self.gaps.gone_before(message.position);
+        self.pending = message.pending;
+        self.progress.delivered(message.position.seq.0);
+        Ok(Some(message))
     }
 }
 
@@ -497,9 +441,7 @@ impl History {
                     self.ahead = Some(message);
                     return Ok(None);
                 }
-                Some(message) => {
-                    return Ok(recorded(&message));
-                }
+                Some(message) => return Ok(recorded(&message)),
                 None => {}
             }
             if let Some(scan) = &mut self.scan {

@@ -3,7 +3,7 @@
 pub(crate) use async_nats::jetstream::account::Account;
 pub(super) use async_nats::jetstream::consumer::IntoConsumerConfig;
 pub(crate) use async_nats::jetstream::consumer::pull::Config as ConsumerConfig;
-pub(crate) use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, Info as ConsumerInfo, SequenceInfo};
+pub(crate) use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, Info as ConsumerInfo};
 pub(crate) use async_nats::jetstream::message::StreamMessage;
 pub(super) use async_nats::jetstream::response::Response;
 pub(super) use async_nats::jetstream::stream::RawMessage;

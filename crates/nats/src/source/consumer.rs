@@ -10,7 +10,7 @@ use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::{QueueConsumer, SourceError, SourceStream};
+use super::{SourceError, SourceStream};
 use crate::client::Ack;
 use crate::jetstream;
 use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode};
@@ -34,9 +34,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A negative ack with a delay of 1 ns. Without a delay, the consumer would process it only at the next pull request.
 const NAK: &[u8] = b"-NAK {\"delay\":1}";
 
+#[derive(Clone, Debug)]
+pub struct QueueConsumer {
+    pub(super) source: SourceStream,
+    pub(super) name: String,
+    /// Its `max_ack_pending`.
+    pub(super) limit: i64,
+}
+
 /// When the consumer redelivers an unacknowledged message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Redelivery {
+enum Redelivery {
     /// After [`SHORT_ACK_WAIT`].
     Soon,
     /// After [`ACK_WAIT`], which gives a subscriber time to store it.
@@ -62,39 +70,6 @@ fn hashed_name(identity: &str) -> String {
 }
 
 impl SourceStream {
-    /// Creates or updates the consumer for a filter, and deletes those of `former` filters that it replaces.
-    ///
-    /// On a work queue they would conflict with it, and on an interest stream they would retain every message. The new
-    /// consumer delivers what they had not acknowledged.
-    pub(super) async fn ensure_consumer(
-        &self,
-        node: PublicKey,
-        filter: &Filter,
-        name: &str,
-        former: &[Filter],
-    ) -> Result<(), SourceError> {
-        let is_exclusive = self.is_work_queue();
-        if is_exclusive {
-            self.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
-            if self.counts(name, filter).await?.is_none() {
-                // An edited consumer never delivers what it has skipped. A new one delivers all remaining messages in
-                // order.
-                self.delete_consumer(name).await?;
-            }
-        }
-        let wanted = limits::max_ack_pending(&self.stream, MAX_ACK_PENDING);
-        let mut created = self.put_consumer(name, filter, wanted, Redelivery::Late).await;
-        if let Some(limit) = created.as_ref().err().and_then(max_ack_pending_limit) {
-            created = self.put_consumer(name, filter, limit.min(wanted), Redelivery::Late).await;
-        }
-        created.map_err(|error| self.refused(filter, error))?;
-        if !is_exclusive {
-            // The new consumer now holds the interest in their messages.
-            self.delete_consumers(node, former.iter().filter(|former| filter.covers(former))).await?;
-        }
-        Ok(())
-    }
-
     /// Deletes this node's consumer of a work queue, so that a worker can create its own. No message is removed.
     pub async fn release_work_queue(&self, node: PublicKey) -> Result<(), SourceError> {
         self.delete_consumers(node, std::iter::once(&self.filter)).await
@@ -130,61 +105,6 @@ impl SourceStream {
     async fn find_consumer(&self, name: &str) -> Result<Option<ConsumerInfo>, SourceError> {
         self.stream.find_consumer(name).await.map_err(|error| self.failed(error))
     }
-
-    fn refused(&self, filter: &Filter, error: jetstream::Error) -> SourceError {
-        let stream = self.name.clone();
-        SourceError::Consumer { stream, filter: filter.clone(), fault: error.fault(), reason: error.to_string() }
-    }
-
-    /// The consumer's counters and `ack_wait`, all zero if it is missing; `None` if it was edited or paused.
-    async fn counts(&self, name: &str, filter: &Filter) -> Result<Option<(ConsumerCounts, Duration)>, SourceError> {
-        let Some(info) = self.find_consumer(name).await? else { return Ok(Some(Default::default())) };
-        let config = &info.config;
-        let is_unfiltered = config.filter_subject.is_empty() && config.filter_subjects.is_empty();
-        let is_filtered = config.filter_subject == filter.as_str() || filter.as_str() == ">" && is_unfiltered;
-        let counts = ConsumerCounts { deliveries: info.delivered.consumer_sequence, ack_pending: info.num_ack_pending };
-        Ok((is_filtered && !config.headers_only && !info.paused).then_some((counts, config.ack_wait)))
-    }
-
-    /// Makes the consumer redeliver all unacknowledged messages now. Their receiver is gone, and until `ack_wait` they
-    /// would count against `max_ack_pending`, possibly exhausting it.
-    ///
-    /// If restoring the settings fails, the next follower restores them.
-    pub(super) async fn redeliver(&self, filter: &Filter, name: &str, limit: i64) -> Result<(), SourceError> {
-        // The update may have taken effect despite an error. If not, the publisher sees the counters and retries.
-        let _ = self.put_consumer(name, filter, limit, Redelivery::Soon).await;
-        sleep(REDELIVERY_DELAY).await;
-        let restored = self.put_consumer(name, filter, limit, Redelivery::Late).await;
-        restored.map_err(|error| self.refused(filter, error))
-    }
-
-    /// Creates or updates the consumer.
-    pub(super) async fn put_consumer(
-        &self,
-        name: &str,
-        filter: &Filter,
-        max_ack_pending: i64,
-        redelivery: Redelivery,
-    ) -> Result<(), jetstream::Error> {
-        let late = failpoint::setting("RHIO_TEST_ACK_WAIT_SECONDS").map_or(ACK_WAIT, Duration::from_secs);
-        let (ack_wait, max_deliver) = match redelivery {
-            Redelivery::Soon => (SHORT_ACK_WAIT, -1),
-            Redelivery::Late => (late, -1),
-            Redelivery::Never => (LONG_ACK_WAIT, 1),
-        };
-        let config = ConsumerConfig {
-            durable_name: Some(name.to_owned()),
-            description: Some(format!("rhio publishes '{filter}'")),
-            filter_subject: if filter.as_str() == ">" { String::new() } else { filter.to_string() },
-            deliver_policy: DeliverPolicy::All,
-            ack_policy: AckPolicy::Explicit,
-            ack_wait,
-            max_deliver,
-            max_ack_pending,
-            ..ConsumerConfig::default()
-        };
-        self.stream.create_consumer(config).await.map(drop)
-    }
 }
 
 /// The server's limit, if the error is that `max_ack_pending` exceeds it.
@@ -194,6 +114,79 @@ fn max_ack_pending_limit(error: &jetstream::Error) -> Option<i64> {
 }
 
 impl QueueConsumer {
+    /// Creates or updates the consumer for the source's filter, and deletes those of `former` filters that it replaces.
+    ///
+    /// On a work queue they would conflict with it, and on an interest stream they would retain every message. The new
+    /// consumer delivers what they had not acknowledged.
+    pub(super) async fn ensure(source: &SourceStream, node: PublicKey, former: &[Filter]) -> Result<Self, SourceError> {
+        let filter = &source.filter;
+        let limit = limits::max_ack_pending(&source.stream, MAX_ACK_PENDING);
+        let mut consumer = Self { source: source.clone(), name: name(node, filter), limit };
+        if source.is_work_queue() {
+            source.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
+            if consumer.counts_and_ack_wait().await?.is_none() {
+                // An edited consumer never delivers what it has skipped. A new one delivers all remaining messages in
+                // order.
+                source.delete_consumer(&consumer.name).await?;
+            }
+        }
+        let mut created = consumer.put(Redelivery::Late).await;
+        if let Some(allowed) = created.as_ref().err().and_then(max_ack_pending_limit) {
+            consumer.limit = allowed.min(limit);
+            created = consumer.put(Redelivery::Late).await;
+        }
+        created.map_err(|error| consumer.rejected(error))?;
+        if !source.is_work_queue() {
+            // The new consumer now holds the interest in their messages.
+            source.delete_consumers(node, former.iter().filter(|former| filter.covers(former))).await?;
+        }
+        Ok(consumer)
+    }
+
+    /// Creates or updates the consumer.
+    async fn put(&self, redelivery: Redelivery) -> Result<(), jetstream::Error> {
+        let filter = &self.source.filter;
+        let late = failpoint::setting("RHIO_TEST_ACK_WAIT_SECONDS").map_or(ACK_WAIT, Duration::from_secs);
+        let (ack_wait, max_deliver) = match redelivery {
+            Redelivery::Soon => (SHORT_ACK_WAIT, -1),
+            Redelivery::Late => (late, -1),
+            Redelivery::Never => (LONG_ACK_WAIT, 1),
+        };
+        let config = ConsumerConfig {
+            durable_name: Some(self.name.clone()),
+            description: Some(format!("rhio publishes '{filter}'")),
+            filter_subject: if filter.as_str() == ">" { String::new() } else { filter.to_string() },
+            deliver_policy: DeliverPolicy::All,
+            ack_policy: AckPolicy::Explicit,
+            ack_wait,
+            max_deliver,
+            max_ack_pending: self.limit,
+            ..ConsumerConfig::default()
+        };
+        self.source.stream.create_consumer(config).await.map(drop)
+    }
+
+    fn rejected(&self, error: jetstream::Error) -> SourceError {
+        let stream = self.source.name.clone();
+        let filter = self.source.filter.clone();
+        SourceError::Consumer { stream, filter, fault: error.fault(), reason: error.to_string() }
+    }
+
+    pub(super) async fn info(&self) -> Result<ConsumerInfo, SourceError> {
+        self.source.stream.consumer_info(&self.name).await.map_err(|error| self.source.failed(error))
+    }
+
+    /// The consumer's counters and `ack_wait`, all zero if it is missing; `None` if it was edited or paused.
+    async fn counts_and_ack_wait(&self) -> Result<Option<(ConsumerCounts, Duration)>, SourceError> {
+        let filter = &self.source.filter;
+        let Some(info) = self.source.find_consumer(&self.name).await? else { return Ok(Some(Default::default())) };
+        let config = &info.config;
+        let is_unfiltered = config.filter_subject.is_empty() && config.filter_subjects.is_empty();
+        let is_filtered = config.filter_subject == filter.as_str() || filter.as_str() == ">" && is_unfiltered;
+        let counts = ConsumerCounts { deliveries: info.delivered.consumer_sequence, ack_pending: info.num_ack_pending };
+        Ok((is_filtered && !config.headers_only && !info.paused).then_some((counts, config.ack_wait)))
+    }
+
     /// The consumer's `max_ack_pending`.
     pub fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(usize::MAX)
@@ -202,14 +195,16 @@ impl QueueConsumer {
     /// The consumer's counters; `None` when an operator has edited or paused it, or a previous leader has woken up and left a
     /// temporary setting.
     pub async fn counts(&self) -> Result<Option<ConsumerCounts>, SourceError> {
-        let counts = self.source.counts(&self.name, &self.filter).await?;
+        let counts = self.counts_and_ack_wait().await?;
         Ok(counts.filter(|(_, ack_wait)| ![SHORT_ACK_WAIT, LONG_ACK_WAIT].contains(ack_wait)).map(|(counts, _)| counts))
     }
 
-    /// Makes the consumer redeliver all unacknowledged messages now. After an error, the next follower restores its
-    /// settings.
+    /// Makes the consumer redeliver all unacknowledged messages now. Their receiver is gone, and until `ack_wait` they would count against `max_ack_pending`, possibly exhausting it. After an error, the next reader restores its settings.
     pub async fn redeliver(&self) -> Result<(), SourceError> {
-        self.source.redeliver(&self.filter, &self.name, self.limit).await
+        // The update may have taken effect despite an error. If not, the publisher sees the counters and retries.
+        let _ = self.put(Redelivery::Soon).await;
+        sleep(REDELIVERY_DELAY).await;
+        self.put(Redelivery::Late).await.map_err(|error| self.rejected(error))
     }
 
     /// Drops deliveries that will never be acknowledged, so that they do not count against `max_ack_pending`. The
@@ -220,9 +215,8 @@ impl QueueConsumer {
     /// follower restores its settings.
     pub async fn abandon(&self, acks: Vec<Ack>) -> Result<(), SourceError> {
         let source = &self.source;
-        let failed = |error| source.refused(&self.filter, error);
-        source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Never).await.map_err(failed)?;
-        let before = source.stream.consumer_info(&self.name).await.map_err(|error| source.failed(error))?;
+        self.put(Redelivery::Never).await.map_err(|error| self.rejected(error))?;
+        let before = self.info().await?;
         let count = acks.len();
         for Ack(subject) in acks {
             let sent = source.client.reconnecting.client.publish(subject, Bytes::from_static(NAK)).await;
@@ -230,14 +224,13 @@ impl QueueConsumer {
         }
         let start = Instant::now();
         while start.elapsed() < ABANDON_TIMEOUT {
-            let now = source.stream.consumer_info(&self.name).await.map_err(|error| source.failed(error))?;
+            let now = self.info().await?;
             let more = now.delivered.consumer_sequence.saturating_sub(before.delivered.consumer_sequence);
             if (now.num_ack_pending + count) as u64 <= before.num_ack_pending as u64 + more {
                 break;
             }
             sleep(POLL_INTERVAL).await;
         }
-        source.put_consumer(&self.name, &self.filter, self.limit, Redelivery::Late).await.map_err(failed)?;
-        Ok(())
+        self.put(Redelivery::Late).await.map_err(|error| self.rejected(error))
     }
 }

@@ -5,14 +5,14 @@ use futures_util::future::BoxFuture;
 use rhio_core::messages::headers;
 use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
 
+use super::SourceError;
+use super::consumer::QueueConsumer;
 use crate::client::Ack;
 use crate::connection::reconnecting::Subject;
-use crate::jetstream::types::SequenceInfo;
-use crate::read::puller::Puller;
-use crate::read::{ReadError, Scanned};
-
-/// Reads the next messages from a sequence on, with the given number of requests in flight.
-pub(super) type Fetch<E> = Box<dyn Fn(u64, u64) -> BoxFuture<'static, Result<Vec<Scanned>, E>> + Send>;
+use crate::jetstream::wire::GetRequest;
+use crate::read::puller::{IDLE_TIMEOUT, Puller};
+use crate::read::single::get_all;
+use crate::read::{ReadError, Scanned, Start, StreamReader};
 
 impl Sequenced for Scanned {
     fn seq(&self) -> u64 {
@@ -25,30 +25,40 @@ impl Sequenced for Scanned {
 }
 
 /// Does the IO for a [`Sequencer`].
-pub(super) struct QueueReader<E> {
+pub(super) struct QueueReader {
+    pub consumer: QueueConsumer,
     pub sequencer: Sequencer<Scanned, Ack>,
     /// Messages that the consumer has still to deliver, as of its last delivery.
     pub pending: u64,
     puller: Puller,
-    fetch: Fetch<E>,
     /// Kept here, so that a slow reply survives a cancelled [`QueueReader::next`].
-    in_flight: Option<BoxFuture<'static, Result<Vec<Scanned>, E>>>,
+    in_flight: Option<BoxFuture<'static, Result<Vec<Scanned>, SourceError>>>,
 }
 
-impl<E: From<ReadError>> QueueReader<E> {
-    /// Starts at sequence number `from`, with a backfill of what the consumer has `delivered` already.
-    pub fn new(puller: Puller, fetch: Fetch<E>, from: u64, delivered: &SequenceInfo, pending: u64) -> Self {
-        let sequencer = Sequencer::new(from, delivered.stream_sequence, delivered.consumer_sequence);
-        Self { sequencer, pending, puller, fetch, in_flight: None }
+impl QueueReader {
+    /// Starts at sequence `from`. Messages that the consumer has delivered already are read from the stream first.
+    pub async fn open(mut consumer: QueueConsumer, from: u64) -> Result<Self, SourceError> {
+        let info = consumer.info().await?;
+        consumer.limit = info.config.max_ack_pending;
+        if info.num_ack_pending > 0 {
+            consumer.redeliver().await?;
+        }
+        let source = &consumer.source;
+        let puller = Puller::open(&source.client, &source.name, &consumer.name).await?.evictable().await?;
+        let sequencer = Sequencer::new(from, info.delivered.stream_sequence, info.delivered.consumer_sequence);
+        Ok(Self { consumer, sequencer, pending: info.num_pending, puller, in_flight: None })
     }
 
     /// The next message, with its acknowledgement handle if the consumer delivered it. Cancel-safe.
-    pub async fn next(&mut self) -> Result<(Scanned, Option<Ack>), E> {
+    pub async fn next(&mut self) -> Result<(Scanned, Option<Ack>), SourceError> {
         loop {
             match self.sequencer.step() {
                 Step::Ready(message, ack) => return Ok((message, ack)),
                 Step::Fetch { from, window } => {
-                    let messages = self.in_flight.get_or_insert_with(|| (self.fetch)(from, window)).await;
+                    let messages = self
+                        .in_flight
+                        .get_or_insert_with(|| Box::pin(fetch(self.consumer.clone(), from, window)))
+                        .await;
                     self.in_flight = None;
                     self.sequencer.fetched(messages?);
                 }
@@ -63,6 +73,29 @@ impl<E: From<ReadError>> QueueReader<E> {
             }
         }
     }
+}
+
+/// Gets the next messages under the filter from sequence `from` on, with `window` requests in flight. Empty at the end of the stream.
+async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Scanned>, SourceError> {
+    let source = &consumer.source;
+    let filter = source.filter.as_str();
+    let requests: Vec<_> = (from..from + window).map(|seq| GetRequest { seq, filter: Some(filter) }).collect();
+    let replies = get_all(&source.client, &source.name, &requests).await?;
+    let mut found: Vec<_> = replies.into_iter().map_while(|reply| reply).collect();
+    // Each request gets the first match at or after its number.
+    found.dedup_by(|later, earlier| later.seq <= earlier.seq);
+    if found.first().is_none_or(|first| first.subject.is_ok()) {
+        return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(Scanned::from).collect());
+    }
+    // Only a consumer delivers a subject that is not UTF-8.
+    if source.is_work_queue() {
+        // A work queue allows no second consumer. A new one delivers all remaining messages in order.
+        source.delete_consumer(&consumer.name).await?;
+        return Err(SourceError::Interrupted("recreating it so that the work queue redelivers a message".to_owned()));
+    }
+    let mut reader = StreamReader::open(&source.client, &source.stream, filter, Start::At(from), false).await?;
+    let next = tokio::time::timeout(IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)?;
+    Ok(vec![next?])
 }
 
 /// Whether the consumer may have omitted the payload, because an operator has set `headers_only`. A message that a

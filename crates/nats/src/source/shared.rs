@@ -86,23 +86,6 @@ impl Follower {
         };
         Self { kind, ..self }
     }
-
-    /// Like [`Self::next`], but keeps [`Self::pending`] current, and returns `None` when only that has changed.
-    /// Cancel-safe.
-    pub async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
-        let Kind::Shared(member) = &mut self.kind else {
-            let delivered = self.next().await?;
-            self.pending = delivered.pending;
-            self.progress.delivered(delivered.position.seq.0);
-            return Ok(Some(delivered));
-        };
-        let delivered = member.next_update().await?;
-        self.pending = member.pending;
-        if let Some(delivered) = &delivered {
-            self.progress.delivered(delivered.position.seq.0);
-        }
-        Ok(delivered.map(|delivered| Delivered { gone: self.gaps.gone_before(delivered.position), ..delivered }))
-    }
 }
 
 /// A publication's handle on a shared consumer.
@@ -116,7 +99,7 @@ pub(super) struct Membership {
     retry: Pin<Box<Sleep>>,
     backoff: Delays,
     /// The backlog, as last reported.
-    pending: u64,
+    pub pending: u64,
 }
 
 impl Membership {
@@ -130,17 +113,8 @@ impl Membership {
         member
     }
 
-    /// The next message. Cancel-safe.
-    pub async fn next(&mut self) -> Result<Delivered, SourceError> {
-        loop {
-            if let Some(delivered) = self.next_update().await? {
-                return Ok(delivered);
-            }
-        }
-    }
-
     /// The next message; `None` when only the pending count has changed. Cancel-safe.
-    async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
+    pub async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
         loop {
             if let Some(own) = &mut self.own {
                 tokio::select! {
