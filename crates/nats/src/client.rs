@@ -1,4 +1,8 @@
 //! A NATS client: the connections of one user, and core publish, subscribe and request over them.
+//!
+//! The *reconnecting* connection is async-nats's. *Raw* connections are rhio's own, accept any bytes in subjects and
+//! headers, and never reconnect. Publications and subscriptions are the configured replications out of and into this
+//! cluster.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -127,7 +131,8 @@ impl Client {
         self.pool.servers.set_credentials(credentials);
     }
 
-    /// Whether the CA file held the server's own certificate when this client was made. That choice of verifier is final.
+    /// Whether the CA file held the server's own certificate when this client was created. The TLS verifier was chosen
+    /// by that, and does not change when the file does.
     pub fn pins_server(&self) -> bool {
         self.reconnecting.pins_server
     }
@@ -195,7 +200,7 @@ impl Client {
         server.jetstream && !self.is_other_domain(&server) && !is_in_cluster(&server)
     }
 
-    /// Waits until a connection reaches a sole leader of a stream: see [`Gate`].
+    /// Waits until exactly one server responds as the stream's leader on a connection. During a partition, two may.
     pub(crate) async fn await_leader(
         &self,
         mut connection: impl Connection,
@@ -208,7 +213,7 @@ impl Client {
         Box::pin(self.gate.pass(&mut connection, subject)).await
     }
 
-    /// Whether this process is registered as one of several replicas.
+    /// Whether this process is one of several that run with the same node key for high availability.
     pub(crate) fn is_replica(&self) -> bool {
         self.pool.servers.replica.get().is_some()
     }

@@ -1,4 +1,6 @@
-//! Reads, pauses and moves applications' durable consumers.
+//! Reads, pauses and moves applications' durable consumers, for failover between sites. The standby site keeps paused
+//! copies of the primary site's consumers. While a consumer is *on standby*, the settings that NATS would apply despite
+//! the pause are *suspended*: moved from its configuration into its metadata.
 //!
 //! Configurations stay JSON, so that a copy has exactly the original's fields. Names must be valid subject tokens.
 
@@ -26,7 +28,6 @@ const DEFAULT_THRESHOLD_NANOS: u64 = 5_000_000_000;
 /// Most consumers of one stream that are listed.
 const MAX_LISTED: usize = 16_384;
 
-/// A failed consumer request.
 #[derive(Debug, Error)]
 pub enum ConsumerError {
     /// NATS did not reply, or replied with an error.
@@ -35,7 +36,6 @@ pub enum ConsumerError {
     /// Its state is unknown.
     #[error("consumer '{0}' has no leader")]
     NoLeader(String),
-    /// The listing is too long.
     #[error("stream '{0}' has more than {MAX_LISTED} consumers")]
     TooMany(String),
 }
@@ -172,8 +172,8 @@ pub fn is_supported(client: &Client) -> bool {
 
 /// Whether rhio uses this name for a consumer that reads a publication.
 pub fn is_reserved(name: &str) -> bool {
-    let mark = name.strip_prefix("reader-").unwrap_or(name).strip_prefix("rhio-");
-    mark.is_some_and(|mark| mark.len() == 16 && mark.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let hash = name.strip_prefix("reader-").unwrap_or(name).strip_prefix("rhio-");
+    hash.is_some_and(|hash| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Lists a stream's consumers. An unavailable one is no error: an ephemeral consumer stays so while its server is down.
@@ -218,7 +218,6 @@ pub async fn info(client: &Client, stream: &str, name: &str) -> Result<ConsumerS
         .map_err(ConsumerError::NoLeader)
 }
 
-/// A change to a consumer.
 #[derive(Clone, Copy, Debug)]
 pub enum Change<'a> {
     /// Creates it on standby. One that exists is not paused or changed, even if the request succeeds.
@@ -227,13 +226,11 @@ pub enum Change<'a> {
     CreateActive(&'a Map<String, Value>),
     /// Replaces its configuration. The server keeps its pause.
     Update(&'a Map<String, Value>, Mode),
-    /// Deletes it.
     Delete,
     /// Continues at this stream sequence and forgets pending acks. A sequence beyond the end skips future messages.
     Reset(u64),
     /// Puts it on standby. It still accepts acks.
     Pause,
-    /// Ends its pause.
     Resume,
 }
 

@@ -17,31 +17,31 @@ pub enum ServerFault {
     /// The stream is sealed, a mirror or a counter, and takes no ordinary messages.
     ReadOnly,
     /// JetStream dropped a message because the stream's ingest queue is full.
+    // rename: IngestQueueFull
     Overrun,
     /// Any other JetStream error, with its code.
+    // rename: Rejected
     Refused(u64),
     /// The server or the account rejects a setting of the stream to be created.
+    // rename: InvalidSetting
     Unsuited(Setting),
     /// The request timed out, or had no responders.
+    // rename: NoResponse
     Silent,
     /// The user lacks the permission.
     Forbidden,
     /// The server rejects the credentials.
     Credentials,
-    /// The connection was lost.
     Lost,
-    /// Any other failure.
     Other,
 }
 
-/// A limit that has been reached.
+/// A limit that has been reached. Unless stated otherwise, it is one of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// Messages of the stream.
     Messages,
     /// Messages of one subject in the stream.
     PerSubject,
-    /// Bytes of the stream.
     Bytes,
     /// Bytes of one message in the stream.
     MessageSize,
@@ -112,6 +112,7 @@ impl ServerFault {
     }
 
     /// Whether a conditional publish was rejected because another message is the last.
+    // rename: is_wrong_last_sequence
     pub fn is_outdated(self) -> bool {
         matches!(self, Self::Refused(code) if WRONG_LAST_SEQUENCE.contains(&code))
     }

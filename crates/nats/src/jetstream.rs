@@ -1,10 +1,11 @@
 //! The JetStream API. Every request goes through [`JetStream`], and fails with one [`Error`].
 //!
-//! Management requests use the reconnecting connection: see the methods of `JetStream` and [`Stream`]. There, a request that
-//! the user may not send times out, and is then reported as denied. [`JetStream::over`] sends requests over a raw connection
+//! Management requests use async-nats's *reconnecting* connection. There, a request that the user may not send times
+//! out, and is then reported as denied. [`JetStream::over`] sends requests over a *raw* connection of rhio's own client
 //! instead, which reports a denial at once and returns stored messages as bytes.
 //!
-//! These requests take the first response, which may come from a deposed leader. `leader` guards against that.
+//! These requests take the first response, which may come from a deposed leader. The `leader` module guards against
+//! that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +70,6 @@ impl JetStream {
         Self { api: Arc::new(Api::of(domain)), ..self.clone() }
     }
 
-    /// The API's subjects.
     pub fn api(&self) -> &Api {
         &self.api
     }

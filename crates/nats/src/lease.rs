@@ -1,4 +1,5 @@
-//! The lease that picks one leader among the replicas of a node. [`rhio_core::lease`] has the rules.
+//! The lease that picks one leader among a node's replicas: the processes that run with its key for high availability.
+//! [`rhio_core::lease`] has the rules.
 //!
 //! | module | job |
 //! | --- | --- |

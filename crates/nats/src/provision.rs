@@ -1,4 +1,5 @@
-//! Reads a source stream's configuration, and creates a destination stream from it.
+//! Creates a missing destination stream like its source. The publishing node calls [`inspect`] and sends the result to
+//! the subscriber, which calls [`create`]. The *state stream* is the one in which rhio keeps its logs and checkpoints.
 
 use std::time::Duration;
 
@@ -44,16 +45,11 @@ pub enum CreateError {
     /// No suitable configuration follows from the source's.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// NATS has no capacity for a stream that holds whatever the source holds.
     #[error(
         "it needs a max_bytes of {max_bytes} to hold a full source of small messages with rhio's headers, and NATS \
          refuses that: {cause}; set create.max_bytes, or create.num_replicas"
     )]
-    Capacity {
-        /// The size that was refused.
-        max_bytes: i64,
-        cause: jetstream::Error,
-    },
+    Capacity { max_bytes: i64, cause: jetstream::Error },
     /// NATS refused, or did not reply.
     #[error("{0}")]
     Nats(jetstream::Error),

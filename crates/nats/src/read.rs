@@ -29,7 +29,6 @@ pub mod single;
 pub(crate) use ordered::first_stored_after;
 pub use ordered::{Start, StreamReader};
 
-/// Reading a stream failed.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// A JetStream request failed.
@@ -37,37 +36,34 @@ pub enum ReadError {
     Nats(#[source] jetstream::Error),
     /// A request on a raw connection got no response.
     #[error("failed to read the stream: {0}")]
+    // rename: Request
     Ask(#[from] AskError),
-    /// The server ended a pull request with an error status.
     #[error("failed to read the stream: pull request ended with status {code} ({text})")]
-    Ended {
-        /// The status, as in HTTP.
-        code: u16,
-        /// The status's description.
-        text: String,
-    },
+    Ended { code: u16, text: String },
     /// JetStream responded with an error.
     #[error("JetStream request failed: {0}")]
+    // rename: Response
     Message(#[from] AnswerError),
-    /// The subject of the message with this sequence is not UTF-8, and direct get is unavailable.
     #[error(
         "cannot read message {0}: its subject is not valid UTF-8, which requires direct get; set allow_direct on the \
          stream and permit DIRECT.GET"
     )]
+    // rename: BinarySubject
     Untold(u64),
     /// A delivery has this reply subject, which does not give the message's sequence number and time.
     #[error(
         "NATS delivered a message whose reply subject '{0:.200}' is not a JetStream ack subject that rhio can parse; check \
          the server's version, and any account import or proxy between rhio and the stream"
     )]
+    // rename: InvalidAckSubject
     Unreadable(String),
-    /// The consumer sends neither its pending messages nor heartbeats.
     #[error("the JetStream consumer stalled: timed out waiting for messages or heartbeats")]
     Stalled,
 }
 
 impl ReadError {
     /// Whether the stream or the account is at its consumer limit. Messages can still be read singly.
+    // rename: is_consumer_limit
     pub fn lacks_consumers(&self) -> bool {
         matches!(self, Self::Nats(error) if error.fault() == ServerFault::Full(Limit::Consumers))
     }
@@ -103,6 +99,7 @@ impl From<Denied> for ReadError {
 
 /// A stored message. Its parts may share the read buffer with other messages, so copy what is kept for long.
 #[derive(Clone, Debug)]
+// rename: ScannedMessage
 pub struct Scanned {
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
@@ -115,7 +112,6 @@ pub struct Scanned {
 }
 
 impl Scanned {
-    /// Its sequence and timestamp.
     pub fn position(&self) -> Position {
         Position { seq: SourceSeq(self.seq), time: self.time }
     }

@@ -1,5 +1,5 @@
-//! Publishes an application's messages as bytes, and reports the outcome of each. It reconnects on demand, and retries
-//! for a bounded time.
+//! The publishing side of the `rhio-client` library and CLI. It sends an application's messages as bytes, and reports
+//! the outcome of each. It reconnects on demand, and retries for a bounded time.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -163,8 +163,8 @@ impl Service {
     }
 }
 
-/// The next message that is neither replicated nor a subscription's probe. A peer must not control this node through a
-/// subscription that covers the service's subjects. Cancel-safe.
+/// The next message that is neither replicated nor one of the empty probes that rhio sends to a destination stream's
+/// subjects. A peer must not control this node through a subscription that covers the service's subjects. Cancel-safe.
 async fn next_local(messages: &mut Messages) -> Option<Message> {
     loop {
         let message = messages.receiver.recv().await?;

@@ -1,8 +1,13 @@
-//! Writes records to a destination stream.
+//! Writes one author's records to a destination stream. A *record* is a replicated message's subject, headers and
+//! payload, and its *author* is the node that published it.
 //!
 //! A [`Sink`] has its own connection, which never reconnects. After a reconnect, a client would send its queued messages
 //! while those in flight are lost, which reorders them. So a lost connection ends the sink, and the next sink reads what
 //! the stream holds before it writes.
+//!
+//! A *claim* is a lock that keeps two connections from writing the same messages. The writes of a killed process can
+//! wait in a socket for as long as the server is paused. The server reads a connection to its end before it drops its
+//! subscriptions, and with them the claim. So once a claim is vacant, no more of its owner's writes can arrive.
 //!
 //! | methods of `Sink` | job |
 //! | --- | --- |
@@ -46,7 +51,7 @@ mod tally;
 
 pub use crate::leader::gate::LeaderWait;
 use acks::{Acks, Clustering};
-use burst::{BATCH_MARK, Burst};
+use burst::{BATCH_REPLY_ID, Burst};
 use checks::control_line::ControlLines;
 use checks::loops::LoopGuard;
 use checks::mapping::MappingCheck;
@@ -68,7 +73,7 @@ const TAKEOVER_CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection that writes one author's records to one stream.
 ///
-/// A *mark* is the number by which a caller matches a reply to its record.
+/// A *reply id* is the number that ends a record's reply subject, by which a caller matches the reply to it.
 pub struct Sink {
     destination: Destination,
     exchange: Exchange,
@@ -97,7 +102,7 @@ impl Sink {
         let capabilities = destination.capabilities;
         let allows_batches = destination.config().allow_batch_publish && capabilities.acks;
         if allows_batches {
-            exchange.subscribe_reply(&batch::replies(exchange.inbox()), BATCH_MARK).await?;
+            exchange.subscribe_reply(&batch::replies(exchange.inbox()), BATCH_REPLY_ID).await?;
         }
         let is_replicated = probe::is_replicated(destination.info_at_open());
         Ok(Self {

@@ -1,6 +1,9 @@
-//! A publication's source stream: opens it, follows it as it grows, and re-reads the messages that operations list.
+//! The source stream of a *publication*, a subject filter that this node offers to peers: opens it, follows it as it
+//! grows, and re-reads messages for subscribers that are behind.
 //!
-//! A *queue* is a stream with work-queue or interest retention, whose messages are removed when they are acknowledged.
+//! A *record* is a message's subject, headers and payload, and its *position* is its sequence and timestamp. The node
+//! signs *operations*, whose entries list the positions and digests of records. A *queue* is a stream with work-queue
+//! or interest retention, whose messages are removed when they are acknowledged.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -42,45 +45,37 @@ pub use shared::SharedReaders;
 /// The most reads of single messages in flight.
 pub(crate) const CONCURRENT_READS: usize = 64;
 
-/// A failed operation on a source stream.
 #[derive(Debug, Error)]
 pub enum SourceError {
     #[error("stream '{0}' does not exist; create it (rhio retries automatically)")]
     Missing(String),
-    /// The stream has no subject under the publication's filter.
     #[error(
         "source stream '{stream}' does not capture '{filter}' (its subjects: {subjects}); add the subject to the stream"
     )]
     NotCaptured { stream: String, filter: Filter, subjects: String },
-    /// The stream's subject transform moves messages out of the publication's filter.
     #[error(
         "source stream '{stream}' rewrites '{filter}' to '{destination}' (subject_transform); use the rewritten \
          subject in the publication"
     )]
     Transformed { stream: String, filter: Filter, destination: String },
-    /// Creating or updating the consumer failed.
     #[error("failed to create a consumer for '{filter}' on source stream '{stream}': {reason}")]
     Consumer { stream: String, filter: Filter, fault: ServerFault, reason: String },
-    /// A JetStream request failed.
     #[error("request to stream '{stream}' failed: {source}")]
     Nats { stream: String, source: jetstream::Error },
     /// The consumer was interrupted, and the follower must be replaced.
     #[error("consumer on the source stream was interrupted: {0}")]
     Interrupted(String),
-    /// Reading messages failed.
     #[error(transparent)]
     Read(#[from] ReadError),
 }
 
 impl SourceError {
-    /// The error of opening a stream.
     pub(crate) fn opening(stream: &str, source: jetstream::Error) -> Self {
         let stream = stream.to_owned();
         if source.is_missing() { Self::Missing(stream) } else { Self::Nats { stream, source } }
     }
 }
 
-/// An open source stream.
 #[derive(Clone, Debug)]
 pub struct SourceStream {
     client: Client,
@@ -106,6 +101,7 @@ pub struct Delivered {
     /// Whether it has an application's signature, which is not verified here.
     pub is_signed: bool,
     /// The messages that the stream lost just before it, where gaps in its sequences show that.
+    // rename: lost_before
     pub gone: u64,
     /// The messages that remain after it.
     pub pending: u64,
@@ -225,12 +221,18 @@ impl SourceStream {
         if self.queue {
             let consumer = QueueConsumer::ensure(self, node, former).await?;
             let reader = QueueReader::open(consumer, from.0).await?;
-            return Ok(Follower { node, pending: reader.pending, kind: Kind::Queue(Box::new(reader)), gaps, progress });
+            return Ok(Follower {
+                node,
+                pending: reader.pending,
+                reader: Reader::Queue(Box::new(reader)),
+                gaps,
+                progress,
+            });
         }
         let names = consumer::reader_names(node, Some(filter));
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &names);
         let reader = Box::pin(reader).await?;
-        Ok(Follower { node, pending: reader.pending(), kind: Kind::Ordered(Box::new(reader)), gaps, progress })
+        Ok(Follower { node, pending: reader.pending(), reader: Reader::Ordered(Box::new(reader)), gaps, progress })
     }
 
     /// A reader for the messages that operations list.
@@ -239,7 +241,7 @@ impl SourceStream {
     }
 }
 
-enum Kind {
+enum Reader {
     Ordered(Box<StreamReader>),
     Shared(Box<shared::Membership>),
     Queue(Box<QueueReader>),
@@ -248,7 +250,7 @@ enum Kind {
 /// Delivers a source stream's messages in order, and waits for new ones.
 pub struct Follower {
     node: PublicKey,
-    kind: Kind,
+    reader: Reader,
     gaps: GapCounter,
     progress: Progress,
     /// The backlog, as of the start or the last [`Follower::next_update`].
@@ -263,36 +265,37 @@ impl Follower {
 
     /// The consumer of a queue.
     pub fn consumer(&self) -> Option<&QueueConsumer> {
-        match &self.kind {
-            Kind::Ordered(_) | Kind::Shared(_) => None,
-            Kind::Queue(reader) => Some(&reader.consumer),
+        match &self.reader {
+            Reader::Ordered(_) | Reader::Shared(_) => None,
+            Reader::Queue(reader) => Some(&reader.consumer),
         }
     }
 
-    /// Whether [`Delivered::gone`] counts every message that the stream has lost since following started, including
-    /// before the first delivery.
+    /// Whether [`Delivered::lost_before`] counts every message that the stream has lost since following started,
+    /// including before the first delivery.
     pub fn counts_losses(&self) -> bool {
         self.gaps.is_complete()
     }
 
     /// How many messages were lost before the stream's `first`, which no delivery may ever reveal. Call it periodically
     /// while idle. It is 0 for a queue, whose messages others may have consumed.
+    // rename: lost_before
     pub fn gone_before(&mut self, first: SourceSeq) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        match self.kind {
-            Kind::Ordered(_) | Kind::Shared(_) => {
+        match self.reader {
+            Reader::Ordered(_) | Reader::Shared(_) => {
                 self.gaps.gone_at_head(first.0, u64::try_from(now).unwrap_or(u64::MAX))
             }
-            Kind::Queue(_) => 0,
+            Reader::Queue(_) => 0,
         }
     }
 
     /// Whether deliveries of a queue's consumer went elsewhere, so that it should [redeliver](QueueConsumer::redeliver). To be called
     /// periodically with its [count](QueueConsumer::counts). `is_idle`: the caller has been waiting for messages.
     pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
-        match &mut self.kind {
-            Kind::Ordered(_) | Kind::Shared(_) => false,
-            Kind::Queue(reader) => reader.sequencer.poll_missed(deliveries, is_idle),
+        match &mut self.reader {
+            Reader::Ordered(_) | Reader::Shared(_) => false,
+            Reader::Queue(reader) => reader.sequencer.poll_missed(deliveries, is_idle),
         }
     }
 
@@ -323,23 +326,24 @@ impl Follower {
         }
     }
 
-    /// Waits for the next message, and updates [`Self::pending`]. Returns `None` when only that count has changed. After an error, the follower must be replaced. Cancel-safe.
+    /// Waits for the next message, and updates [`Self::pending`]. Returns `None` when only that count has changed.
+    /// After an error, the follower must be replaced. Cancel-safe.
     pub async fn next_update(&mut self) -> Result<Option<Delivered>, SourceError> {
-        let mut message = match &mut self.kind {
-            Kind::Ordered(reader) => {
+        let mut message = match &mut self.reader {
+            Reader::Ordered(reader) => {
                 let Some(scanned) = reader.next_contiguous().await? else {
                     return Err(SourceError::Interrupted(reader.interruption().to_owned()));
                 };
                 delivered(&scanned, reader.pending(), None)
             }
-            Kind::Shared(member) => {
+            Reader::Shared(member) => {
                 let Some(message) = member.next_update().await? else {
                     self.pending = member.pending;
                     return Ok(None);
                 };
                 message
             }
-            Kind::Queue(reader) => {
+            Reader::Queue(reader) => {
                 let (scanned, ack) = reader.next().await?;
                 delivered(&scanned, reader.pending, ack)
             }
@@ -385,6 +389,10 @@ fn recorded(message: &Scanned) -> Option<SourceRecord> {
 }
 
 /// Re-reads the messages of consecutive operations.
+///
+/// Unlike a [`RangeReader`](crate::read::range::RangeReader), it knows which sequences it needs and their digests. So
+/// without a consumer it pipelines requests for only those, and can recover a subject that is not UTF-8. It also tries
+/// a consumer again at each call.
 pub struct History {
     source: SourceStream,
     filter: Filter,

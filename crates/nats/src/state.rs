@@ -1,4 +1,6 @@
-//! The state stream, which holds all of a node's durable state: signed logs, checkpoints and small records.
+//! The state stream, the JetStream stream that holds all of a node's durable state: logs, checkpoints and small
+//! records. A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one
+//! stream or bucket. The *reserve* is padding that is purged to free storage when the server is full.
 //!
 //! [`subject`] lists what is stored under which subject. Every append to a log is a compare-and-set on its subject's last
 //! sequence, so of two processes that append to one log, one fails.
@@ -81,7 +83,6 @@ impl StateStore {
         self.stream.check_available().await
     }
 
-    /// The state stream's name.
     pub fn name(&self) -> &str {
         self.stream.name()
     }

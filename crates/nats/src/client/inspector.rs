@@ -21,23 +21,26 @@ pub enum AccountError {
     Disabled,
     /// JetStream responded with this error.
     #[error("{0}")]
+    // rename: Rejected
     Refused(String),
     /// There was no usable response.
     #[error("no response from JetStream")]
+    // rename: NoResponse
     Silent,
 }
 
 /// Why a stream's info is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StreamError {
-    /// The stream does not exist.
     #[error("stream not found")]
     Missing,
     /// JetStream responded with an error.
     #[error("{1}")]
+    // rename: Rejected
     Refused(ServerFault, String),
     /// There was no usable response.
     #[error("{0}")]
+    // rename: NoResponse
     Silent(String),
 }
 

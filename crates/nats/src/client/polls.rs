@@ -1,4 +1,5 @@
-//! Shares the requests for a stream's info among its publications, its subscriptions and its health check.
+//! Coalesces `STREAM.INFO` requests. Every task that replicates out of or into a stream polls it, and so does the
+//! health check. Polls that are due together share one request, and the last result is kept for each stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(crate) struct Polls(Mutex<HashMap<String, StreamPolls>>);
 struct StreamPolls {
     /// The callers whose request is not sent yet.
     waiting: Vec<oneshot::Sender<Result<Arc<StreamInfo>, Error>>>,
-    /// When the last request succeeded, unless it failed.
+    /// When the last request completed; `None` if it failed.
     found_at: Option<Instant>,
     /// The stream's first sequence in the last response.
     first: Option<u64>,

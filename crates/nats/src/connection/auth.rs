@@ -15,18 +15,11 @@ const MAX_FILE_LEN: u64 = 4 * 1024 * 1024;
 /// Why the configured credentials or TLS settings are unusable. Never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AuthError {
-    /// A configured file is unusable.
+    /// The file that the configuration key `key` names is unusable.
     #[error("{key}: {} {reason}", .path.display())]
-    File {
-        /// The configuration key that names the file.
-        key: &'static str,
-        path: PathBuf,
-        reason: String,
-    },
-    /// The configured nkey seed is invalid.
+    File { key: &'static str, path: PathBuf, reason: String },
     #[error("nats.credentials.nkey: invalid nkey seed; expected a user seed (SU...)")]
     Nkey,
-    /// The system's CA certificates cannot be loaded.
     #[error("failed to load the system CA certificates: {0}; install them or set nats.tls.ca")]
     SystemCas(String),
     /// rustls rejects the settings.

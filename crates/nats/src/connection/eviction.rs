@@ -1,7 +1,8 @@
-//! The subjects and socket options that make a replica's connections evictable.
+//! The subjects and socket options that let a standby process make NATS close the connections of a frozen leader.
 //!
-//! A standby floods these subjects. A frozen replica does not read the flood, so the server's write blocks and it
-//! closes the connection.
+//! A *replica* here is one of the processes that run with the same node key for high availability, and not a copy of a
+//! stream. Its *evictable* connections subscribe to subjects of its own, to which a standby publishes a *flood* of
+//! filler. A frozen process does not read it, so the server's write blocks and the server closes the connection.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use std::sync::Arc;
 use tokio::net::TcpSocket;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The queue group whose members can be detected despite wildcard subscribers.
+/// Evictable connections join this queue group. Unlike plain subscribers, its members can be detected despite wildcard
+/// subscribers.
 pub(crate) const GROUP: &[u8] = b"rhio";
 /// Connections of a replica that receive the large flood. This bounds the NATS server's memory.
 const LARGE_SLOTS: usize = 8;

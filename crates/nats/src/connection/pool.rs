@@ -1,4 +1,7 @@
 //! A pool of raw connections for readers and one-off requests.
+//!
+//! A raw connection is one socket of rhio's own NATS client, which accepts any bytes in subjects and headers and never
+//! reconnects. An [`Exchange`] is such a connection with an inbox for responses.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -31,7 +34,6 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// An empty pool.
     pub fn new(servers: Arc<Servers>) -> Arc<Self> {
         Arc::new(Self {
             servers,

@@ -1,9 +1,12 @@
-//! A raw connection: one socket to one server, which never reconnects. Its owner learns why it closed, and decides what
-//! may have been lost.
+//! A raw connection is one socket of rhio's own NATS client, which accepts any bytes in subjects and headers and never
+//! reconnects. Its owner learns why it closed, and decides what may have been lost.
 //!
 //! A read task responds to `PING`, pings an idle server, and forwards everything else in order. It reads ahead by a
 //! bounded number of bytes, and then TCP applies backpressure. A write task sends all that was queued during its
 //! previous write at once.
+//!
+//! With high availability, a connection can be made *evictable*: it subscribes to subjects that a standby process
+//! floods with filler, so that the server closes it as a slow consumer if this process is frozen.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,7 +19,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::eviction::GROUP;
-use super::protocol::encode::{EncodeError, Outbox, Publish};
+use super::protocol::encode::{EncodeError, Publish, WriteBuffer};
 use super::protocol::info::ServerInfo;
 use super::protocol::parse::{Message, ParseError, Parser};
 use super::servers::Servers;
@@ -51,10 +54,8 @@ const FLOOD_SID: u64 = PRESENCE_SID + 1;
 /// Why a connection has closed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Lost {
-    /// The server sent this error.
     #[error("the server closed the connection with an error: {0}")]
     Server(String),
-    /// The server closed it without an error.
     #[error("the server closed the connection")]
     Closed,
     /// A socket or TLS error.
@@ -62,18 +63,20 @@ pub enum Lost {
     Io(String),
     /// The server did not respond to a `PING`.
     #[error("read timed out: no data from the server for {} s", (KEEPALIVE * 2).as_secs())]
+    // rename: ReadTimeout
     Silent,
-    /// The server stopped reading.
     #[error("write timed out: the server accepted no data for {} s", WRITE_DEADLINE.as_secs())]
+    // rename: WriteTimeout
     Stuck,
-    /// The server violated the protocol.
     #[error("NATS protocol error: {0}")]
     Protocol(#[from] ParseError),
     /// The server sent a malformed `INFO`, or a flood of `PING`s.
     #[error("NATS protocol error: {0}")]
+    // rename: Misbehavior
     Nonsense(&'static str),
     /// Its owner dropped it.
     #[error("the connection was closed locally")]
+    // rename: ClosedLocally
     GivenUp,
 }
 
@@ -97,20 +100,13 @@ impl Lost {
 /// Why nothing was sent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum WriteError {
-    /// The connection is closed.
     #[error(transparent)]
     Lost(#[from] Lost),
-    /// The operation cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// The message exceeds `max_payload`, for which the server would close the connection.
+    /// With its headers, the message exceeds `max_payload`, for which the server would close the connection.
     #[error("message of {len} bytes exceeds the NATS server's max_payload ({max} bytes)")]
-    TooLarge {
-        /// Its size with headers, in bytes.
-        len: usize,
-        /// The server's limit.
-        max: u64,
-    },
+    TooLarge { len: usize, max: u64 },
 }
 
 /// An event on a connection.
@@ -170,10 +166,10 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Queue {
-    outbox: Outbox,
+    buffer: WriteBuffer,
     /// The `PING`s sent so far.
     pings: u64,
-    /// The `PONG`s in the outbox.
+    /// The `PONG`s in the buffer.
     pongs: usize,
 }
 
@@ -262,17 +258,16 @@ impl WriteHalf {
         if max > 0 && len as u64 > max {
             return Err(WriteError::TooLarge { len, max });
         }
-        Ok(self.enqueue(|outbox| outbox.publish(message)).await??)
+        Ok(self.enqueue(|out| out.publish(message)).await??)
     }
 
-    /// Subscribes with this subscription id.
     pub async fn subscribe(&self, subject: &[u8], sid: u64) -> Result<(), WriteError> {
         self.subscribe_in(subject, None, sid).await
     }
 
     /// Subscribes, in a queue group if one is given.
     pub async fn subscribe_in(&self, subject: &[u8], group: Option<&[u8]>, sid: u64) -> Result<(), WriteError> {
-        Ok(self.enqueue(|outbox| outbox.subscribe(subject, group, sid)).await??)
+        Ok(self.enqueue(|out| out.subscribe(subject, group, sid)).await??)
     }
 
     /// Lets other replicas [evict](super::eviction) this connection. Does nothing without high availability.
@@ -294,20 +289,20 @@ impl WriteHalf {
     }
 
     pub async fn unsubscribe(&self, sid: u64) -> Result<(), Lost> {
-        self.enqueue(|outbox| outbox.unsubscribe(sid)).await
+        self.enqueue(|out| out.unsubscribe(sid)).await
     }
 
     /// Queues a message on a best-effort basis, without waiting.
     pub fn try_publish(&self, message: &Publish<'_>) {
         let mut queue = self.shared.queue.lock();
-        if queue.outbox.len() < MAX_QUEUED {
-            let _ = self.shared.add(&mut queue.outbox, |outbox| outbox.publish(message));
+        if queue.buffer.len() < MAX_QUEUED {
+            let _ = self.shared.add(&mut queue.buffer, |out| out.publish(message));
         }
     }
 
     /// Unsubscribes without waiting, even if the queue is full.
     pub fn unsubscribe_now(&self, sid: u64) {
-        self.shared.add(&mut self.shared.queue.lock().outbox, |outbox| outbox.unsubscribe(sid));
+        self.shared.add(&mut self.shared.queue.lock().buffer, |out| out.unsubscribe(sid));
     }
 
     /// Waits until the server has read everything queued so far. Its `PONG` follows the messages that it has sent, so
@@ -324,7 +319,7 @@ impl WriteHalf {
 
     /// Whether the server accepts a control line with `len` bytes after its verb. If not, it has closed the connection.
     pub async fn accepts_control_line(&self, len: usize) -> Result<bool, WriteError> {
-        self.enqueue(|outbox| outbox.noop_line(len)).await?;
+        self.enqueue(|out| out.noop_line(len)).await?;
         match self.round_trip().await {
             Ok(()) => Ok(true),
             Err(lost) if lost.is_long_line() => Ok(false),
@@ -348,7 +343,7 @@ impl WriteHalf {
     }
 
     /// Encodes an operation into the queue, once that has capacity.
-    async fn enqueue<T>(&self, encode: impl FnOnce(&mut Outbox) -> T) -> Result<T, Lost> {
+    async fn enqueue<T>(&self, encode: impl FnOnce(&mut WriteBuffer) -> T) -> Result<T, Lost> {
         let shared = &*self.shared;
         loop {
             if shared.lost.is_cancelled() {
@@ -356,14 +351,14 @@ impl WriteHalf {
             }
             {
                 let mut queue = shared.queue.lock();
-                if queue.outbox.len() < MAX_QUEUED {
-                    return Ok(shared.add(&mut queue.outbox, encode));
+                if queue.buffer.len() < MAX_QUEUED {
+                    return Ok(shared.add(&mut queue.buffer, encode));
                 }
             }
             let mut written = std::pin::pin!(shared.written.notified());
             written.as_mut().enable();
             // The queue may have been emptied before the notification was enabled.
-            if shared.queue.lock().outbox.len() < MAX_QUEUED {
+            if shared.queue.lock().buffer.len() < MAX_QUEUED {
                 continue;
             }
             tokio::select! {
@@ -376,10 +371,10 @@ impl WriteHalf {
 
 impl Shared {
     /// Encodes an operation, and wakes the write task if it is the first in the queue.
-    fn add<T>(&self, outbox: &mut Outbox, encode: impl FnOnce(&mut Outbox) -> T) -> T {
-        let was_empty = outbox.is_empty();
-        let encoded = encode(outbox);
-        if was_empty && !outbox.is_empty() {
+    fn add<T>(&self, buffer: &mut WriteBuffer, encode: impl FnOnce(&mut WriteBuffer) -> T) -> T {
+        let was_empty = buffer.is_empty();
+        let encoded = encode(buffer);
+        if was_empty && !buffer.is_empty() {
             self.work.notify_one();
         }
         encoded
@@ -389,25 +384,24 @@ impl Shared {
     fn ping(&self) -> u64 {
         let mut queue = self.queue.lock();
         queue.pings += 1;
-        self.add(&mut queue.outbox, Outbox::ping);
+        self.add(&mut queue.buffer, WriteBuffer::ping);
         queue.pings
     }
 
-    /// Queues a `PONG`.
     fn pong(&self) -> Result<(), Lost> {
         let mut queue = self.queue.lock();
         queue.pongs += 1;
         if queue.pongs > MAX_PONGS {
             return Err(Lost::Nonsense("the server sent too many PINGs without reading the PONGs"));
         }
-        self.add(&mut queue.outbox, Outbox::pong);
+        self.add(&mut queue.buffer, WriteBuffer::pong);
         Ok(())
     }
 
-    /// Swaps the queue with an empty outbox.
-    fn take(&self, empty: &mut Outbox) {
+    /// Swaps the queue with an empty buffer.
+    fn take(&self, empty: &mut WriteBuffer) {
         let mut queue = self.queue.lock();
-        std::mem::swap(empty, &mut queue.outbox);
+        std::mem::swap(empty, &mut queue.buffer);
         queue.pongs = 0;
     }
 

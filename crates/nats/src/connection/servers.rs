@@ -36,7 +36,7 @@ pub struct Servers {
     tls_first: AtomicBool,
     /// By error message, without its digits.
     throttles: Mutex<HashMap<String, Throttle<Instant>>>,
-    /// Set with high availability.
+    /// With high availability, the subjects through which a standby process can make NATS close this one's connections.
     pub(crate) replica: OnceLock<Replica>,
     /// The publications and subscriptions that poll their streams.
     pub(crate) pollers: AtomicUsize,

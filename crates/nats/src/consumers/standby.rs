@@ -1,4 +1,5 @@
-//! Suspends the settings that NATS applies even to a paused consumer.
+//! Suspends the settings that NATS applies even to a paused consumer. For failover between sites, rhio keeps consumers
+//! paused at the standby site: *copies* of the primary site's, and the *demoted* ones of a site that was the primary.
 //!
 //! `inactive_threshold` would delete it, and a push consumer would keep sending heartbeats. Their values wait in the consumer's
 //! metadata, so they survive the loss of rhio's state.

@@ -1,4 +1,5 @@
-//! An account's JetStream limits, and the size of the state stream that follows from them.
+//! An account's JetStream limits, and the size that follows from them for the state stream, in which rhio keeps its own
+//! logs and checkpoints.
 
 use rhio_core::settings::nats::Storage;
 

@@ -1,4 +1,5 @@
-//! Publishes to a stream on the reconnecting connection, and waits for the acknowledgement.
+//! Publishes to a stream through async-nats, and waits for the acknowledgement. rhio writes its own logs and
+//! checkpoints this way, but not replicated messages.
 
 use std::error::Error as _;
 
@@ -25,8 +26,8 @@ impl Appender {
         Self { context: async_nats::jetstream::new(jetstream.connection.client.clone()), jetstream }
     }
 
-    /// Appends a message, and returns its sequence. Queueing it and waiting for its acknowledgement each time out after 5 s.
-    /// `on_sent` runs between the two.
+    /// Appends a message, and returns its sequence. Queueing it and waiting for its acknowledgement each time out after
+    /// 5 s. `on_sent` runs between the two.
     pub async fn append(
         &self,
         subject: String,

@@ -35,7 +35,7 @@ pub struct StreamFacts {
     pub max_messages: Option<u64>,
     pub max_bytes: Option<u64>,
     pub max_messages_per_subject: Option<u64>,
-    /// The same for the limit of one subject.
+    /// It rejects a message whose subject is at `max_messages_per_subject`.
     pub discards_new_per_subject: bool,
     /// The limit for one message with its headers, in bytes.
     pub max_message_size: Option<u64>,

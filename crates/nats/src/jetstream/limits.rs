@@ -13,13 +13,9 @@ const LIMITS_BEFORE_IDS_LEVEL: u32 = 2;
 /// A limit that removes stored messages, whether or not they were consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Eviction {
-    /// `max_msgs` with `discard: old`.
     Messages(u64),
-    /// `max_bytes` with `discard: old`.
     Bytes(u64),
-    /// `max_msgs_per_subject` without `discard_new_per_subject`.
     PerSubject(u64),
-    /// `max_age`.
     Age(Duration),
 }
 

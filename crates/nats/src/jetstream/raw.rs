@@ -1,4 +1,5 @@
-//! JetStream requests over a raw connection, which reports a missing permission at once.
+//! JetStream API requests over rhio's own NATS client. Unlike async-nats, it reports a missing permission at once, and
+//! returns subjects and headers that are not UTF-8.
 
 use std::time::Duration;
 

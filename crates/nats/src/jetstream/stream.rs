@@ -1,4 +1,5 @@
-//! An open stream, and the requests about it on the reconnecting connection.
+//! An open JetStream stream, and the API requests about it that go through async-nats: info, purges, single messages
+//! and consumers. They take the first response, even that of a deposed leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -30,9 +30,9 @@ fn source(transform: &SubjectTransform) -> Option<Filter> {
     Filter::parse(source).ok()
 }
 
-/// Whether every missing sequence was a lost message under a filter. That needs a stream that holds nothing else, and
-/// that neither replaces messages nor removes fired schedules. A mirror has its origin's sequences, including some that
-/// it never had.
+/// Whether every gap in the sequence numbers is a lost message that matched `filter`. That needs a stream that holds
+/// nothing else, and that neither replaces messages nor removes fired schedules. A mirror has its origin's sequences,
+/// including some that it never had.
 pub(crate) fn gaps_mean_loss(config: &StreamConfig, filter: &Filter) -> bool {
     let covers = |subject: &String| Filter::parse(subject).is_ok_and(|subject| filter.covers(&subject));
     let own = config.sources.is_none() && config.subject_transform.is_none();

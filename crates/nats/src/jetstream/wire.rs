@@ -96,7 +96,6 @@ impl StreamNames {
 /// Requests messages from a pull consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct PullRequest {
-    /// The most messages.
     pub batch: u32,
     /// The most bytes; 0 is unlimited. A message that does not fit ends the request with status 409.
     #[serde(skip_serializing_if = "is_zero")]
@@ -155,7 +154,7 @@ pub enum Pull<'a> {
 
 impl<'a> Pulled<'a> {
     /// Classifies a message that arrived on the subscription to `inbox`. A delivery has an ack subject as its reply
-    /// subject. A status has none, and is addressed to the inbox or to `<inbox>.<mark>`.
+    /// subject. A status has none, and is addressed to the inbox or to `<inbox>.<number>`.
     pub fn read(message: &'a Message, inbox: &[u8], stream: &[u8], consumer: &[u8]) -> Self {
         let delivery = message.reply().and_then(Delivery::read);
         if let Some(delivery) = delivery {
@@ -246,21 +245,14 @@ pub struct PubAck<'a> {
 
 /// An error response to a publish or an API request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
+// rename: ResponseError
 pub enum AnswerError {
-    /// No responders: no stream captures the subject, or JetStream is unavailable.
     #[error("no responders: no stream captures the subject, or JetStream is unavailable")]
+    // rename: NoResponders
     Nobody,
-    /// JetStream rejected the request.
+    /// JetStream rejected the request. `code` is a status as in HTTP, and `err_code` is JetStream's own.
     #[error("{description}")]
-    Server {
-        /// The status, as in HTTP.
-        code: u16,
-        /// JetStream's error code.
-        err_code: u32,
-        /// The server's error message.
-        description: String,
-    },
-    /// The response is not in JetStream's format.
+    Server { code: u16, err_code: u32, description: String },
     #[error("malformed JetStream response")]
     Unreadable,
 }
@@ -319,6 +311,7 @@ pub enum PubReply<'a> {
         seq: u64,
     },
     /// A stream has rejected it. This reply does not name the domain.
+    // rename: Rejected
     Refused { stream: Cow<'a, str>, error: AnswerError },
     /// The server has found no stream and no subscriber for it.
     NoResponders,

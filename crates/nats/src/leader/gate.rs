@@ -1,8 +1,9 @@
 //! Holds requests back while two servers respond as a stream's leader.
 //!
-//! A client that reaches both sides of a partition gets a response from each, and the deposed leader's often comes first.
-//! Only `STREAM.INFO` identifies its sender: a stored message, "not found" and a rejected write do not. So before those, the gate
-//! collects the responses to `STREAM.INFO`, and opens for the lease of a sole leader.
+//! A client that reaches both sides of a partition gets a response from each, and the deposed leader's often comes
+//! first. Only `STREAM.INFO` identifies its sender: a stored message, "not found" and a rejected write do not. So
+//! before those, the gate collects the responses to `STREAM.INFO`, and opens for the *lease* of a sole leader: the time
+//! in which no successor can be elected. A `mark` is a reply id, the number that ends a request's reply subject.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a second leader's response is awaited. One that is slower loses the race to respond anyway.
 const RIVAL_WINDOW: Duration = Duration::from_millis(200);
-/// Added to the marks of the gate's requests, so that they differ from a sink's.
+/// Added to the reply ids of the gate's requests, so that they differ from those of writes on the same connection.
 const MARK_OFFSET: u64 = 1 << 46;
 
 /// How a wait for a sole leader has ended.
@@ -156,7 +157,7 @@ impl Responses {
     }
 }
 
-/// A raw connection. `on_other_reply` takes the replies to other messages, with their marks.
+/// A raw connection. `on_other_reply` takes the replies to other messages, with their reply ids.
 pub(crate) struct Raw<'a, F> {
     exchange: &'a mut Exchange,
     mark: u64,

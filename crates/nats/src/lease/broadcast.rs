@@ -1,4 +1,8 @@
-//! Messages between the replicas of a node, over core NATS. Applications may publish below the inbox prefix, so each has a MAC.
+//! Messages about the leader lease between a node's replicas, over core NATS. A *replica* here is one of the processes
+//! that run with the same node key for high availability, and not a copy of a stream.
+//!
+//! The lease record is normally stored in rhio's state stream, and is broadcast while that is full. Applications may
+//! publish below the inbox prefix, so each message has a MAC.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! One term of leadership, as its workers see it.
+//! The leader lease, as the tasks that write see it. With high availability, several processes (replicas) run with one
+//! node key, and only the one that holds the lease may write. A *term* is one uninterrupted period of holding it.
 
 use std::sync::Arc;
 

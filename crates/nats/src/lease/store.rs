@@ -1,11 +1,10 @@
-//! Reads and writes the lease record in the state stream.
+//! Reads and writes the lease record, which names the leader among a node's processes, in rhio's state stream.
 //!
 //! Neither waits for a sole stream leader, which would delay renewals. A stale response can cost the lease but never grant it,
 //! because only a committed write does.
 
 use std::sync::Arc;
 
-use rhio_core::id::PublicKey;
 use rhio_core::lease::Record;
 
 use crate::fault::ServerFault;

@@ -1,4 +1,5 @@
-//! Detects a running process that has this node's key and takes no lease: an older release, or one without `ha.enabled`.
+//! Detects a running process that has this node's key and takes no part in its leader election: an older release, or
+//! one without `ha.enabled`. A standby must not take the lease beside it, because both would write.
 //!
 //! Such a process can be found only through its NATS service.
 

@@ -1,4 +1,4 @@
-//! The error of every operation on a managed stream.
+//! The error of every operation on a managed stream: one that rhio creates for its own data, such as a collection's.
 
 use crate::connection::raw::exchange::AskError;
 use crate::fault::{Limit, ServerFault, Setting};
@@ -15,7 +15,6 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error of this class.
     pub fn new(fault: ServerFault, message: impl Into<String>) -> Self {
         Self { fault, message: message.into() }
     }

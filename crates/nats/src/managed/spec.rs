@@ -1,4 +1,5 @@
-//! The configuration of a managed stream, and the check that an existing stream is safe to use.
+//! The configuration of a stream that rhio creates for its own data, and the check that an existing one is safe to use.
+//! It gets the replicas and storage of the state stream, which holds rhio's logs and checkpoints.
 
 use rhio_core::settings::nats;
 

@@ -1,4 +1,5 @@
-//! Opens and reads a managed stream.
+//! Opens, reads and purges a stream that rhio creates for its own data, such as a collection's. Requests use pooled
+//! connections, and first wait until exactly one server responds as the stream's leader.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,9 @@
-//! Publishes batches to managed streams, pipelined, and matches their acks.
+//! Publishes batches to the streams that rhio creates for its own data, pipelined, and matches their acks by *reply
+//! id*, the number that ends a reply subject.
+//!
+//! Only the process that holds the node's leader [`Lease`] writes. A [`Writer`] also takes a *claim*, a lock that lasts
+//! until the server has read its connection to the end. It *floods* an earlier owner with filler, so that NATS closes
+//! that connection if it no longer reads.
 
 use std::time::Duration;
 
@@ -152,8 +157,8 @@ async fn pipeline(
         check(lease)?;
         let pending: Vec<_> = items.iter_mut().filter(|item| item.result.is_none()).collect();
         let sent = Vec::with_capacity(pending.len());
-        let first_mark = exchange.next_mark() + 1;
-        let round = Round { exchange, items: pending, sent, first_mark, in_flight: 0, bytes: 0, dropped: None };
+        let first_reply_id = exchange.next_mark() + 1;
+        let round = Round { exchange, items: pending, sent, first_reply_id, in_flight: 0, bytes: 0, dropped: None };
         let Some(dropped) = round.run(*window).await? else { continue };
         if retries == MAX_RETRIES {
             return Err(dropped);
@@ -174,7 +179,7 @@ struct Round<'r, 'a> {
     items: Vec<&'r mut Item<'a>>,
     /// The size of each message that was sent, while it is in flight.
     sent: Vec<Option<usize>>,
-    first_mark: u64,
+    first_reply_id: u64,
     in_flight: usize,
     bytes: usize,
     /// Why the server dropped a message. Nothing more is sent then.
@@ -197,8 +202,8 @@ impl Round<'_, '_> {
                 continue;
             };
             encode(item.put, &mut subject, &mut headers);
-            let mark = self.exchange.next_mark();
-            let reply = self.exchange.reply_subject(mark);
+            let reply_id = self.exchange.next_mark();
+            let reply = self.exchange.reply_subject(reply_id);
             let block = [headers.as_slice()];
             let message = Publish {
                 subject: &subject,
@@ -239,8 +244,8 @@ impl Round<'_, '_> {
             Incoming::Denied(denied) => return Err(AskError::Denied(denied).into()),
             Incoming::Info(_) => return Ok(()),
         };
-        let index =
-            Exchange::reply_mark(&message).and_then(|mark| usize::try_from(mark.checked_sub(self.first_mark)?).ok());
+        let index = Exchange::reply_mark(&message)
+            .and_then(|reply_id| usize::try_from(reply_id.checked_sub(self.first_reply_id)?).ok());
         let found = index.and_then(|index| self.items.get_mut(index).zip(self.sent.get_mut(index)));
         let Some((item, sent @ Some(_))) = found else { return Ok(()) };
         let own = item.put.stream;

@@ -1,4 +1,5 @@
-//! Derives a destination stream's configuration from its source's. No IO.
+//! Derives a missing destination stream's configuration from that of the source stream, which its author (the
+//! publishing node) has sent, and from the subscription's `create` overrides. No IO.
 
 use rhio_core::settings::router::CreateStream;
 use rhio_core::subject::Filter;
@@ -50,26 +51,17 @@ pub enum PlanError {
     /// The author sent settings that cannot be read.
     #[error("the source's configuration is invalid: {}", .0.to_string().escape_debug())]
     Invalid(#[from] serde_json::Error),
-    /// Its subjects cannot be derived.
     #[error(transparent)]
     Subjects(#[from] SubjectsError),
-    /// It would discard every message.
     #[error(
         "the source has interest retention, and a new stream without consumers would discard every message; set \
          create.retention"
     )]
     Interest,
-    /// One source's limit would evict the other sources' messages.
     #[error("it has several sources, so one source's {0} would discard the others' messages; set create.{0}")]
     SharedLimit(&'static str),
-    /// The server is too old.
     #[error("{setting} needs NATS {version} or later; upgrade, or turn off create.{setting}")]
-    Unsupported {
-        /// The setting that it lacks.
-        setting: &'static str,
-        /// The first version that has it.
-        version: &'static str,
-    },
+    Unsupported { setting: &'static str, version: &'static str },
 }
 
 /// What a stream is created from.

@@ -1,4 +1,5 @@
-//! Derives the subjects of a created stream.
+//! Derives the subjects of a destination stream that rhio creates from the filters of the subscriptions that write to
+//! it. It refuses those through which the publishing node (the author) could reach an API of NATS or rhio.
 
 use rhio_core::subject::Filter;
 use thiserror::Error;
@@ -10,7 +11,6 @@ const RESERVED: [&str; 11] =
 /// Why the subjects do not follow from the subscriptions.
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum SubjectsError {
-    /// They overlap reserved subjects.
     #[error("'{0}' overlaps subjects of NATS or rhio; narrow 'subject', or set create.subjects")]
     Reserved(Filter),
     /// Clients would not find the KV bucket or object store.

@@ -95,7 +95,8 @@ impl StreamReader {
         let mut abandoned = None;
         for name in names {
             match tokio::time::timeout(NAME_CHECK_TIMEOUT, stream.find_consumer(name)).await {
-                // The pull requests of a closed connection do not count as waiting, but those of a frozen leader do.
+                // The pull requests of a closed connection do not count as waiting, but those of a frozen process do.
+                // With high availability, that is the previous leader.
                 Ok(Ok(Some(info))) if info.num_waiting == 0 || client.is_replica() => abandoned = Some(name.as_str()),
                 Ok(Ok(Some(_))) => {}
                 Ok(Ok(None)) => {

@@ -1,5 +1,5 @@
 //! Reads a pull consumer over a pooled connection. It sends the next pull request before the previous one is exhausted,
-//! and bounds the messages and bytes in flight.
+//! and bounds the messages and bytes in flight. A request's *reply id* is the number that ends its reply subject.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::connection::pool::PooledConnection;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::{inbox, mark};
+use crate::connection::protocol::reply::{inbox, parse_reply_id};
 use crate::connection::pull_size;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::AskError;
@@ -32,7 +32,6 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The timeout for any message or heartbeat.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The metadata of a delivery.
 #[derive(Clone, Debug)]
 pub(crate) struct Delivery {
     /// Its consumer sequence, from 1.
@@ -48,14 +47,13 @@ pub(crate) struct Delivery {
 /// A pull request in flight, with the messages and bytes that it may still deliver.
 #[derive(Debug)]
 struct OpenPull {
-    mark: u64,
+    reply_id: u64,
     messages: u64,
     bytes: usize,
     /// Nothing was delivered for it yet.
     is_unserved: bool,
 }
 
-/// Reads one consumer.
 pub(crate) struct Puller {
     pooled: PooledConnection,
     sid: u64,
@@ -77,7 +75,7 @@ pub(crate) struct Puller {
     is_oversized: bool,
     /// The requests in flight, oldest first, which is the order in which the server serves them.
     in_flight: VecDeque<OpenPull>,
-    mark: u64,
+    reply_id: u64,
     /// When the current wait started. Unset while messages are buffered, which saves a clock read for each.
     waiting_since: Option<Instant>,
     /// For a temporary consumer, the subject that deletes it when this is dropped.
@@ -118,13 +116,14 @@ impl Puller {
             expires: EXPIRES,
             is_oversized: false,
             in_flight: VecDeque::new(),
-            mark: 0,
+            reply_id: 0,
             waiting_since: None,
             delete_subject: None,
         })
     }
 
-    /// For a durable consumer, which would go on delivering to the pull requests of a frozen leader.
+    /// Lets a standby process make NATS close this connection if this process freezes. A durable consumer would
+    /// otherwise go on delivering to its pull requests.
     pub async fn evictable(mut self) -> Result<Self, ReadError> {
         self.pooled.allow_eviction().await?;
         Ok(self)
@@ -184,17 +183,17 @@ impl Puller {
             return Ok(());
         }
         self.request_bytes = self.bytes.min(self.memory.part().max(pull_size::MIN_BYTES));
-        let mark = self.mark + 1;
+        let reply_id = self.reply_id + 1;
         let batch = if self.is_oversized { 1 } else { self.batch };
         let max_bytes = if self.is_oversized { 0 } else { self.request_bytes };
         let idle_heartbeat = HEARTBEAT.min(self.expires * 2 / 5);
         let payload = PullRequest { batch, max_bytes, expires: self.expires, idle_heartbeat }.json().into();
-        let reply = format!("{}.{mark}", self.inbox);
+        let reply = format!("{}.{reply_id}", self.inbox);
         self.pooled.writer.publish(&Publish::new(&self.next_subject, &payload).reply_to(&reply)).await?;
         // Nothing is awaited after the publish, so a cancelled call records either both or neither.
-        self.mark = mark;
+        self.reply_id = reply_id;
         let bytes = if self.is_oversized { usize::MAX / 2 } else { self.request_bytes };
-        self.in_flight.push_back(OpenPull { mark, messages: u64::from(batch), bytes, is_unserved: true });
+        self.in_flight.push_back(OpenPull { reply_id, messages: u64::from(batch), bytes, is_unserved: true });
         Ok(())
     }
 
@@ -218,7 +217,7 @@ impl Puller {
             }
             Pulled::Status(Pull::Heartbeat) | Pulled::Stray => Ok(None),
             Pulled::Status(status) => {
-                self.end_request(mark(message.subject()).unwrap_or_default(), status).map(|()| None)
+                self.end_request(parse_reply_id(message.subject()).unwrap_or_default(), status).map(|()| None)
             }
         }
     }
@@ -242,9 +241,10 @@ impl Puller {
     }
 
     /// Ends a request, and all earlier ones, whose final status may have been lost.
-    fn end_request(&mut self, mark: u64, status: Pull<'_>) -> Result<(), ReadError> {
-        let is_unserved = self.in_flight.iter().find(|pull| pull.mark == mark).is_some_and(|pull| pull.is_unserved);
-        self.in_flight.retain(|pull| pull.mark > mark);
+    fn end_request(&mut self, reply_id: u64, status: Pull<'_>) -> Result<(), ReadError> {
+        let is_unserved =
+            self.in_flight.iter().find(|pull| pull.reply_id == reply_id).is_some_and(|pull| pull.is_unserved);
+        self.in_flight.retain(|pull| pull.reply_id > reply_id);
         match status {
             Pull::Heartbeat | Pull::Ended => Ok(()),
             Pull::MaxBytesExceeded => {

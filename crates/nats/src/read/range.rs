@@ -16,7 +16,7 @@ use crate::jetstream::wire::GetRequest;
 pub enum BinarySubjects {
     /// Try direct get, and skip the message if that is unavailable.
     Skip,
-    /// Try direct get, and fail with [`ReadError::Untold`] if that is unavailable.
+    /// Try direct get, and fail with [`ReadError::BinarySubject`] if that is unavailable.
     Fail,
     /// Return the message with an empty subject.
     Empty,
@@ -47,7 +47,6 @@ impl Range {
     }
 }
 
-/// Reads a [`Range`].
 pub struct RangeReader {
     client: Client,
     stream: String,

@@ -42,7 +42,7 @@ pub(crate) async fn get_lossy(
     Ok(client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).get_message(stream, &request).await?)
 }
 
-/// Reads a message. Fails with [`ReadError::Untold`] if its exact subject is unavailable.
+/// Reads a message. Fails with [`ReadError::BinarySubject`] if its exact subject is unavailable.
 pub(crate) async fn get(
     client: &Client,
     stream: &str,

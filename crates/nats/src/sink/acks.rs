@@ -1,9 +1,9 @@
-//! Picks the destination stream's acks out of all replies to the records.
+//! Picks the destination stream's acks out of all replies to the replicated messages (records) that one connection
+//! writes. A record is identified by its *reply id*, the number that ends its reply subject.
 //!
-//! Every receiver of a record can reply to it: core subscribers, and streams behind a leaf node connection. Another stream
-//! that captures the records is a *neighbour*, and one with the destination's name is a *namesake*. An ack names its stream
-//! and domain, but a rejection names only the stream. So a rejection that may be a namesake's is held until the destination
-//! has had time to reply.
+//! Every receiver of a record can reply to it: core subscribers, and other streams behind a leaf node connection, which
+//! may even have the destination's name. An ack names its stream and domain, but a rejection names only the stream. So
+//! a rejection that may be another stream's is held until the destination has had time to reply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -67,9 +67,9 @@ pub(super) struct Acks {
     has_stored: bool,
     has_failed: bool,
     /// A stream of the same name captures the records too.
-    pub has_namesake: bool,
+    pub has_same_name_stream: bool,
     /// Another stream captures the records too, so its acks do not indicate a subject mapping.
-    pub has_neighbour: bool,
+    pub has_other_stream: bool,
 }
 
 impl Acks {
@@ -83,8 +83,8 @@ impl Acks {
             ready: VecDeque::new(),
             has_stored: false,
             has_failed: false,
-            has_namesake: false,
-            has_neighbour: false,
+            has_same_name_stream: false,
+            has_other_stream: false,
         }
     }
 
@@ -93,9 +93,9 @@ impl Acks {
         self.awaited.is_empty() && self.ready.is_empty()
     }
 
-    /// Starts awaiting the ack of the record with this mark.
-    pub fn expect(&mut self, mark: u64) {
-        self.awaited.insert(mark);
+    /// Starts awaiting the ack of the record with this reply id.
+    pub fn expect(&mut self, reply_id: u64) {
+        self.awaited.insert(reply_id);
         if self.awaited.len() > MAX_AWAITED
             && let Some(oldest) = self.awaited.pop_first()
         {
@@ -104,50 +104,50 @@ impl Acks {
     }
 
     /// Records that the stream of this name also captures the records.
-    pub fn add_neighbour(&mut self, name: &str) {
-        self.has_namesake |= name == self.own.name;
-        if !std::mem::replace(&mut self.has_neighbour, true) {
+    pub fn add_other_stream(&mut self, name: &str) {
+        self.has_same_name_stream |= name == self.own.name;
+        if !std::mem::replace(&mut self.has_other_stream, true) {
             self.held.retain(|_, outcome| !matches!(outcome, Outcome::Elsewhere(_)));
         }
     }
 
     /// Handles a reply. Returns whether it is the ack of another stream, which may have the destination's name and domain.
-    pub fn on_reply(&mut self, mark: u64, reply: &PubReply<'_>) -> bool {
+    pub fn on_reply(&mut self, reply_id: u64, reply: &PubReply<'_>) -> bool {
         match reply {
             PubReply::Stored { stream, domain, seq } if self.own.is(stream, domain) => {
-                if !self.awaited.contains(&mark) {
-                    // After a failure this may be the first ack, and the failure a namesake's.
-                    self.has_namesake |= self.has_failed;
+                if !self.awaited.contains(&reply_id) {
+                    // After a failure this may be the first ack, and the failure that of a stream with the same name.
+                    self.has_same_name_stream |= self.has_failed;
                     return !self.clustering.is_replicated && !self.has_failed;
                 }
-                self.stored(mark, LocalSeq(*seq));
+                self.stored(reply_id, LocalSeq(*seq));
             }
             PubReply::Stored { stream, domain, .. } => {
-                if *stream == self.own.name || !self.awaited.contains(&mark) {
-                    self.add_neighbour(stream);
-                } else if !self.has_neighbour && (*domain == self.own.domain || !self.clustering.may_drop) {
-                    self.hold(mark, Outcome::Elsewhere(stream.clone().into_owned()));
+                if *stream == self.own.name || !self.awaited.contains(&reply_id) {
+                    self.add_other_stream(stream);
+                } else if !self.has_other_stream && (*domain == self.own.domain || !self.clustering.may_drop) {
+                    self.hold(reply_id, Outcome::Elsewhere(stream.clone().into_owned()));
                 }
                 return true;
             }
             PubReply::Refused { stream, error } if *stream == self.own.name => {
-                if !self.awaited.contains(&mark) {
-                    self.has_namesake = true;
-                } else if self.has_namesake || !self.has_stored {
-                    self.hold(mark, Outcome::Failed(error.clone()));
+                if !self.awaited.contains(&reply_id) {
+                    self.has_same_name_stream = true;
+                } else if self.has_same_name_stream || !self.has_stored {
+                    self.hold(reply_id, Outcome::Failed(error.clone()));
                 } else {
-                    self.resolve(mark, Outcome::Failed(error.clone()));
+                    self.resolve(reply_id, Outcome::Failed(error.clone()));
                 }
             }
-            PubReply::NoResponders if self.awaited.contains(&mark) => {
-                self.resolve(mark, Outcome::Failed(AnswerError::Nobody));
+            PubReply::NoResponders if self.awaited.contains(&reply_id) => {
+                self.resolve(reply_id, Outcome::Failed(AnswerError::Nobody));
             }
             PubReply::Refused { .. } | PubReply::NoResponders | PubReply::Other => {}
         }
         false
     }
 
-    /// The next outcome, with its record's mark.
+    /// The next outcome, with its record's reply id.
     pub fn next(&mut self) -> Option<(u64, Outcome)> {
         self.ready.pop_front()
     }
@@ -160,42 +160,42 @@ impl Acks {
 
     /// Makes the first held outcome final, because the destination has not acked that record.
     pub fn release(&mut self) {
-        if let Some((mark, outcome)) = self.held.pop_first() {
-            self.resolve(mark, outcome);
+        if let Some((reply_id, outcome)) = self.held.pop_first() {
+            self.resolve(reply_id, outcome);
         }
     }
 
-    fn stored(&mut self, mark: u64, local: LocalSeq) {
+    fn stored(&mut self, reply_id: u64, local: LocalSeq) {
         self.has_stored = true;
         if !self.held.is_empty() {
-            match self.held.remove(&mark) {
-                Some(Outcome::Elsewhere(stream)) => self.add_neighbour(&stream),
-                Some(_) => self.has_namesake = true,
+            match self.held.remove(&reply_id) {
+                Some(Outcome::Elsewhere(stream)) => self.add_other_stream(&stream),
+                Some(_) => self.has_same_name_stream = true,
                 None => {}
             }
             // A stream replies in order, so no ack of an earlier record can follow.
-            while self.held.first_key_value().is_some_and(|(held, _)| *held < mark) {
+            while self.held.first_key_value().is_some_and(|(held, _)| *held < reply_id) {
                 self.release();
             }
             self.held_since = Instant::now();
         }
-        self.resolve(mark, Outcome::Stored(local));
+        self.resolve(reply_id, Outcome::Stored(local));
     }
 
-    fn hold(&mut self, mark: u64, outcome: Outcome) {
+    fn hold(&mut self, reply_id: u64, outcome: Outcome) {
         if self.held.is_empty() {
             self.held_since = Instant::now();
         }
-        if !matches!(self.held.get(&mark), Some(Outcome::Failed(_))) {
-            self.held.insert(mark, outcome);
+        if !matches!(self.held.get(&reply_id), Some(Outcome::Failed(_))) {
+            self.held.insert(reply_id, outcome);
         }
     }
 
-    fn resolve(&mut self, mark: u64, outcome: Outcome) {
+    fn resolve(&mut self, reply_id: u64, outcome: Outcome) {
         self.has_failed |= !matches!(outcome, Outcome::Stored(_));
-        self.awaited.remove(&mark);
-        self.held.remove(&mark);
-        self.ready.push_back((mark, outcome));
+        self.awaited.remove(&reply_id);
+        self.held.remove(&reply_id);
+        self.ready.push_back((reply_id, outcome));
     }
 }
 
@@ -203,10 +203,10 @@ impl Acks {
 mod tests {
     use super::*;
 
-    /// Stream S in domain `leaf`, with marks 0 to 3 in flight.
+    /// Stream S in domain `leaf`, with reply ids 0 to 3 in flight.
     fn acks(clustering: Clustering) -> Acks {
         let mut acks = Acks::new(StreamId { name: "S".into(), domain: "leaf".into() }, clustering);
-        (0..4).for_each(|mark| acks.expect(mark));
+        (0..4).for_each(|reply_id| acks.expect(reply_id));
         acks
     }
 
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_counts_at_once_without_a_namesake() {
+    fn a_rejection_counts_at_once_without_a_stream_of_the_same_name() {
         let mut acks = acks(Clustering::default());
         acks.on_reply(0, &stored("S", "leaf", 1));
         acks.on_reply(1, &refused("S"));
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_held_rejection_counts_after_a_later_ack_or_its_deadline() {
         let mut acks = acks(Clustering::default());
-        acks.add_neighbour("S");
+        acks.add_other_stream("S");
         acks.on_reply(0, &refused("S"));
         acks.on_reply(2, &refused("S"));
         assert_eq!(acks.next(), None);

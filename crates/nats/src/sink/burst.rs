@@ -1,6 +1,7 @@
-//! Tracks the current burst: records that are sent together, as one fast ingest batch or with consecutive marks.
+//! Tracks the current *burst*: replicated messages (records) that are written to the destination stream together. They
+//! are one fast ingest batch, or have consecutive *reply ids*, the numbers that end their reply subjects.
 //!
-//! It parses their replies into a [`Tally`], and learns from them whether the server accepts batches.
+//! It parses their replies into a [`Tally`] of what is stored, and learns from them whether the server accepts batches.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::connection::protocol::parse::Message;
 use crate::jetstream::wire::batch::{self, BatchReply};
 use crate::jetstream::wire::{AnswerError, PubAck, PubReply};
 
-/// The mark of every reply to a batch. Records' marks stay below it.
-pub(super) const BATCH_MARK: u64 = 1 << 47;
+/// The reply id of every reply to a batch. Records' reply ids stay below it.
+pub(super) const BATCH_REPLY_ID: u64 = 1 << 47;
 /// How long records are sent one at a time after the server has declined a batch.
 const BATCH_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -27,7 +28,7 @@ pub(super) struct Burst {
     declined_at: Option<Instant>,
     /// The batch id, if it is a batch.
     batch: Option<u64>,
-    first_mark: u64,
+    first_reply_id: u64,
     pub tally: Tally,
 }
 
@@ -42,18 +43,18 @@ impl Burst {
     }
 
     /// Starts the next burst, of `len` records.
-    pub fn begin(&mut self, first_mark: u64, len: usize, batch: Option<u64>) {
-        *self = Self { batch, first_mark, tally: Tally::new(len), ..*self };
+    pub fn begin(&mut self, first_reply_id: u64, len: usize, batch: Option<u64>) {
+        *self = Self { batch, first_reply_id, tally: Tally::new(len), ..*self };
     }
 
     /// Passes a reply to the tally and to `acks`. Returns it if it is the ack of another stream.
-    pub fn on_reply<'a>(&mut self, acks: &mut Acks, mark: u64, message: &'a Message) -> Option<PubReply<'a>> {
-        if mark == BATCH_MARK {
+    pub fn on_reply<'a>(&mut self, acks: &mut Acks, reply_id: u64, message: &'a Message) -> Option<PubReply<'a>> {
+        if reply_id == BATCH_REPLY_ID {
             return self.on_batch_reply(acks, message);
         }
         let reply = PubReply::read(message);
         let own = &acks.own;
-        let index = mark.checked_sub(self.first_mark).and_then(|index| usize::try_from(index).ok());
+        let index = reply_id.checked_sub(self.first_reply_id).and_then(|index| usize::try_from(index).ok());
         if let Some(index) = index.filter(|index| *index < self.tally.verdicts().len()) {
             match &reply {
                 PubReply::Stored { stream, domain, seq } if own.is(stream, domain) => {
@@ -66,7 +67,7 @@ impl Burst {
                 PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => {}
             }
         }
-        acks.on_reply(mark, &reply).then_some(reply)
+        acks.on_reply(reply_id, &reply).then_some(reply)
     }
 
     fn on_batch_reply<'a>(&mut self, acks: &mut Acks, message: &'a Message) -> Option<PubReply<'a>> {
@@ -74,11 +75,11 @@ impl Burst {
         let own = &acks.own;
         match BatchReply::read(message) {
             BatchReply::Ended { stream, domain, seq, .. } if !own.is(&stream, &domain) => {
-                acks.add_neighbour(&stream);
+                acks.add_other_stream(&stream);
                 return Some(PubReply::Stored { stream, domain, seq });
             }
             BatchReply::Rejected { stream, .. } if !stream.is_empty() && stream != own.name => {
-                acks.add_neighbour(&stream);
+                acks.add_other_stream(&stream);
             }
             BatchReply::Rejected { error, .. } => {
                 self.allows_batches &= !fault(&error).is_batching_disabled();

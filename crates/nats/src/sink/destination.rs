@@ -1,6 +1,8 @@
-//! A destination stream as it was when a sink opened it: its identity, configuration and the user's publish permissions.
+//! A destination stream as it was when a sink, the connection that writes to it, opened it: its identity, configuration
+//! and the user's publish permissions. Nothing here changes afterwards, so every part of a sink can borrow it.
 //!
-//! Nothing here changes afterwards, so every part of a sink can borrow it.
+//! A *record* is a replicated message's subject, headers and payload, its *author* the node that published it, and a
+//! [`Stamp`] the headers that rhio adds to it.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -158,12 +160,10 @@ impl Destination {
         Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))
     }
 
-    /// Gets the message with this sequence.
     pub async fn message(&self, seq: LocalSeq) -> Result<Option<StoredMessage>, ReadError> {
         get_lossy(&self.client, self.name(), GetRequest { seq: seq.0, filter: None }).await
     }
 
-    /// The error for a failed JetStream request.
     pub fn failed(&self, source: jetstream::Error) -> SinkError {
         SinkError::Nats { stream: self.id.name.clone(), source }
     }

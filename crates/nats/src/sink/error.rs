@@ -1,4 +1,5 @@
-//! The errors of a destination stream.
+//! The errors of writing replicated messages (records) to a destination stream. The *write claim* is a lock that only
+//! one connection holds at a time.
 
 use std::fmt;
 
@@ -51,6 +52,7 @@ pub enum SinkError {
     Overlap(Box<Overlap>),
     /// The stream rejected a message, or would reject it.
     #[error("cannot write to destination stream '{stream}': {reason}")]
+    // rename: Rejected
     Refused { stream: String, fault: ServerFault, reason: String },
     /// `len` includes the headers that rhio adds.
     #[error("message of {len} bytes exceeds the destination NATS server's limit of {max} bytes; raise max_payload")]
@@ -58,6 +60,7 @@ pub enum SinkError {
     #[error(
         "subject too long: the destination NATS server rejects its control line of {0} bytes; raise max_control_line"
     )]
+    // rename: SubjectTooLong
     TooLong(usize),
     #[error("NATS permission denied: {}; grant this permission to rhio's NATS user", .0.text)]
     Denied(Denied),
@@ -71,6 +74,7 @@ pub enum SinkError {
         "another rhio connection with this private key is writing the same messages to destination stream '{0}'; \
          waiting for NATS to close it; run only one rhio per private key"
     )]
+    // rename: ClaimHeld
     Occupied(String),
     /// Another connection holds the write claim, with high availability.
     #[error(

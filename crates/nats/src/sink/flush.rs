@@ -1,7 +1,9 @@
-//! Waits until the stream has processed what was sent to it, and finds its last sequence at that point.
+//! Waits until the destination stream has processed the replicated messages (records) that a [`Sink`] has sent, and
+//! finds its last sequence at that point. A subscriber does this at its start, and when acks are missing.
 //!
-//! A server reads messages into the stream's ingest queue before it stores them. Stream info can overtake that queue, so
-//! these methods send a [probe](super::probe) through it.
+//! A server reads messages into the stream's ingest queue before it stores them, and stream info can overtake that
+//! queue. So these methods send a *probe* through it: a message that takes the path of a record and is never stored. A
+//! *reply id* (`mark`) is the number by which a reply is matched to its record or probe.
 
 use std::time::Duration;
 
@@ -41,21 +43,21 @@ impl Sink {
 
     /// Probes for the stream's last sequence. When it returns, every earlier record is either stored or dropped. Replies that
     /// arrive meanwhile only reach the [tally](Self::tally). `None` if the stream has no leader.
-    pub async fn probe_end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, SinkError> {
-        let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, mark).await?;
+    pub async fn probe_end(&mut self, subject: &[u8], reply_id: u64) -> Result<Option<StreamEnd>, SinkError> {
+        let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, reply_id).await?;
         let subject = self.destination.publish_subject(subject);
-        let has_namesake = self.acks.has_namesake;
-        let mut on_other_reply = |mark, reply: &Message| _ = self.burst.on_reply(&mut self.acks, mark, reply);
+        let has_same_name_stream = self.acks.has_same_name_stream;
+        let mut on_other_reply = |reply_id, reply: &Message| _ = self.burst.on_reply(&mut self.acks, reply_id, reply);
         let mut probe = Probe {
             exchange: &mut self.exchange,
             subject: &subject,
-            mark,
+            reply_id,
             reply,
             timeout: PROBE_TIMEOUT,
             on_other_reply: Some(&mut on_other_reply),
         };
-        let flushed = Box::pin(probe.flush(&self.destination, has_namesake)).await?;
-        self.control_lines.release_reply_subject(&self.exchange, mark);
+        let flushed = Box::pin(probe.flush(&self.destination, has_same_name_stream)).await?;
+        self.control_lines.release_reply_subject(&self.exchange, reply_id);
         self.discard_outcomes()?;
         let (assigned, is_exact) = match flushed {
             Flushed::Exact(seq) => (LocalSeq(seq), true),
@@ -76,8 +78,8 @@ impl Sink {
         if self.acks.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
             self.acks.release();
         }
-        while let Some((mark, outcome)) = self.acks.next() {
-            self.control_lines.release_reply_subject(&self.exchange, mark);
+        while let Some((reply_id, outcome)) = self.acks.next() {
+            self.control_lines.release_reply_subject(&self.exchange, reply_id);
             if matches!(outcome, Outcome::Elsewhere(_)) {
                 self.outcome_to_result(outcome)?;
             }
@@ -102,7 +104,7 @@ impl Sink {
         let subject = destination.publish_subject(subject.as_bytes());
         let mut pooled = checkout(&destination.client, destination.name()).await?;
         let mut probe = Probe::on_idle(&mut pooled, &subject, BACKLOG_TIMEOUT);
-        match Box::pin(probe.flush(destination, self.acks.has_namesake)).await {
+        match Box::pin(probe.flush(destination, self.acks.has_same_name_stream)).await {
             Ok(Flushed::Exact(_) | Flushed::Approximate(_) | Flushed::Unreachable) | Err(SinkError::Denied(_)) => {
                 Ok(())
             }

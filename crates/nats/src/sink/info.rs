@@ -1,4 +1,5 @@
-//! What a sink reports about its stream: the configuration when it was opened, and the current state on request.
+//! What a [`Sink`], the connection that writes replicated messages, reports about its destination stream: the
+//! configuration when it was opened, and the current state on request. A [`LocalSeq`] is a sequence in that stream.
 
 use rhio_core::id::LocalSeq;
 use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;

@@ -1,4 +1,6 @@
-//! Probes: messages that follow the same path as records, and that no stream stores.
+//! Probes: messages that follow the same path as replicated messages (records), and that no stream stores. The reply to
+//! one shows that the destination stream has processed all earlier writes, or which other streams a subject reaches. A
+//! *reply id* is the number by which a reply is matched to its message.
 //!
 //! From NATS 2.11 on, a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles it in
 //! its ingest queue, but outside its Raft log. So a replicated stream is also sent a no-op API request that goes through the
@@ -29,7 +31,7 @@ pub(super) mod mqtt;
 /// Minimum timeout of a request that goes through a stream's Raft log.
 const MIN_COMMIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Takes a reply and its mark.
+/// Takes a reply and its reply id.
 type ReplyHandler<'a> = &'a mut (dyn FnMut(u64, &Message) + Send);
 
 /// A probe on one connection.
@@ -37,8 +39,8 @@ pub(super) struct Probe<'a> {
     pub exchange: &'a mut Exchange,
     /// The subject to publish to.
     pub subject: &'a [u8],
-    /// The mark and the subject of its replies.
-    pub mark: u64,
+    /// The reply id and the subject of its replies.
+    pub reply_id: u64,
     pub reply: String,
     pub timeout: Duration,
     /// Receives the replies to other messages that arrive during the probe.
@@ -81,27 +83,27 @@ pub(super) fn is_replicated(info: &StreamInfo) -> bool {
 impl<'a> Probe<'a> {
     /// A probe on a connection with nothing else in flight.
     pub fn on_idle(exchange: &'a mut Exchange, subject: &'a [u8], timeout: Duration) -> Self {
-        let mark = exchange.next_mark();
-        let reply = exchange.reply_subject(mark);
-        Self { exchange, subject, mark, reply, timeout, on_other_reply: None }
+        let reply_id = exchange.next_mark();
+        let reply = exchange.reply_subject(reply_id);
+        Self { exchange, subject, reply_id, reply, timeout, on_other_reply: None }
     }
 
-    /// Waits until the stream has processed every message that reached it before the probe. `has_namesake`: a second stream
-    /// of the same name replies too.
-    pub async fn flush(&mut self, destination: &Destination, has_namesake: bool) -> Result<Flushed, SinkError> {
+    /// Waits until the stream has processed every message that reached it before the probe. With
+    /// `has_same_name_stream`, a second stream of the same name replies too.
+    pub async fn flush(&mut self, destination: &Destination, has_same_name_stream: bool) -> Result<Flushed, SinkError> {
         if let Some(flushed) = self.flush_by_trace(destination).await? {
             return Ok(flushed);
         }
         if destination.config().no_ack {
             return Ok(Flushed::Unreachable);
         }
-        let rejections = self.rejections(destination.name(), 1 + usize::from(has_namesake)).await?;
+        let rejections = self.rejections(destination.name(), 1 + usize::from(has_same_name_stream)).await?;
         let last_seq = rejections.iter().filter_map(|rejection| match rejection {
             AnswerError::Server { description, .. } => parse_last_sequence(description),
             AnswerError::Nobody | AnswerError::Unreadable => None,
         });
         Ok(match (last_seq.min(), rejections.into_iter().next()) {
-            (Some(last_seq), _) if has_namesake => Flushed::Approximate(last_seq),
+            (Some(last_seq), _) if has_same_name_stream => Flushed::Approximate(last_seq),
             (Some(last_seq), _) => Flushed::Exact(last_seq),
             (None, Some(AnswerError::Nobody)) => Flushed::Unreachable,
             (None, Some(rejection)) => Flushed::Rejected(rejection),
@@ -192,9 +194,9 @@ impl<'a> Probe<'a> {
         sent?;
         while let Ok(message) = timeout_at(deadline, self.exchange.next_message()).await {
             let message = message?;
-            let Some(mark) = Exchange::reply_mark(&message) else { continue };
-            if mark != self.mark {
-                self.on_other_reply.iter_mut().for_each(|handle| handle(mark, &message));
+            let Some(reply_id) = Exchange::reply_mark(&message) else { continue };
+            if reply_id != self.reply_id {
+                self.on_other_reply.iter_mut().for_each(|handle| handle(reply_id, &message));
             } else if is_enough(&message) {
                 return Ok(());
             }

@@ -1,6 +1,9 @@
-//! Sends records, singly or in bursts, and checks beforehand that the server and the stream would accept them.
+//! Sends records to the destination stream, and checks beforehand that the server and the stream would accept them. The
+//! checks protect the order: a server that rejects one pipelined record still stores those that follow it.
 //!
-//! The checks protect the order: a server that rejects one pipelined record still stores those that follow it.
+//! A *record* is a replicated message's subject, headers and payload, and a [`Stamp`] the headers that rhio adds to it.
+//! A *burst* is several records in flight together. A *reply id* is the number by which an ack is matched to its
+//! record.
 
 use std::borrow::Cow;
 
@@ -23,7 +26,7 @@ use crate::jetstream::wire::batch::ReplySubjects;
 #[derive(Clone, Copy)]
 enum ReplyTo<'a> {
     Nowhere,
-    Mark(u64),
+    Id(u64),
     Batch(&'a [u8]),
 }
 
@@ -103,7 +106,7 @@ impl Sink {
     /// Whether bursts are sent as fast ingest batches. A second stream that captures the records might reject a batch, and
     /// its flow acks would be indistinguishable from the destination's.
     pub fn allows_batches(&self) -> bool {
-        self.burst.allows_batches && !self.acks.has_neighbour
+        self.burst.allows_batches && !self.acks.has_other_stream
     }
 
     /// Why bursts are not [sent as batches](Self::allows_batches), if they are not.
@@ -113,7 +116,7 @@ impl Sink {
         } else if !self.burst.allows_batches {
             Some("allow_batched is off")
         } else {
-            self.acks.has_neighbour.then_some("a second stream captures its subjects")
+            self.acks.has_other_stream.then_some("a second stream captures its subjects")
         }
     }
 
@@ -125,49 +128,49 @@ impl Sink {
 
 /// Writes.
 impl Sink {
-    /// Sends a record. With a `mark`, which must be unique among the records in flight, [`Sink::next_ack`] returns its
-    /// outcome. Without one, no reply is requested.
+    /// Sends a record. With a `reply_id`, which must be unique among the records in flight, [`Sink::next_ack`] returns
+    /// its outcome. Without one, no reply is requested.
     ///
     /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records, so
     /// the next attempt finds them.
-    pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, mark: Option<u64>) -> Result<(), SinkError> {
-        self.publish_if_last(stamp, record, mark, None).await
+    pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, reply_id: Option<u64>) -> Result<(), SinkError> {
+        self.publish_if_last(stamp, record, reply_id, None).await
     }
 
-    /// Like [`Sink::publish`]. With `last`, the stream rejects the record ([`ServerFault::is_outdated`]) unless that is the
-    /// last sequence of its subject; 0 stands for an empty subject.
+    /// Like [`Sink::publish`]. With `last`, the stream rejects the record ([`ServerFault::is_wrong_last_sequence`])
+    /// unless that is the last sequence of its subject; 0 stands for an empty subject.
     pub async fn publish_if_last(
         &mut self,
         stamp: &Stamp,
         record: &Outgoing,
-        mark: Option<u64>,
+        reply_id: Option<u64>,
         last: Option<LocalSeq>,
     ) -> Result<(), SinkError> {
-        let reply = mark.map_or(ReplyTo::Nowhere, ReplyTo::Mark);
+        let reply = reply_id.map_or(ReplyTo::Nowhere, ReplyTo::Id);
         self.send(stamp, record, reply, last.map(Condition::LastOfSubject)).await
     }
 
-    /// Starts a new [tally](Self::tally), for `len` records with consecutive marks.
-    pub fn begin_burst(&mut self, first_mark: u64, len: usize) {
-        self.burst.begin(first_mark, len, None);
+    /// Starts a new [tally](Self::tally), for `len` records with consecutive reply ids.
+    pub fn begin_burst(&mut self, first_reply_id: u64, len: usize) {
+        self.burst.begin(first_reply_id, len, None);
     }
 
-    /// Sends records with consecutive marks, as one batch if the stream allows that. `condition` takes a record's index.
-    /// Fails like [`Sink::publish`].
+    /// Sends records with consecutive reply ids, as one batch if the stream allows that. `condition` takes a record's
+    /// index. Fails like [`Sink::publish`].
     pub async fn send_burst<'a>(
         &mut self,
         stamp: &Stamp,
         records: &'a [Outgoing],
-        first_mark: u64,
+        first_reply_id: u64,
         condition: impl Fn(u64, &'a Outgoing) -> Option<Condition<'a>>,
     ) -> Result<(), SinkError> {
         let batch = (records.len() > 1 && self.allows_batches()).then(|| fastrand::u64(..1 << 48));
-        self.burst.begin(first_mark, records.len(), batch);
+        self.burst.begin(first_reply_id, records.len(), batch);
         let mut subjects = batch.map(|id| ReplySubjects::new(self.exchange.inbox(), id, records.len()));
         for (index, record) in records.iter().enumerate() {
             let reply = match &mut subjects {
                 Some(subjects) => ReplyTo::Batch(subjects.of(index)),
-                None => ReplyTo::Mark(first_mark + index as u64),
+                None => ReplyTo::Id(first_reply_id + index as u64),
             };
             self.send(stamp, record, reply, condition(index as u64, record)).await?;
             failpoint::hit("record-published");
@@ -214,12 +217,13 @@ impl Sink {
         if let Some(len) = self.oversized_control_line(stamp, record) {
             return Err(SinkError::TooLong(len));
         }
-        let (mark, reply) = match reply {
+        let (reply_id, reply) = match reply {
             ReplyTo::Nowhere => (None, None),
-            ReplyTo::Mark(mark) => {
-                let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, mark).await?;
-                self.mapping.on_sent(mark, subject);
-                (Some(mark), Some(Cow::Owned(reply.into_bytes())))
+            ReplyTo::Id(reply_id) => {
+                let reply =
+                    self.control_lines.reply_subject(&self.destination, &self.exchange, subject, reply_id).await?;
+                self.mapping.on_sent(reply_id, subject);
+                (Some(reply_id), Some(Cow::Owned(reply.into_bytes())))
             }
             ReplyTo::Batch(reply) => (None, Some(Cow::Borrowed(reply))),
         };
@@ -235,10 +239,10 @@ impl Sink {
             self.destination.client.pool.record_oversized(*len);
         }
         sent?;
-        if let Some(mark) = mark {
+        if let Some(reply_id) = reply_id {
             self.loops.on_sent(record);
             if self.destination.capabilities.acks {
-                self.acks.expect(mark);
+                self.acks.expect(reply_id);
             }
         }
         Ok(())

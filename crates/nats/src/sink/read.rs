@@ -1,4 +1,9 @@
-//! Reads what the destination stream holds, to compare it with checkpoints and logs, and deletes misplaced messages.
+//! Reads what the destination stream holds, so that a subscriber that restarts neither repeats nor skips a message, and
+//! deletes messages that are out of order.
+//!
+//! A header of each replicated message (record) names its *position* (sequence and timestamp) in the source stream, and
+//! that stream's *incarnation*: one life of it, from creation to deletion. A *watermark* ([`Floor`]) is the position up
+//! to which an earlier log of the same author, the publishing node, has delivered some subjects.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -156,8 +161,9 @@ impl Sink {
         Ok((found, first))
     }
 
-    /// The records after sequence `after` that [`Self::find_records`] misses, because the stream got a `subject_transform`
-    /// while they were written. They lie among the `found` records of that call, or directly after `after`. Finds none in a queue, a stream with sources, or one at its consumer limit.
+    /// The records after sequence `after` that [`Self::find_records`] misses, because the stream got a
+    /// `subject_transform` while they were written. They lie among the `found` records of that call, or directly after
+    /// `after`. Finds none in a queue, a stream with sources, or one at its consumer limit.
     pub async fn find_transformed(
         &self,
         incarnation: &str,

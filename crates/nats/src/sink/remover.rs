@@ -1,4 +1,7 @@
-//! Purges and deletes messages in a destination stream, on pooled connections that share the sink's write claim.
+//! Purges and deletes messages in a destination stream, on pooled connections that share the write claim of its sink.
+//!
+//! The *sink* is the connection that writes replicated messages. Its *claim* is a lock, held by membership in a queue
+//! group, that the next writer waits for. Sharing it makes that writer wait for these requests too.
 
 use std::time::Duration;
 
@@ -71,13 +74,13 @@ async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) 
     exchange.allow_eviction().await?;
     exchange.join_group(subject).await?;
     exchange.writer.round_trip().await?;
-    let mark = exchange.next_mark();
-    let inbox = exchange.reply_subject(mark);
+    let reply_id = exchange.next_mark();
+    let inbox = exchange.reply_subject(reply_id);
     loop {
         owner.publish(&Publish::new(&inbox, &Bytes::new())).await?;
         while let Ok(incoming) = timeout(CONFIRM_INTERVAL, exchange.reader.next()).await {
             match incoming? {
-                Incoming::Message(message) if Exchange::reply_mark(&message) == Some(mark) => return Ok(()),
+                Incoming::Message(message) if Exchange::reply_mark(&message) == Some(reply_id) => return Ok(()),
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
                 Incoming::Message(_) | Incoming::Info(_) => {}
             }

@@ -1,7 +1,9 @@
-//! Receives the replies to records and turns them into outcomes.
+//! Receives the replies to the replicated messages (records) that a [`Sink`] has written, and turns them into outcomes.
+//! A *reply id* is the number by which a reply is matched to its record.
 //!
-//! Each reply goes to the current burst's tally and to [`Acks`](super::acks::Acks), which decides whether it is the
-//! destination's. Acks of other streams go to the loop guard.
+//! Each reply goes to the [`Tally`] of the current *burst*, the records in flight together, and to
+//! [`Acks`](super::acks::Acks), which decides whether it is the destination stream's. *Foreign* acks, those of other
+//! streams, go to the guard that keeps records from looping back into their source.
 
 use std::time::Duration;
 
@@ -21,8 +23,8 @@ use crate::jetstream::wire::PubReply;
 const FOREIGN_ACK_WINDOW: Duration = Duration::from_millis(500);
 
 impl Sink {
-    /// The next outcome: a record's mark, with its sequence or the reason for its rejection. The outer error is a lost
-    /// connection, a permissions violation, a subject mapping or a loop. Cancel-safe.
+    /// The next outcome: a record's reply id, with its sequence or the reason for its rejection. The outer error is a
+    /// lost connection, a permissions violation, a subject mapping or a loop. Cancel-safe.
     pub async fn next_ack(&mut self) -> Result<(u64, Result<LocalSeq, SinkError>), SinkError> {
         loop {
             if let Some(outcome) = self.ready_outcome().await? {
@@ -94,14 +96,14 @@ impl Sink {
     /// The next outcome among the replies that have arrived. Cancel-safe.
     async fn ready_outcome(&mut self) -> Result<Option<(u64, Result<LocalSeq, SinkError>)>, SinkError> {
         loop {
-            if let Some((mark, local)) = self.mapping.read_back(&self.destination).await? {
-                return Ok(Some((mark, Ok(local))));
+            if let Some((reply_id, local)) = self.mapping.read_back(&self.destination).await? {
+                return Ok(Some((reply_id, Ok(local))));
             }
-            let Some((mark, outcome)) = self.acks.next() else { return Ok(None) };
-            self.control_lines.release_reply_subject(&self.exchange, mark);
+            let Some((reply_id, outcome)) = self.acks.next() else { return Ok(None) };
+            self.control_lines.release_reply_subject(&self.exchange, reply_id);
             let result = self.outcome_to_result(outcome);
-            if !matches!(&result, Ok(local) if self.mapping.on_stored(mark, *local)) {
-                return Ok(Some((mark, result)));
+            if !matches!(&result, Ok(local) if self.mapping.on_stored(reply_id, *local)) {
+                return Ok(Some((reply_id, result)));
             }
         }
     }
@@ -124,8 +126,8 @@ impl Sink {
         match incoming {
             Incoming::Message(message) => {
                 // Other messages are probes of this connection's claim.
-                let Some(mark) = Exchange::reply_mark(&message) else { return Ok(()) };
-                let foreign_ack = self.burst.on_reply(&mut self.acks, mark, &message);
+                let Some(reply_id) = Exchange::reply_mark(&message) else { return Ok(()) };
+                let foreign_ack = self.burst.on_reply(&mut self.acks, reply_id, &message);
                 if let Some(PubReply::Stored { stream, domain, seq }) = foreign_ack {
                     self.loops.on_foreign_ack(&self.destination, &stream, &domain, seq);
                 }

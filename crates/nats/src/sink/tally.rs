@@ -1,4 +1,5 @@
-//! Collects the replies to one burst.
+//! Collects the replies to one *burst*: replicated messages (records) that are written to the destination stream
+//! together, singly or as a fast ingest *batch*. The writer learns from it which are stored, and what to send again.
 //!
 //! An ack overrides a rejection whenever it arrives: a deposed leader, or a stream of the same name behind a leaf node,
 //! may reject what the destination stores.

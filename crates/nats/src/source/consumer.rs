@@ -1,5 +1,6 @@
-//! A publication's durable consumer on a queue: creates it, restores its settings, and frees it of deliveries that are never
-//! acknowledged.
+//! The durable consumer through which a node publishes a subject filter of a *queue*, a stream with work-queue or
+//! interest retention. This file creates it, restores its settings, and frees it of deliveries that are never
+//! acknowledged. It also names the temporary consumers on other streams.
 
 use std::time::Duration;
 
@@ -199,7 +200,9 @@ impl QueueConsumer {
         Ok(counts.filter(|(_, ack_wait)| ![SHORT_ACK_WAIT, LONG_ACK_WAIT].contains(ack_wait)).map(|(counts, _)| counts))
     }
 
-    /// Makes the consumer redeliver all unacknowledged messages now. Their receiver is gone, and until `ack_wait` they would count against `max_ack_pending`, possibly exhausting it. After an error, the next reader restores its settings.
+    /// Makes the consumer redeliver all unacknowledged messages now. Their receiver is gone, and until `ack_wait` they
+    /// would count against `max_ack_pending`, possibly exhausting it. After an error, the next reader restores its
+    /// settings.
     pub async fn redeliver(&self) -> Result<(), SourceError> {
         // The update may have taken effect despite an error. If not, the publisher sees the counters and retries.
         let _ = self.put(Redelivery::Soon).await;
@@ -212,7 +215,7 @@ impl QueueConsumer {
     ///
     /// A consumer drops a message that has reached `max_deliver`. So this sets that to 1 for a moment, and sends
     /// negative acks. Any that the consumer has not dropped by then are redelivered at once. After an error, the next
-    /// follower restores its settings.
+    /// reader restores its settings.
     pub async fn abandon(&self, acks: Vec<Ack>) -> Result<(), SourceError> {
         let source = &self.source;
         self.put(Redelivery::Never).await.map_err(|error| self.rejected(error))?;

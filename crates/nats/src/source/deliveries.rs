@@ -1,4 +1,5 @@
-//! Reads the counters that account for the messages that have left a work queue.
+//! Reads the delivery counters of a work queue's consumers. They show whether the messages that have left the queue
+//! were consumed, and not lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +23,7 @@ pub struct Deliveries {
 
 /// Why the counters are unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// rename: ListConsumersError
 pub enum Unlisted {
     /// The user may not list consumers.
     Denied,

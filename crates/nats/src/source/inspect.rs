@@ -1,4 +1,6 @@
-//! Reads the identity and origin of a source stream and its messages.
+//! Queries about a stream that this node publishes: its identity, which sequences it holds (its *extent*), and where
+//! its messages come from. NATS may change a stream's `Created` time on a restore or an edit, so rhio keeps an id of
+//! its own.
 
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::headers;
@@ -80,6 +82,7 @@ impl SourceStream {
     }
 
     /// Reads the messages under a filter, from the first to the last sequence of `seqs`.
+    // rename: read_range
     pub fn walk(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> RangeReader {
         let range = Range::new(filter.as_str(), seqs.0..=seqs.1, BinarySubjects::Skip);
         RangeReader::growing(&self.client, &self.stream, range.headers_only(headers_only))

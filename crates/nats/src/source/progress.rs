@@ -1,4 +1,5 @@
-//! Decides when a quiet consumer is compared with its stream's leader.
+//! Decides when to check that a consumer which delivers nothing has really missed nothing. One on a replica that is cut
+//! off from the stream's leader reports no backlog, so only a request to the leader shows a missed message.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
-//! Reads a work-queue or interest stream in stream order: from its consumer, and from the stream where deliveries were missed.
+//! Reads a *queue*, a work-queue or interest stream, in stream order through a durable consumer.
+//!
+//! The consumer redelivers unacknowledged messages, possibly after newer ones, and deliveries can be lost. So missed
+//! messages are read from the stream itself before any later delivery. A [`Sequencer`] decides which step is next.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -75,7 +78,8 @@ impl QueueReader {
     }
 }
 
-/// Gets the next messages under the filter from sequence `from` on, with `window` requests in flight. Empty at the end of the stream.
+/// Gets the next messages under the filter from sequence `from` on, with `window` requests in flight. Empty at the end
+/// of the stream.
 async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Scanned>, SourceError> {
     let source = &consumer.source;
     let filter = source.filter.as_str();

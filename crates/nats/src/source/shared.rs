@@ -1,4 +1,5 @@
-//! One consumer for the publications of a stream, instead of one each.
+//! One consumer for the publications of a stream, instead of one each. A *publication* is a subject filter that this
+//! node offers to peers, and its [`Follower`] delivers its messages in order.
 //!
 //! The consumer has one filter that covers them all. With a list of filters, NATS searches every subject of a block for each
 //! message that it delivers from a backlog.
@@ -19,7 +20,7 @@ use rhio_core::messages::publisher::ingest::sharing::MIN_PUBLICATIONS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::{Delivered, Follower, Kind, SourceError, SourceStream, delivered};
+use super::{Delivered, Follower, Reader, SourceError, SourceStream, delivered};
 use crate::read::StreamReader;
 
 mod group;
@@ -75,16 +76,16 @@ impl Follower {
         // A handover needs a spare consumer.
         let has_spare = source.stream.cached_info().config.max_consumers <= 0;
         let is_shared = publications >= MIN_PUBLICATIONS && has_spare && !self.counts_losses();
-        let kind = match self.kind {
-            Kind::Ordered(own) if is_shared => Kind::Shared(Box::new(Membership::new(
+        let reader = match self.reader {
+            Reader::Ordered(own) if is_shared => Reader::Shared(Box::new(Membership::new(
                 readers.group(self.node, &source.name),
                 source.clone(),
                 publications,
                 own,
             ))),
-            kind => kind,
+            reader => reader,
         };
-        Self { kind, ..self }
+        Self { reader, ..self }
     }
 }
 

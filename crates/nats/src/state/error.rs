@@ -1,4 +1,5 @@
-//! The errors of the state stream.
+//! The errors of the state stream, the JetStream stream in which a node keeps its signed logs, checkpoints and other
+//! state.
 
 use rhio_core::codec::DecodeError;
 use thiserror::Error;
@@ -26,7 +27,6 @@ pub enum StateError {
     Corrupt { stream: String, seq: u64, reason: String },
     #[error("state stream {stream}, message {seq}: unsupported format, written by another version of rhio ({format})")]
     Format { stream: String, seq: u64, format: DecodeError },
-    /// Reading a range of messages failed.
     #[error("state stream: {0}")]
     Read(#[from] ReadError),
 }

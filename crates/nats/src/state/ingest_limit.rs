@@ -1,8 +1,9 @@
 //! Measures a server's limit on a stream's ingest queue (`max_buffered_msgs`, `max_buffered_size`).
 //!
-//! The server drops messages beyond the limit and accepts later ones, which would reorder a burst. It does not announce the
-//! limit, but applies it to all its streams. So the state stream, which no application reads, is sent messages that it
-//! rejects, faster than it can process them ([0018](../../../../docs/decisions/0018-bursts-for-replicated-streams.md)).
+//! The server drops messages beyond the limit and accepts later ones, which would reorder pipelined writes. It does not
+//! announce the limit, but applies it to all its streams. So rhio's own state stream, which no application reads, is
+//! sent messages that it rejects, faster than it can process them
+//! ([0018](../../../../docs/decisions/0018-bursts-for-replicated-streams.md)).
 
 use std::time::Duration;
 
@@ -23,7 +24,6 @@ const PROBE_PAYLOAD: &[u8] = &[0; 256];
 /// Timeout for all replies.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The result of a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IngestLimit {
     /// The server dropped nothing.

@@ -1,4 +1,8 @@
-//! Queries across the state stream's subjects: which logs, copies and checkpoints it holds.
+//! Queries across the subjects of the state stream, where a node keeps its durable state: which logs, copies and
+//! checkpoints it holds.
+//!
+//! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
+//! or bucket. Each subscription stores a *copy* of the log, in *commits* of which the last is its checkpoint.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,9 @@
-//! Appends, reads, searches and prunes the commits of one log.
+//! Appends, reads, searches and prunes the commits of one log in the state stream, where a node keeps its durable
+//! state.
 //!
-//! A commit is one message with one or more signed operations. A log's commits share a subject: one for the author's own
-//! log, and one for each subscription's copy of it.
+//! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
+//! or bucket. Its *descriptor* names the author and the source. A *commit* is one message with one or more operations.
+//! A log's commits share a subject: one for the author's own log, and one for each subscription's copy of it.
 
 use bytes::Bytes;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
@@ -19,7 +21,8 @@ use crate::read::range::RangeReader;
 
 /// The header of a commit that has its [`CommitSummary`] as JSON. Earlier versions ignore it.
 const SUMMARY_HEADER: &str = "X-Rhio-Stored";
-/// A log is never outgrown with up to this many records.
+/// A log is *outgrown*, and worth replacing, when it mostly lists messages (records) that its stream no longer has. One
+/// with up to this many records never is.
 const MIN_OUTGROWN_RECORDS: u64 = 100_000;
 /// A log is outgrown when it lists more than this many records per message in its stream.
 const OUTGROWN_RATIO: u64 = 8;

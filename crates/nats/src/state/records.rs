@@ -1,4 +1,5 @@
-//! Small records in the state stream, mostly JSON. Each has its own subject, and only its last version counts.
+//! Small records, mostly JSON, in the state stream, where a node keeps its durable state. Each has its own subject
+//! under the node's public key, and only its last version counts.
 //!
 //! A record is either overwritten unconditionally, or replaced by compare-and-set through the [`RecordHandle`] that reading
 //! it returns.

@@ -1,7 +1,9 @@
-//! The storage reserve: padding in the state stream that is purged when storage is full.
+//! The storage reserve: padding in the state stream, where a node keeps its signed logs, that is purged when storage is
+//! full.
 //!
-//! A queue's messages leave it only after their operations are stored, so a queue that fills the server or the account could
-//! never drain. NATS sets no storage aside for a stream: `max_bytes` only limits which other streams can be created.
+//! rhio acknowledges a work queue's messages only after it has stored the log entries (operations) that list them, so a
+//! queue that fills the server or the account could never drain. NATS sets no storage aside for a stream: `max_bytes`
+//! only limits which other streams can be created.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;

@@ -1,4 +1,5 @@
-//! The JetStream requests for the state stream. It knows nothing of the subjects' meaning or the payloads' formats.
+//! The JetStream requests for the state stream, where a node keeps its logs and checkpoints. This file knows nothing of
+//! the subjects' meaning or the payloads' formats.
 //!
 //! Reads wait for a sole [leader](crate::leader), because a deposed one would report stored messages as missing.
 

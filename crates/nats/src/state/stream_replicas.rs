@@ -1,4 +1,5 @@
-//! Predicts how many JetStream replicas a new state stream gets, and finds the streams of rhio that have too few.
+//! Predicts how many JetStream replicas a new state stream gets, and finds the streams of rhio that have too few. The
+//! state stream holds a node's logs and checkpoints, and rhio's other streams get as many replicas as it has.
 
 use std::fmt;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rhio_core::settings::nats::Nats;
 use rhio_nats::connection::protocol::encode::Publish;
-use rhio_nats::connection::protocol::reply::{inbox, mark};
+use rhio_nats::connection::protocol::reply::{inbox, parse_reply_id};
 use rhio_nats::connection::raw::{Incoming, Operation, ReadHalf, WriteHalf};
 use rhio_nats::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, StoredMessage};
 use serde_json::json;
@@ -47,7 +47,7 @@ async fn store(writer: &WriteHalf, reader: &mut ReadHalf, settings: &Nats, messa
     let mut stored = BTreeMap::new();
     while stored.len() < messages.len() {
         let response = message(reader).await;
-        let number = mark(response.subject()).expect("a mark");
+        let number = parse_reply_id(response.subject()).expect("a reply_id");
         stored.insert(number, PubAck::read(&response).expect("it is stored").seq);
     }
     stored

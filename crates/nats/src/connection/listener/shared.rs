@@ -1,4 +1,5 @@
-//! Runs one listener in a task for all subscriptions of a client, each of which has a bounded queue.
+//! Serves all core NATS subscriptions of a client from one connection. A task owns the [`Listener`], reconnects it with
+//! backoff, and passes each message to its subscription's bounded queue. A full queue drops messages, with a warning.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,22 +1,17 @@
 //! Parses permissions violations, the only `-ERR` after which the server keeps the connection open.
 
-/// The denied operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Publishing to the subject.
     Publish,
     /// Using the subject as a reply subject.
     Reply,
-    /// Subscribing to the subject.
     Subscribe,
 }
 
 /// A permissions violation. The server drops the operation and continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denied {
-    /// The denied operation.
     pub operation: Operation,
-    /// Its subject.
     pub subject: Vec<u8>,
     /// The server's error message.
     pub text: String,
@@ -24,7 +19,7 @@ pub struct Denied {
 
 impl Denied {
     /// Whether it is about deleting a consumer, which expires a minute later anyway.
-    pub(crate) fn is_harmless(&self) -> bool {
+    pub(crate) fn is_consumer_delete(&self) -> bool {
         memchr::memmem::find(&self.subject, b".CONSUMER.DELETE.").is_some()
     }
 

@@ -65,7 +65,6 @@ fn exposed<S: serde::Serializer>(secret: &Option<Secret>, serializer: S) -> Resu
     secret.as_ref().map(Secret::expose).serialize(serializer)
 }
 
-/// A message to send.
 #[derive(Clone, Copy, Debug)]
 pub struct Publish<'a> {
     pub subject: &'a [u8],
@@ -98,13 +97,13 @@ impl<'a> Publish<'a> {
 
 /// A buffer of encoded operations.
 #[derive(Debug, Default)]
-pub struct Outbox {
+pub struct WriteBuffer {
     segments: VecDeque<Bytes>,
     tail: BytesMut,
     len: usize,
 }
 
-impl Outbox {
+impl WriteBuffer {
     /// The buffered bytes.
     pub fn len(&self) -> usize {
         self.len
@@ -115,7 +114,7 @@ impl Outbox {
     }
 
     /// The buffered bytes, in order.
-    pub fn pieces(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         self.segments.iter().map(|segment| &**segment).chain(Some(&*self.tail).filter(|tail| !tail.is_empty()))
     }
 
@@ -218,11 +217,11 @@ fn check(subject: &[u8]) -> Result<(), EncodeError> {
 mod tests {
     use super::*;
 
-    fn written(encode: impl FnOnce(&mut Outbox)) -> Vec<u8> {
-        let mut outbox = Outbox::default();
-        encode(&mut outbox);
-        let bytes = outbox.pieces().collect::<Vec<_>>().concat();
-        assert_eq!(outbox.len(), bytes.len());
+    fn written(encode: impl FnOnce(&mut WriteBuffer)) -> Vec<u8> {
+        let mut buffer = WriteBuffer::default();
+        encode(&mut buffer);
+        let bytes = buffer.chunks().collect::<Vec<_>>().concat();
+        assert_eq!(buffer.len(), bytes.len());
         bytes
     }
 
@@ -253,15 +252,15 @@ mod tests {
     fn a_large_payload_is_sent_in_order_without_a_copy() {
         let large = Bytes::from(vec![7; ZERO_COPY_THRESHOLD]);
         let small = Bytes::from_static(b"x");
-        let mut outbox = Outbox::default();
+        let mut buffer = WriteBuffer::default();
         for payload in [&small, &large, &small] {
-            outbox.publish(&Publish { subject: b"s", reply: None, headers: &[], payload }).unwrap();
+            buffer.publish(&Publish { subject: b"s", reply: None, headers: &[], payload }).unwrap();
         }
-        assert!(outbox.pieces().any(|piece| piece.as_ptr() == large.as_ptr()));
+        assert!(buffer.chunks().any(|piece| piece.as_ptr() == large.as_ptr()));
         let expected = [&b"PUB s 1\r\nx\r\nPUB s 65536\r\n"[..], &large, b"\r\nPUB s 1\r\nx\r\n"].concat();
-        assert_eq!(outbox.pieces().collect::<Vec<_>>().concat(), expected);
-        outbox.clear();
-        assert!(outbox.is_empty() && outbox.pieces().next().is_none());
+        assert_eq!(buffer.chunks().collect::<Vec<_>>().concat(), expected);
+        buffer.clear();
+        assert!(buffer.is_empty() && buffer.chunks().next().is_none());
     }
 
     #[test]

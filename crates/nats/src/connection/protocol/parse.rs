@@ -27,6 +27,7 @@ pub const MAX_MESSAGE: usize = 64 * 1024 * 1024 + 128 * 1024;
 pub enum ParseError {
     /// The line starts with no known operation.
     #[error("the server sent an unknown protocol operation")]
+    // rename: UnknownOperation
     UnknownWord,
     /// A line of more than [`MAX_LINE`] bytes, or [`MAX_INFO`].
     #[error("the server sent a control line that is too long")]

@@ -12,8 +12,8 @@ pub fn inbox(settings: &Nats) -> String {
     format!("{}.{unique}", settings.inbox_prefix)
 }
 
-/// The number at the end of the reply subject `<inbox>.<mark>`, which identifies the request.
-pub fn mark(subject: &[u8]) -> Option<u64> {
+/// The number at the end of the reply subject `<inbox>.<reply id>`, which identifies the request.
+pub fn parse_reply_id(subject: &[u8]) -> Option<u64> {
     decimal(subject.rsplit(|byte| *byte == b'.').next()?)
 }
 

@@ -1,4 +1,4 @@
-//! Opens a raw connection: DNS, TCP, TLS or WebSocket, and the NATS handshake.
+//! Opens a connection of rhio's own NATS client: DNS, TCP, TLS or WebSocket, and the NATS handshake.
 //!
 //! The servers are tried in turn. Every step has its own timeout, so an unresponsive server cannot block the others.
 
@@ -22,7 +22,7 @@ use super::{ReadHalf, WriteHalf};
 use crate::connection::auth::{self, AuthError};
 use crate::connection::eviction::limit_buffers;
 use crate::connection::handshake::{self, is_plain_text};
-use crate::connection::protocol::encode::{ClientInfo, Login, Outbox};
+use crate::connection::protocol::encode::{ClientInfo, Login, WriteBuffer};
 use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{ParseError, Parser, ServerOp};
 use crate::connection::servers::Servers;
@@ -41,48 +41,19 @@ const SLOW_HANDSHAKE: &str = "TLS handshake timed out";
 /// Why a connection could not be made. Never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConnectError {
-    /// The server rejected the credentials.
     #[error("failed to authenticate to NATS at {servers}: {reason}")]
-    Refused {
-        /// The servers' addresses.
-        servers: String,
-        /// The server's error message.
-        reason: String,
-    },
-    /// The TLS handshake failed.
+    // rename: Unauthorized
+    Refused { servers: String, reason: String },
     #[error("failed to establish TLS with NATS at {servers}: {reason}")]
-    Tls {
-        /// The servers' addresses.
-        servers: String,
-        /// The TLS error.
-        reason: String,
-    },
-    /// The server or the account is at its limit of connections or subscriptions.
+    Tls { servers: String, reason: String },
     #[error("NATS at {servers} is at its connection or subscription limit: {reason}")]
-    Crowded {
-        /// The servers' addresses.
-        servers: String,
-        /// The server's error message.
-        reason: String,
-    },
-    /// No server could be reached.
+    // rename: ConnectionLimit
+    Crowded { servers: String, reason: String },
     #[error("cannot connect to NATS at {servers}: {reason}")]
-    Unreachable {
-        /// The servers' addresses.
-        servers: String,
-        /// The errors of the attempts.
-        reason: String,
-    },
-    /// A configured file is unusable.
+    Unreachable { servers: String, reason: String },
+    /// The file that the configuration key `key` names is unusable.
     #[error("{key}: {} {reason}", .path.display())]
-    File {
-        /// The configuration key that names the file.
-        key: &'static str,
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
+    File { key: &'static str, path: PathBuf, reason: String },
     /// Another problem with the credentials or TLS settings.
     #[error(transparent)]
     Auth(AuthError),
@@ -120,12 +91,12 @@ pub async fn connect(servers: &Arc<Servers>, purpose: &str) -> Result<(WriteHalf
     connect_with(servers, purpose, Requirements::default()).await
 }
 
-/// Requirements for a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Requirements {
     /// The `max_payload` to look for, in bytes. If no server has it, the one with the largest is used.
     pub max_payload: u64,
-    /// Small socket buffers with high availability, so that it is cheap to evict. Not for reading in bulk.
+    /// With high availability, keep the socket buffers small, so that a standby can fill them and make the server close
+    /// the connection if this process freezes. Not for reading in bulk.
     pub small_buffers: bool,
 }
 
@@ -208,11 +179,11 @@ impl<'a> Search<'a> {
 #[derive(Debug, Error)]
 enum EndpointFailure {
     #[error("{0}")]
-    Refused(String),
+    Unauthorized(String),
     #[error("{0}")]
     Tls(String),
     #[error("{0}")]
-    Crowded(String),
+    ConnectionLimit(String),
     #[error("{0}")]
     Unreachable(String),
     #[error("the server closed the connection before sending {0}")]
@@ -222,11 +193,12 @@ enum EndpointFailure {
 }
 
 impl EndpointFailure {
+    /// Higher for a failure that is less likely to be transient.
     fn rank(&self) -> u8 {
         match self {
-            Self::Auth(_) | Self::Refused(_) => 3,
+            Self::Auth(_) | Self::Unauthorized(_) => 3,
             Self::Tls(_) => 2,
-            Self::Crowded(_) => 1,
+            Self::ConnectionLimit(_) => 1,
             Self::Unreachable(_) | Self::Closed(_) => 0,
         }
     }
@@ -239,7 +211,7 @@ impl handshake::Failure for EndpointFailure {
 
     fn is_from_tls_server(&self) -> bool {
         match self {
-            Self::Refused(_) | Self::Crowded(_) => true,
+            Self::Unauthorized(_) | Self::ConnectionLimit(_) => true,
             Self::Tls(reason) => !is_plain_text(reason) && reason != SLOW_HANDSHAKE,
             Self::Unreachable(_) | Self::Closed(_) | Self::Auth(_) => false,
         }
@@ -359,7 +331,6 @@ async fn open(
     }
 }
 
-/// Makes the TLS handshake.
 async fn start_tls(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Result<Socket, EndpointFailure> {
     let config = Arc::new(tls::config(servers.tls.as_ref()).await?);
     let name = ServerName::try_from(endpoint.host.clone()).map_err(|error| EndpointFailure::Tls(error.to_string()))?;
@@ -401,7 +372,7 @@ async fn log_in(
     purpose: &str,
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let login = auth::login(servers.credentials().as_ref(), info.nonce.as_deref()).await?;
-    let mut out = Outbox::default();
+    let mut out = WriteBuffer::default();
     out.connect(&client_info(&format!("rhio {purpose}"), session.is_secure, login));
     out.ping();
     session.send(&mut out).await?;
@@ -442,9 +413,9 @@ fn client_info(name: &str, tls_required: bool, login: Login) -> ClientInfo<'_> {
 
 fn server_error(text: &str) -> EndpointFailure {
     if is_auth_error(text) {
-        EndpointFailure::Refused(text.into())
+        EndpointFailure::Unauthorized(text.into())
     } else if is_connection_limit(text) {
-        EndpointFailure::Crowded(text.into())
+        EndpointFailure::ConnectionLimit(text.into())
     } else {
         EndpointFailure::Unreachable(format!("server error: {text}"))
     }
@@ -493,9 +464,9 @@ impl Handshake {
         within(HANDSHAKE_TIMEOUT, what, read).await?
     }
 
-    async fn send(&mut self, out: &mut Outbox) -> Result<(), EndpointFailure> {
+    async fn send(&mut self, out: &mut WriteBuffer) -> Result<(), EndpointFailure> {
         let write = async {
-            for piece in out.pieces() {
+            for piece in out.chunks() {
                 self.socket.write_all(piece).await?;
             }
             self.socket.flush().await

@@ -1,6 +1,7 @@
-//! Request and response over a raw connection.
+//! Request and response over a raw connection: one socket of rhio's own NATS client, which never reconnects.
 //!
-//! Each request has a *mark*: a number that ends its reply subject, `<inbox>.<mark>`, and so identifies its responses.
+//! Each request has a *reply id*: a number that ends its reply subject, `<inbox>.<reply id>`, and so identifies its
+//! responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use crate::connection::eviction::GROUP;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
-use crate::connection::protocol::reply::{inbox, is_no_responders, mark};
+use crate::connection::protocol::reply::{inbox, is_no_responders, parse_reply_id};
 use crate::connection::servers::Servers;
 
 /// The subscription id of the inbox.
 const INBOX_SID: u64 = 1;
-/// A subscription id from here on is for the responses of one mark, which is added to it.
-const MARK_SID_BASE: u64 = 1 << 48;
+/// A subscription for the responses to one request has this id plus the reply id.
+const REPLY_SID_BASE: u64 = 1 << 48;
 /// Probe messages that detect another member of a queue group, in two rounds. The server picks a random member for
 /// each, so a second one is missed once in 2^48 times. The first round usually finds it.
 const PROBE_ROUNDS: [usize; 2] = [4, 44];
@@ -61,8 +62,8 @@ pub struct Exchange {
     pub writer: WriteHalf,
     pub reader: ReadHalf,
     inbox: String,
-    /// The last mark that was used.
-    last_mark: u64,
+    /// The last reply id that was used.
+    last_reply_id: u64,
     /// The last subscription id that was used.
     sid: u64,
     /// The subscriptions other than the inbox.
@@ -91,7 +92,7 @@ impl Exchange {
             writer,
             reader,
             inbox,
-            last_mark: 0,
+            last_reply_id: 0,
             sid: INBOX_SID,
             subscriptions: Vec::new(),
             has_timed_out: false,
@@ -99,7 +100,8 @@ impl Exchange {
         })
     }
 
-    /// Lets other replicas evict this connection, until [`unsubscribe_all`](Self::unsubscribe_all).
+    /// Lets a standby process make the server close this connection if this process freezes, until
+    /// [`unsubscribe_all`](Self::unsubscribe_all).
     pub(crate) async fn allow_eviction(&mut self) -> Result<(), WriteError> {
         self.is_evictable = true;
         self.writer.allow_eviction().await
@@ -110,15 +112,16 @@ impl Exchange {
         &self.inbox
     }
 
-    /// The reply subject for a mark.
-    pub fn reply_subject(&self, mark: u64) -> String {
-        format!("{}.{mark}", self.inbox)
+    /// The reply subject for a reply id.
+    pub fn reply_subject(&self, reply_id: u64) -> String {
+        format!("{}.{reply_id}", self.inbox)
     }
 
-    /// An unused mark.
+    /// An unused reply id.
+    // rename: next_reply_id
     pub fn next_mark(&mut self) -> u64 {
-        self.last_mark += 1;
-        self.last_mark
+        self.last_reply_id += 1;
+        self.last_reply_id
     }
 
     /// Records a timeout, so that the pool does not reuse the connection.
@@ -126,22 +129,23 @@ impl Exchange {
         self.has_timed_out = true;
     }
 
-    /// Treats messages on any subject as responses with this mark, until
+    /// Treats messages on any subject as responses with this reply id, until
     /// [`unsubscribe_reply`](Self::unsubscribe_reply). The first one may be an application's.
-    pub async fn subscribe_reply(&self, subject: &str, mark: u64) -> Result<(), WriteError> {
-        self.writer.subscribe(subject.as_bytes(), MARK_SID_BASE + mark).await
+    pub async fn subscribe_reply(&self, subject: &str, reply_id: u64) -> Result<(), WriteError> {
+        self.writer.subscribe(subject.as_bytes(), REPLY_SID_BASE + reply_id).await
     }
 
     /// Undoes [`subscribe_reply`](Self::subscribe_reply).
-    pub fn unsubscribe_reply(&self, mark: u64) {
-        self.writer.unsubscribe_now(MARK_SID_BASE + mark);
+    pub fn unsubscribe_reply(&self, reply_id: u64) {
+        self.writer.unsubscribe_now(REPLY_SID_BASE + reply_id);
     }
 
-    /// The mark of a response; `None` for any other message.
+    /// The reply id of a response; `None` for any other message.
+    // rename: reply_id
     pub fn reply_mark(message: &Message) -> Option<u64> {
         match message.sid() {
-            INBOX_SID => mark(message.subject()),
-            sid => sid.checked_sub(MARK_SID_BASE),
+            INBOX_SID => parse_reply_id(message.subject()),
+            sid => sid.checked_sub(REPLY_SID_BASE),
         }
     }
 
@@ -184,14 +188,14 @@ impl Exchange {
                 self.writer.publish(&probe).await?;
             }
             // The server echoes this after the probes.
-            let mark = self.next_mark();
-            self.writer.publish(&Publish { subject: self.reply_subject(mark).as_bytes(), ..probe }).await?;
+            let reply_id = self.next_mark();
+            self.writer.publish(&Publish { subject: self.reply_subject(reply_id).as_bytes(), ..probe }).await?;
             let deadline = Instant::now() + ROUND_TRIP_TIMEOUT;
             let mut returned = 0;
             loop {
                 let message = timeout_at(deadline, self.next_message()).await;
                 let message = message.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))??;
-                if Self::reply_mark(&message) == Some(mark) {
+                if Self::reply_mark(&message) == Some(reply_id) {
                     break;
                 }
                 returned += usize::from(message.sid() == sid && message.payload() == ours);
@@ -210,7 +214,7 @@ impl Exchange {
         }
     }
 
-    /// Ends all subscriptions except the inbox and those for single marks.
+    /// Ends all subscriptions except the inbox and those for single reply ids.
     pub fn unsubscribe_all(&mut self) {
         self.subscriptions.drain(..).for_each(|sid| self.writer.unsubscribe_now(sid));
         if std::mem::take(&mut self.is_evictable) {
@@ -231,15 +235,15 @@ impl Exchange {
         requests: impl Iterator<Item = Publish<'a>>,
         timeout: Duration,
     ) -> Result<Vec<Message>, AskError> {
-        let first = self.last_mark + 1;
+        let first = self.last_reply_id + 1;
         let deadline = Instant::now() + timeout;
         for request in requests {
-            self.last_mark += 1;
-            let reply = self.reply_subject(self.last_mark);
+            self.last_reply_id += 1;
+            let reply = self.reply_subject(self.last_reply_id);
             let request = request.reply_to(&reply);
             timeout_at(deadline, self.writer.publish(&request)).await.map_err(|_| AskError::TimedOut(timeout))??;
         }
-        let mut responses = vec![None; usize::try_from(self.last_mark + 1 - first).unwrap_or_default()];
+        let mut responses = vec![None; usize::try_from(self.last_reply_id + 1 - first).unwrap_or_default()];
         let mut missing = responses.len();
         while missing > 0 {
             let Ok(message) = timeout_at(deadline, self.next_message()).await else {
@@ -247,7 +251,7 @@ impl Exchange {
                 return Err(AskError::TimedOut(timeout));
             };
             let message = message?;
-            let slot = Self::reply_mark(&message).and_then(|mark| mark.checked_sub(first));
+            let slot = Self::reply_mark(&message).and_then(|reply_id| reply_id.checked_sub(first));
             let slot = slot.and_then(|at| responses.get_mut(usize::try_from(at).ok()?));
             if let Some(slot @ None) = slot {
                 *slot = Some(message);
@@ -268,8 +272,8 @@ impl Exchange {
     /// Sends an empty request, and passes the payload of each response to `is_enough`, until that returns `true` or the
     /// timeout. Other messages are dropped meanwhile.
     pub async fn scatter_gather(&mut self, subject: &str, timeout: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
-        let mark = self.next_mark();
-        let reply = self.reply_subject(mark);
+        let reply_id = self.next_mark();
+        let reply = self.reply_subject(reply_id);
         let payload = Bytes::new();
         let request = Publish::new(subject, &payload).reply_to(&reply);
         let deadline = Instant::now() + timeout;
@@ -277,7 +281,8 @@ impl Exchange {
             return;
         }
         while let Ok(Ok(message)) = timeout_at(deadline, self.next_message()).await {
-            if Self::reply_mark(&message) == Some(mark) && (is_no_responders(&message) || is_enough(message.payload()))
+            if Self::reply_mark(&message) == Some(reply_id)
+                && (is_no_responders(&message) || is_enough(message.payload()))
             {
                 return;
             }

@@ -14,7 +14,7 @@ use crate::connection::protocol::denied::Denied;
 use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{Parser, ServerOp};
 
-/// The buffer grows when it has fewer spare bytes.
+/// The read buffer grows when it has fewer spare bytes.
 const MIN_SPARE: usize = 16 * 1024;
 /// The least that it grows by, in bytes.
 const MIN_RESERVE: usize = 64 * 1024;
@@ -112,6 +112,7 @@ async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, share
 
 fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lost> {
     match op {
+        // A standby process sends these to test whether this one still reads.
         ServerOp::Message(message) if matches!(message.sid(), PRESENCE_SID | FLOOD_SID) => {}
         ServerOp::Message(message) => {
             let len = message.wire_len();
@@ -128,8 +129,8 @@ fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lo
             batcher.push(Incoming::Info(info), json.len());
         }
         ServerOp::Error(text) => match Denied::read(&text) {
-            // The connection may have another user by now.
-            Some(denied) if denied.is_harmless() => shared.servers.log_error(&denied.text),
+            // It is only logged, because the pool may have given the connection to another caller by now.
+            Some(denied) if denied.is_consumer_delete() => shared.servers.log_error(&denied.text),
             Some(denied) => batcher.push(Incoming::Denied(denied), text.len()),
             None => {
                 let message = String::from_utf8_lossy(&text).into_owned();

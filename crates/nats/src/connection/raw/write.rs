@@ -8,7 +8,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::{Lost, Shared, WRITE_DEADLINE};
-use crate::connection::protocol::encode::Outbox;
+use crate::connection::protocol::encode::WriteBuffer;
 
 /// Writes until the connection closes.
 pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared>) {
@@ -24,16 +24,16 @@ pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared
 }
 
 async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Lost {
-    let mut outbox = Outbox::default();
+    let mut buffer = WriteBuffer::default();
     let mut is_flushed = true;
     loop {
-        shared.take(&mut outbox);
-        if !outbox.is_empty() {
+        shared.take(&mut buffer);
+        if !buffer.is_empty() {
             shared.written.notify_waiters();
-            if let Err(reason) = write_all(socket, &outbox).await {
+            if let Err(reason) = write_all(socket, &buffer).await {
                 return reason;
             }
-            outbox.clear();
+            buffer.clear();
             is_flushed = false;
         } else if !is_flushed {
             if let Err(reason) = with_deadline(socket.flush()).await {
@@ -46,8 +46,8 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Lost {
     }
 }
 
-async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, outbox: &Outbox) -> Result<(), Lost> {
-    for mut piece in outbox.pieces() {
+async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, buffer: &WriteBuffer) -> Result<(), Lost> {
+    for mut piece in buffer.chunks() {
         while !piece.is_empty() {
             match with_deadline(socket.write(piece)).await? {
                 0 => return Err(Lost::Closed),

@@ -1,4 +1,5 @@
-//! Logs the events of the async-nats connection, and records the errors that explain its timeouts.
+//! Logs the events of the async-nats connection, and records the errors that explain its timeouts. Repeated events are
+//! throttled, and their log field `again` counts those that were suppressed.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@ use data_encoding::BASE64;
 
 use super::*;
 use crate::connection::protocol::parse::{Parser, ServerOp};
-use crate::connection::protocol::reply::{inbox, mark};
+use crate::connection::protocol::reply::{inbox, parse_reply_id};
 
 fn message(wire: &[u8]) -> Message {
     match Parser::default().next(&mut BytesMut::from(wire)) {
@@ -91,8 +91,8 @@ fn statuses_are_classified() {
 fn publish_acks_and_errors_are_parsed() {
     let stored = received("i.17", "", "", r#"{"stream":"S","domain":"d","seq":7,"duplicate":true}"#);
     assert_eq!(PubAck::read(&stored), Ok(PubAck { stream: "S".into(), seq: 7, duplicate: true }));
-    assert_eq!(mark(stored.subject()), Some(17));
-    assert_eq!(mark(b"i.x"), None);
+    assert_eq!(parse_reply_id(stored.subject()), Some(17));
+    assert_eq!(parse_reply_id(b"i.x"), None);
     let text = r#"{"error":{"code":503,"err_code":10077,"description":"maximum bytes exceeded"},"stream":"S","seq":0}"#;
     let expected = AnswerError::Server { code: 503, err_code: 10077, description: "maximum bytes exceeded".into() };
     assert_eq!(PubAck::read(&received("i", "", "", text)), Err(expected));

@@ -19,7 +19,7 @@ pub struct Trace {
     /// Hops whose server has reported; the first server's is empty.
     reported: BTreeSet<String>,
     reports: usize,
-    is_cut: bool,
+    has_untraced_hops: bool,
 }
 
 /// A stream that a traced message has reached.
@@ -99,9 +99,9 @@ impl Trace {
                     let cluster = server.cluster.clone();
                     self.streams.push(TracedStream { name: event.stream, domain, cluster, last });
                 }
-                "eg" if event.error.contains("does not support message tracing") => self.is_cut = true,
+                "eg" if event.error.contains("does not support message tracing") => self.has_untraced_hops = true,
                 "eg" if event.error.is_empty() && !event.hop.is_empty() => _ = self.forwarded.insert(event.hop),
-                "si" => self.is_cut = true,
+                "si" => self.has_untraced_hops = true,
                 _ => {}
             }
         }
@@ -118,8 +118,9 @@ impl Trace {
     }
 
     /// Whether an ordinary message may travel further: to a server without trace support, or into another account.
+    // rename: has_untraced_hops
     pub fn is_cut(&self) -> bool {
-        self.is_cut
+        self.has_untraced_hops
     }
 }
 

@@ -1,5 +1,6 @@
-//! Mutual exclusion between NATS connections. A claim is membership in a queue group, so it lasts until the server has read
-//! its owner's connection to the end.
+//! A lock between NATS connections, called a *claim*. Holding it means being the only member of a queue group on its
+//! subject, so it lasts until the server has read its owner's connection to the end. A *flood* of filler on that
+//! subject makes the server close an owner that no longer reads.
 
 use std::time::Duration;
 

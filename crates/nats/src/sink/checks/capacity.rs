@@ -1,4 +1,6 @@
-//! Predicts whether a stream that rejects messages when it is full (`discard: new`) has capacity for a write.
+//! Predicts whether a destination stream that rejects messages when it is full (`discard: new`) has capacity for a
+//! write. A *record* is a replicated message's subject, headers and payload, a [`Stamp`] the headers that rhio adds to
+//! it, and a *burst* several records in flight together.
 
 use rhio_core::messages::headers::{Condition, Stamp};
 use rhio_core::messages::subscriber::applier::Outgoing;

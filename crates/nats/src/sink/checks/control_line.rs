@@ -1,4 +1,5 @@
-//! Keeps records with long subjects within the server's `max_control_line`.
+//! Keeps replicated messages (records) with long subjects within the server's `max_control_line`. A [`Stamp`] is the
+//! headers that rhio adds to a record, and its *reply id* the number by which its ack is matched.
 //!
 //! A publish's control line holds its subject, its reply subject and two sizes. A server closes a connection whose line is
 //! too long, and does not announce the limit, so lengths are probed on a pooled connection. Where the usual reply subject
@@ -25,7 +26,7 @@ const SHORT_REPLY_TOKEN_LEN: usize = 6;
 pub struct ControlLines {
     longest_accepted: usize,
     shortest_rejected: Option<usize>,
-    /// The marks that have a short reply subject.
+    /// The reply ids that have a short reply subject.
     short_replies: BTreeSet<u64>,
 }
 
@@ -56,35 +57,35 @@ impl ControlLines {
         Some(shortest_len(destination, stamp, record)).filter(|len| self.is_rejected(*len))
     }
 
-    /// The reply subject for a message with this subject and mark.
+    /// The reply subject for a message with this subject and reply id.
     pub async fn reply_subject(
         &mut self,
         destination: &Destination,
         exchange: &Exchange,
         subject: &[u8],
-        mark: u64,
+        reply_id: u64,
     ) -> Result<String, SinkError> {
         if !self.needs_short_reply(destination, subject) {
-            return Ok(exchange.reply_subject(mark));
+            return Ok(exchange.reply_subject(reply_id));
         }
         let token: String = std::iter::repeat_with(fastrand::alphanumeric).take(SHORT_REPLY_TOKEN_LEN).collect();
         let reply = format!("{}.{token}", destination.client.inbox_prefix());
-        Box::pin(exchange.subscribe_reply(&reply, mark)).await?;
-        self.short_replies.insert(mark);
+        Box::pin(exchange.subscribe_reply(&reply, reply_id)).await?;
+        self.short_replies.insert(reply_id);
         Ok(reply)
     }
 
-    /// Unsubscribes from a mark's short reply subject, if it has one.
-    pub fn release_reply_subject(&mut self, exchange: &Exchange, mark: u64) {
-        if self.short_replies.remove(&mark) {
-            exchange.unsubscribe_reply(mark);
+    /// Unsubscribes from a reply id's short reply subject, if it has one.
+    pub fn release_reply_subject(&mut self, exchange: &Exchange, reply_id: u64) {
+        if self.short_replies.remove(&reply_id) {
+            exchange.unsubscribe_reply(reply_id);
         }
     }
 
     /// Returns whether the server accepts a line of `len` bytes.
     async fn probe_len(&mut self, destination: &Destination, len: usize) -> Result<bool, SinkError> {
         if len > self.longest_accepted && !self.is_rejected(len) {
-            let mut pooled = Box::pin(destination.client.pool.checkout()).await?;
+            let pooled = Box::pin(destination.client.pool.checkout()).await?;
             if pooled.writer.accepts_control_line(len).await? {
                 self.longest_accepted = len;
             } else {

@@ -1,8 +1,10 @@
-//! Keeps records from flowing back into their source stream.
+//! Keeps replicated messages (records) from flowing back into their source stream while a sink writes them to the
+//! destination.
 //!
-//! A leaf node connection carries a record to every stream that captures its subject. Before the first write, the guard
-//! traces the subjects. Afterwards, and where message tracing is unavailable, it watches for acks of other streams. A stream
-//! with the source's name is a suspect until a [`SourceCheck`] shows that it is another stream.
+//! A leaf node connection carries a record to every stream that captures its subject; such a second stream is an
+//! [`Overlap`]. Before the first write, the guard traces the subjects. Afterwards, and where message tracing is
+//! unavailable, it watches for *foreign* acks, those of other streams. A stream with the source's name is a *suspect*
+//! until a [`SourceCheck`] shows that it is another stream.
 
 use std::time::Duration;
 
@@ -207,7 +209,7 @@ impl LoopGuard {
         }
         for TracedStream { name, domain, last, .. } in others {
             if !same_id.is_empty() {
-                acks.add_neighbour(name);
+                acks.add_other_stream(name);
             }
             let other = StreamId { name: name.clone(), domain: domain.clone() };
             let suspect = Overlap { other, subject: subject.to_vec(), position, kind: OverlapKind::Unverified };

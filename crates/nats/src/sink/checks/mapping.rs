@@ -1,6 +1,7 @@
-//! Detects an account's subject mappings, which rewrite a subject before the stream receives the message.
+//! Detects an account's subject mappings, which rewrite a subject before the destination stream receives the message.
 //!
-//! No API reports them, so the first record of a sink is read back and its subject is compared.
+//! No API reports them, so the first replicated message (record) of each writing connection is read back, and its
+//! subject is compared. Its *reply id* is the number by which its ack is matched.
 
 use rhio_core::id::LocalSeq;
 
@@ -13,12 +14,12 @@ pub enum MappingCheck {
     /// No record was sent yet.
     Pending,
     Sent {
-        mark: u64,
+        reply_id: u64,
         subject: Vec<u8>,
     },
     /// It is acknowledged, and has to be read back.
     Stored {
-        mark: u64,
+        reply_id: u64,
         subject: Vec<u8>,
         local: LocalSeq,
     },
@@ -40,30 +41,31 @@ impl MappingCheck {
     }
 
     /// Until a record is stored, each one replaces its predecessor, which was rejected or dropped.
-    pub fn on_sent(&mut self, mark: u64, subject: &[u8]) {
+    pub fn on_sent(&mut self, reply_id: u64, subject: &[u8]) {
         if let Self::Pending | Self::Sent { .. } = self {
-            *self = Self::Sent { mark, subject: subject.to_vec() };
+            *self = Self::Sent { reply_id, subject: subject.to_vec() };
         }
     }
 
     /// Returns whether this is the record to check. Its ack is then withheld until [`Self::read_back`] returns it.
     pub fn on_stored(&mut self, stored: u64, local: LocalSeq) -> bool {
-        let Self::Sent { mark, subject } = self else { return false };
-        let is_first = *mark == stored;
+        let Self::Sent { reply_id, subject } = self else { return false };
+        let is_first = *reply_id == stored;
         if is_first {
-            *self = Self::Stored { mark: stored, subject: std::mem::take(subject), local };
+            *self = Self::Stored { reply_id: stored, subject: std::mem::take(subject), local };
         }
         is_first
     }
 
-    /// Compares the stored record's subject, and returns its mark and sequence. `None` if none is waiting. Cancel-safe.
+    /// Compares the stored record's subject, and returns its reply id and sequence. `None` if none is waiting.
+    /// Cancel-safe.
     pub async fn read_back(&mut self, destination: &Destination) -> Result<Option<(u64, LocalSeq)>, SinkError> {
-        let &mut Self::Stored { mark, ref subject, local } = self else { return Ok(None) };
+        let &mut Self::Stored { reply_id, ref subject, local } = self else { return Ok(None) };
         // The check passes if the message is already gone or cannot be read.
         let stored = Box::pin(destination.message(local)).await.ok().flatten();
         let mapped = stored.and_then(|stored| stored.subject.ok()).filter(|stored| stored != subject);
         let error = mapped.map(|mapped| destination.mapped(subject, format!("'{}'", String::from_utf8_lossy(&mapped))));
         *self = Self::Done;
-        error.map_or(Ok(Some((mark, local))), Err)
+        error.map_or(Ok(Some((reply_id, local))), Err)
     }
 }

@@ -1,4 +1,5 @@
-//! A bounded index from records' source positions to their sequences in a destination stream.
+//! A bounded index from replicated messages' positions (sequence and timestamp in the source stream) to their sequences
+//! in the destination stream. A node that forwards them to other subscribers finds those that are out of order with it.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,5 @@
-//! Flushes a stream's ingest queue without a probe, for accounts with MQTT clients.
-//!
-//! NATS delivers even a trace-only message to MQTT subscribers with QoS 0.
+//! Waits until a destination stream has processed its ingest queue, in an account with MQTT clients. Elsewhere rhio
+//! sends a trace-only message through the queue, but NATS delivers even that to MQTT subscribers with QoS 0.
 
 use std::time::Duration;
 

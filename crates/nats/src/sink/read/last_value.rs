@@ -1,4 +1,5 @@
-//! Reads the last message of subjects and identifies who wrote it, for streams that several authors write keys to.
+//! Reads the last message of subjects in a destination stream, and identifies who wrote it. Where several authors
+//! (publishing nodes) and local applications write the same keys, as in a KV bucket, that decides which value wins.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Queries a destination stream by subject, to decide what to purge. These need only a [`Client`], so they can run
-//! concurrently with a sink's writes.
+//! Queries a destination stream by subject, to decide what to purge. These methods need only a [`Client`], so they can
+//! run while replicated messages are written. Each first waits until exactly one server responds as the stream's
+//! leader.
 
 use std::time::Duration;
 

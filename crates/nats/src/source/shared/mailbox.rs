@@ -1,4 +1,6 @@
-//! The queue between a shared consumer and one publication.
+//! The queue between the task that reads a stream for a *group* of publications (subject filters offered to peers) and
+//! one of them. The task adds the messages that it has collected in a *round*, and stops reading while all mailboxes
+//! together hold too many bytes. It may end with a reader on which the publication continues alone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

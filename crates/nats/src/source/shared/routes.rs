@@ -1,4 +1,5 @@
-//! Finds the filters that match a subject without trying each of them.
+//! Finds the filters that match a subject without trying each of them. One consumer that reads a stream for many
+//! subject filters distributes its messages with this, and takes its own filter from [`covering`].
 
 use std::collections::HashMap;
 

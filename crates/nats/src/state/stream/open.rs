@@ -1,4 +1,5 @@
-//! Opens the state stream, and creates it when it is missing.
+//! Opens the state stream, where a node keeps its logs and checkpoints, and creates it when it is missing. Several
+//! nodes can share one, each with the subjects under its public key.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Decides whether a stream that captures a sink's records, and has the name of their source stream, is that source.
+//! Runs when the replicated messages (records) that rhio writes also reach a second stream with the name of their
+//! source stream. It decides whether that *suspect* is the source itself, so that writing would loop.
 //!
 //! It is if it has the source's `Created` time, or a message with a record's source sequence and timestamp.
 
