@@ -121,6 +121,8 @@ pub enum Broken {
     SkipMessageId,
     /// The subscriber treats a queue like a stream that keeps its messages.
     IgnoreRetention,
+    /// Recovery scans only after the checkpoint, even if a late write has moved that past uncommitted messages.
+    ForgetEarlyRecords,
     /// The subscriber takes an unacknowledged write for dropped, without a probe.
     SkipProbe,
     /// Stream info counts even from a follower, or from a leader whose lease has ended.

@@ -213,6 +213,7 @@ broken_rules! {
         skip_intent: SkipIntent violates Once, seed 121;
         skip_expected_sequence: SkipExpectedSequence violates Ordered, seed 20;
         skip_message_id: SkipMessageId violates Once, seed 6;
+        forget_early_records: ForgetEarlyRecords violates Once, seed 0;
         ignore_retention: IgnoreRetention violates Once, seed 35;
     }
     clusters: Clusters {

@@ -118,6 +118,39 @@ async fn a_bounded_queue_gets_a_consumed_job_again_and_loses_no_rejected_one() {
     recover_rejected_job(json!({"retention": "workqueue", "discard": "new", "max_msgs": 10}), true).await;
 }
 
+/// The last message is stored ahead of more than one commit can hold, and cannot be deleted.
+#[tokio::test]
+async fn a_message_that_a_checkpoint_has_passed_is_not_written_again() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({"deny_delete": true})).await;
+    b.rhio.allow_event("out_of_order_deny_delete");
+    send(&a, &["first"]).await;
+    start(&mut a, &mut b).await;
+    wait_for_commits(&b, 1).await;
+    b.nats.pause();
+    let checkpoint = b.nats.snapshot_store();
+    b.nats.resume();
+    let missing: Vec<_> = (0..8).map(|digit| digit.to_string().repeat(900_000)).collect();
+    for payload in &missing {
+        publish(&a, "s.x", &[], payload.clone()).await;
+    }
+    send(&a, &["early"]).await;
+    let arrived = wait_for_records(&b, "S", 10).await;
+    b.rhio.kill();
+    b.nats.kill();
+    b.nats.restore_store(&checkpoint);
+    b.nats.restart().await;
+    store(&b, &arrived[9]).await;
+
+    b.rhio.set_env("RHIO_FAILPOINTS", "commit-stored:1");
+    b.rhio.spawn().unwrap();
+    b.rhio.wait_exit(SOON).await.expect("a crash after the first commit");
+    b.rhio.remove_env("RHIO_FAILPOINTS");
+    b.start().await;
+    let starts: Vec<_> = delivered(&a, &b).await.iter().map(|payload| payload[..1].to_owned()).collect();
+    assert_eq!(starts, ["f", "e", "0", "1", "2", "3", "4", "5", "6", "7"]);
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn losses_before_a_rejected_write_are_counted_once() {
     let (mut a, mut b) = pair(NatsOptions::new(), json!({"max_msgs": 3, "discard": "new"})).await;

@@ -19,6 +19,7 @@
 //! | `sent.<stream>.<log>.<peer>.<subjects>` | JSON: the payloads of a published queue that a subscription was sent |
 //! | `skipped.<key>` | JSON: the last position at which a subscription has skipped a message while a replica served it |
 //! | `rejected.<key>` | JSON: the last writes of a subscription among which its destination queue rejected one |
+//! | `early.<key>` | JSON: the range of uncommitted messages that a destination stream has ahead of missing ones |
 //! | `intents.<key>` | JSON: the uncommitted writes to an exclusive destination stream |
 //! | `reserve` | padding that is purged when storage is full, so that a source queue can drain |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
@@ -91,6 +92,7 @@ pub enum StateSubject {
     },
     Skipped(String),
     Rejected(String),
+    Early(String),
     Intents(String),
     Reserve,
     Peaks(String),
@@ -154,6 +156,7 @@ impl StateSubject {
             Self::Sent { stream, log, peer, subjects } => format!("{prefix}.sent.{stream}.{log}.{peer}.{subjects}"),
             Self::Skipped(key) => format!("{prefix}.skipped.{key}"),
             Self::Rejected(key) => format!("{prefix}.rejected.{key}"),
+            Self::Early(key) => format!("{prefix}.early.{key}"),
             Self::Intents(key) => format!("{prefix}.intents.{key}"),
             Self::Reserve => format!("{prefix}.reserve"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
@@ -214,6 +217,7 @@ impl StateSubject {
             },
             ["skipped", key] => Self::Skipped(key.to_owned()),
             ["rejected", key] => Self::Rejected(key.to_owned()),
+            ["early", key] => Self::Early(key.to_owned()),
             ["intents", key] => Self::Intents(key.to_owned()),
             ["reserve"] => Self::Reserve,
             ["peaks", key] => Self::Peaks(key.to_owned()),
@@ -384,6 +388,7 @@ mod tests {
             (StateSubject::Alias(id()), format!("alias.{}", id())),
             (StateSubject::Returned(id()), format!("returned.{}", id())),
             (StateSubject::Drained(id()), format!("drained.{}", id())),
+            (StateSubject::Early(id()), format!("early.{}", id())),
             (StateSubject::Peaks(id()), format!("peaks.{}", id())),
             (StateSubject::Denied(id()), format!("denied.{}", id())),
             (StateSubject::Original(id()), format!("original.{}", id())),

@@ -104,6 +104,12 @@ pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject 
     StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.incarnation())))
 }
 
+/// A subscription's last range of [early records](rhio_core::messages::subscriber::applier::EarlyRecords).
+pub(crate) fn early(log: &LogDescriptor, subscription: &str) -> StateSubject {
+    let filter = log.filter().map_or("", Filter::as_str);
+    StateSubject::Early(key(&format!("{} {filter} {subscription}", log.incarnation())))
+}
+
 /// The write-ahead records of a destination stream with `exclusive`, which assign its next sequences to messages.
 pub(crate) fn intents(stream: &str, id: u64) -> StateSubject {
     StateSubject::Intents(key(&format!("{stream} {id}")))

@@ -32,6 +32,8 @@ mod newest;
 mod partial;
 mod violation;
 
+#[cfg(feature = "unstable")]
+pub use crate::messages::subscriber::found::EarlyRecords;
 pub use crate::messages::subscriber::found::FoundRecords;
 pub use crate::messages::subscriber::outgoing::Outgoing;
 pub use cursor::{Cursor, Lost};
@@ -106,6 +108,8 @@ pub struct Applier {
     durable: Cursor,
     found: FoundRecords,
     last_found: Option<Position>,
+    #[cfg(feature = "unstable")]
+    has_reported_early: bool,
     staged: VecDeque<Staged>,
     staged_bytes: usize,
     committing: usize,
@@ -144,6 +148,8 @@ impl Applier {
             durable,
             found,
             last_found: None,
+            #[cfg(feature = "unstable")]
+            has_reported_early: false,
             staged: VecDeque::new(),
             staged_bytes: 0,
             committing: 0,
@@ -554,6 +560,12 @@ impl Applier {
 
 #[cfg(feature = "unstable")]
 impl Applier {
+    /// The stored records that a placed write is the first to pass. Store their range before the write is sent.
+    pub fn passed_by(&mut self, write: &Write) -> Option<EarlyRecords> {
+        let is_first = write.late > 0 && !std::mem::replace(&mut self.has_reported_early, true);
+        is_first.then(|| self.found.range()).flatten()
+    }
+
     /// The uncommitted losses up to a record, for a session that skips the log up to there.
     pub fn pending_losses(&self, through: Position) -> PendingLosses {
         self.pending.up_to(through.seq)

@@ -43,6 +43,19 @@ impl FoundRecord {
     }
 }
 
+/// Uncommitted records that the destination has ahead of a missing one, and that cannot be deleted.
+///
+/// The missing record is appended after them, so its checkpoint passes their destination sequences. Recovery needs this
+/// range to find them again.
+#[cfg(feature = "unstable")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EarlyRecords {
+    /// They follow this destination sequence.
+    pub after: LocalSeq,
+    /// The latest source position among them.
+    pub last: Position,
+}
+
 impl FoundRecords {
     /// Maximum tracked records, which is more than can be in flight. It is exceeded only after the loss of a state
     /// stream, and then the older records are known to be in order.
@@ -185,6 +198,13 @@ impl FoundRecords {
         if replaces_object || headers::get(block, "Nats-Rollup").is_some() {
             self.oldest.insert(hash(subject), source);
         }
+    }
+
+    /// The range of the records; `None` if there are none.
+    pub(super) fn range(&self) -> Option<EarlyRecords> {
+        let after = LocalSeq(self.records.front()?.local.0.saturating_sub(1));
+        let positions = self.records.iter().map(|found| found.position(Position::default()));
+        Some(EarlyRecords { after, last: positions.max_by_key(|position| (position.time, position.seq))? })
     }
 
     /// The record whose predecessors are presumed stored and expired, because every checkpoint is lost.

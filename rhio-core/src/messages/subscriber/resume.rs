@@ -12,6 +12,8 @@
 
 use std::slice;
 
+#[cfg(feature = "unstable")]
+use super::applier::EarlyRecords;
 use super::applier::{Cursor, FoundRecords};
 use super::found::is_before;
 use crate::id::{LocalSeq, OpSeq, SourceSeq};
@@ -125,6 +127,12 @@ pub trait LocalStream {
     /// If `found` may have overtaken a rejected write: the last record that was acknowledged before that one.
     #[cfg(feature = "unstable")]
     fn gap_before(&self, _found: Position) -> impl Future<Output = Result<Option<Position>, Self::Error>> {
+        async { Ok(None) }
+    }
+
+    /// The last range that [`Applier::passed_by`](super::applier::Applier::passed_by) has returned for these messages.
+    #[cfg(feature = "unstable")]
+    fn early_records(&self) -> impl Future<Output = Result<Option<EarlyRecords>, Self::Error>> {
         async { Ok(None) }
     }
 }
@@ -335,8 +343,8 @@ where
     watermarks.extend(inherited_watermarks.clone());
     // An earlier subscription may have committed far past this checkpoint. Exclude those records from the scan.
     held.extend(inherited_watermarks);
-    let held = if ahead.is_empty() { &[][..] } else { &held };
-    let (mut found, first) = find(local, descriptor, after, held, interrupted).await?;
+    let committed = if ahead.is_empty() { &[][..] } else { &held };
+    let (mut found, first) = find(local, descriptor, after, committed, interrupted).await?;
     // A message that an application republished is no evidence of expiry.
     let is_new = |position: &Position| *position != cursor.through && !is_before(*position, cursor.through);
     let first = first.and_then(|first| match is_new(&first) {
@@ -357,6 +365,15 @@ where
         let through = local.gap_before(first).await?.unwrap_or(through);
         watermarks.push(Floor { filter: filter.clone(), through });
         found.presumed_start = is_reset.then_some(first);
+    }
+    #[cfg(feature = "unstable")]
+    if after > LocalSeq(0)
+        && let Some(early) = local.early_records().await?
+        && early.after < after
+        && is_before(cursor.through, early.last)
+    {
+        // The records before these are known to be missing, so nothing is presumed from this scan.
+        found = local.find(descriptor, early.after, &held).await?.0.without_deletes();
     }
     if ahead.iter().any(|copy| copy.is_narrower) {
         // The stored records were in order under the narrower filter, and applications may have consumed them.

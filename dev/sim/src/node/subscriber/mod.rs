@@ -1,5 +1,6 @@
 //! The subscriber: chooses a provider, and replicates an author's logs one after another.
 
+mod early;
 mod error;
 mod intents;
 mod pull;

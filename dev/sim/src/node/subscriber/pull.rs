@@ -17,9 +17,9 @@ use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
 
 use super::error::SessionError;
 use super::recovery::Recovery;
-use super::rejections;
 use super::session::{Acknowledged, RejectedRange, Session};
 use super::sink::Sink;
+use super::{early, rejections};
 use crate::base::MS;
 use crate::broken::Broken;
 use crate::exec::{Job, ended};
@@ -204,6 +204,9 @@ impl<'a> Pull<'a> {
         }
         self.skip_oversized(&mut write).await?;
         self.applier.place_among(&mut write, |record| self.stored.contains(record.position, &record.parts.subject));
+        if let Some(passed) = self.applier.passed_by(&write) {
+            early::store(&self.session, &self.sink.log, passed).await?;
+        }
         write.records.retain(|record| !self.stored.contains(record.position, &record.parts.subject));
         if self.session.breaks(Broken::DeleteOldestFirst) {
             write.delete.reverse();

@@ -3,14 +3,14 @@
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::FoundRecords;
+use rhio_core::messages::subscriber::applier::{EarlyRecords, FoundRecords};
 use rhio_core::messages::subscriber::resume::{Committed, Copies, LocalStream};
 use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::wire::Floor;
 
 use super::error::SessionError;
-use super::rejections;
 use super::session::Session;
+use super::{early, rejections};
 use crate::base::MS;
 use crate::broken::Broken;
 use crate::config::Destination;
@@ -127,6 +127,10 @@ impl LocalStream for Recovery<'_> {
 
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, SessionError> {
         Ok(rejections::gap_before(&self.session, self.log, found).await?)
+    }
+
+    async fn early_records(&self) -> Result<Option<EarlyRecords>, SessionError> {
+        Ok(early::load(&self.session, self.log).await?)
     }
 
     async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, SessionError> {

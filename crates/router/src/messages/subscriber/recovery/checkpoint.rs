@@ -11,7 +11,7 @@ use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::{Cursor, FoundRecords, Lost};
+use rhio_core::messages::subscriber::applier::{Cursor, EarlyRecords, FoundRecords, Lost};
 use rhio_core::messages::subscriber::overlap::Scope;
 use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
@@ -20,6 +20,7 @@ use rhio_nats::sink::{PolledState, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, StoredCommit};
 use tracing::{info, warn};
 
+use super::early;
 use super::identity::DestinationIdentity;
 use super::retry::RetryState;
 use crate::messages::context::Context;
@@ -192,6 +193,10 @@ impl LocalStream for Recovery<'_> {
 
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
+    }
+
+    async fn early_records(&self) -> Result<Option<EarlyRecords>, ApplyError> {
+        Ok(Box::pin(early::load(&self.cx.state, self.descriptor, self.id)).await?)
     }
 
     async fn is_whole(&self) -> Result<bool, ApplyError> {

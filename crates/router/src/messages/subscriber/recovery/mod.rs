@@ -3,6 +3,7 @@
 
 pub mod checkpoint;
 pub mod dedup;
+pub mod early;
 pub mod identity;
 pub mod original;
 pub mod peaks;

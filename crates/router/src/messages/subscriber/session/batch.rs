@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{PendingBatch, Session};
 use crate::messages::subscriber::error::ApplyError;
-use crate::messages::subscriber::recovery::peaks;
+use crate::messages::subscriber::recovery::{early, peaks};
 use crate::messages::subscriber::skipped;
 use crate::messages::subscriber::stores::keys::KeyPolicy;
 use crate::messages::subscription::Subscription;
@@ -104,6 +104,9 @@ impl Session<'_> {
 
         // 4. Found in the destination by recovery. This also lists the messages that are out of order there.
         self.applier.place_among(write, |record| keys.is_conditional(record) || self.writer.is_stored(record));
+        if let Some(passed) = self.applier.passed_by(write) {
+            Box::pin(early::store(&self.cx.state, &self.replica.descriptor, self.id, passed)).await?;
+        }
 
         // 5. Stored according to the write-ahead records of an `exclusive` stream.
         write.records.retain(|record| !self.writer.is_stored(record));

@@ -1,0 +1,38 @@
+//! Stores where a destination stream has uncommitted messages ahead of missing ones.
+//!
+//! Where those cannot be deleted, the missing ones are appended after them. Recovery scans only after the checkpoint, which
+//! has then passed them. Without this record it would write them again.
+
+use rhio_core::id::LocalSeq;
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::subscriber::applier::EarlyRecords;
+use rhio_nats::state::{StateError, StateStore};
+use serde::{Deserialize, Serialize};
+
+use crate::messages::records::{self, StoredPosition};
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    after: u64,
+    last: StoredPosition,
+}
+
+/// Replaces the subscription's record. The new range includes what is still uncommitted of the old one.
+pub async fn store(
+    state: &StateStore,
+    log: &LogDescriptor,
+    subscription: &str,
+    early: EarlyRecords,
+) -> Result<(), StateError> {
+    let (handle, _) = state.record::<Record>(&records::early(log, subscription)).await?;
+    state.write_record(handle, &Record { after: early.after.0, last: early.last.into() }).await
+}
+
+pub async fn load(
+    state: &StateStore,
+    log: &LogDescriptor,
+    subscription: &str,
+) -> Result<Option<EarlyRecords>, StateError> {
+    let (_, record) = state.record::<Record>(&records::early(log, subscription)).await?;
+    Ok(record.map(|record| EarlyRecords { after: LocalSeq(record.after), last: record.last.into() }))
+}
