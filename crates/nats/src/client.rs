@@ -213,6 +213,11 @@ impl Client {
         Box::pin(self.gate.pass(&mut connection, subject)).await
     }
 
+    /// The name of the stream leader that [`Self::await_leader`] has last found through this server.
+    pub(crate) fn known_leader(&self, server: String, stream: &str) -> Option<String> {
+        self.gate.leader(server, self.jetstream.api().subject(&format!("STREAM.INFO.{stream}")))
+    }
+
     /// Whether this process is one of several that run with the same node key for high availability.
     pub(crate) fn is_replica(&self) -> bool {
         self.pool.servers.replica.get().is_some()

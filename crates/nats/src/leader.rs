@@ -73,11 +73,16 @@ pub(crate) async fn confirm(stream: &mut Stream) -> Result<(), Error> {
 /// The stream's last sequence, from a leader to which a majority has responded since this call. Unlike a lease, that assumes
 /// nothing about election timeouts.
 pub(crate) async fn confirmed_last(stream: &Stream) -> Result<u64, Error> {
+    Ok(confirmed_info(stream).await?.state.last_sequence)
+}
+
+/// The info that [`confirmed_last`] reads.
+pub(crate) async fn confirmed_info(stream: &Stream) -> Result<StreamInfo, Error> {
     let retries = Retries::until_quorum();
     let mut stream = stream.clone();
     stream.refresh().await?;
     refresh_until_accepted(&mut stream, retries).await?;
-    Ok(stream.cached_info().state.last_sequence)
+    Ok(stream.cached_info().clone())
 }
 
 /// Like [`Stream::details`], but waits for a response from the leader.

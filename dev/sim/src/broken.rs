@@ -127,6 +127,8 @@ pub enum Broken {
     SkipProbe,
     /// Stream info counts even from a follower, or from a leader whose lease has ended.
     IgnoreLease,
+    /// An exclusive subscriber trusts a rejection although the leader has changed since the write.
+    TrustDeposedRejection,
     /// Reads and writes do not wait for a sole leader.
     SkipLeaderGate,
     /// A stream counts as truncated without a majority's confirmation.

@@ -220,6 +220,7 @@ broken_rules! {
         skip_probe: SkipProbe violates Once, seed 15;
         ignore_lease: IgnoreLease violates Once, seed 0;
         skip_leader_gate: SkipLeaderGate violates Once, seed 139;
+        trust_deposed_rejection: TrustDeposedRejection violates Once, seed 0;
         skip_quorum: SkipQuorum violates NoFalseRollback, seed 5;
     }
     replicas: Replicas {

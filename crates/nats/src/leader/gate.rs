@@ -62,17 +62,30 @@ pub(crate) trait Connection {
     async fn response(&mut self) -> Result<Option<Bytes>, AskError>;
 }
 
-/// When each lease ends, by server id and `STREAM.INFO` subject.
+/// The time in which a sole leader is trusted without another request.
+#[derive(Debug)]
+struct Lease {
+    /// The leader's server name.
+    leader: Option<String>,
+    until: Instant,
+}
+
+/// The leases, by server id and `STREAM.INFO` subject.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Mutex<HashMap<(String, String), Instant>>);
+pub(crate) struct Gate(Mutex<HashMap<(String, String), Lease>>);
 
 impl Gate {
+    /// The name of the leader that [`Self::pass`] has last accepted through this server.
+    pub fn leader(&self, server: String, subject: String) -> Option<String> {
+        self.0.lock().get(&(server, subject))?.leader.clone()
+    }
+
     /// Waits until exactly one leader responds to `subject`, a stream's `STREAM.INFO`. Sends nothing during its lease.
     /// Fails if the connection does, or no server responds at all.
     pub async fn pass(&self, connection: &mut impl Connection, subject: String) -> Result<LeaderWait, AskError> {
         let key = (connection.server(), subject);
         let start = Instant::now();
-        if self.0.lock().get(&key).is_some_and(|until| *until > start) {
+        if self.0.lock().get(&key).is_some_and(|lease| lease.until > start) {
             return Ok(LeaderWait::Unchanged);
         }
         let mut outcome = LeaderWait::Unchanged;
@@ -81,8 +94,9 @@ impl Gate {
             let responses = collect(connection, &key.1).await?;
             if let Some(lease) = responses.sole_lease() {
                 let mut leases = self.0.lock();
-                leases.retain(|_, until| *until > start);
-                leases.insert(key, sent + lease);
+                leases.retain(|_, lease| lease.until > start);
+                leases
+                    .insert(key, Lease { leader: responses.leaders.into_keys().flatten().next(), until: sent + lease });
                 return Ok(outcome);
             }
             if !responses.leaders.is_empty() || responses.is_leaderless {

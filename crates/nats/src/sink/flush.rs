@@ -18,6 +18,7 @@ use super::{Sink, SinkError};
 use crate::connection::protocol::parse::Message;
 use crate::connection::raw::exchange::AskError;
 use crate::fault::ServerFault;
+use crate::leader;
 use crate::leader::gate::{LeaderWait, Raw};
 use crate::read::single::checkout;
 
@@ -39,6 +40,18 @@ impl Sink {
             Err(AskError::TimedOut(_)) => Ok(LeaderWait::TimedOut),
             wait => Ok(wait?),
         }
+    }
+
+    /// The name of the leader that [`Self::await_leader`] has last found; `None` outside a cluster.
+    pub fn known_leader(&self) -> Option<String> {
+        self.destination.client.known_leader(self.exchange.writer.info().server_id.clone(), self.destination.name())
+    }
+
+    /// The stream's last sequence and its leader's name, once a majority of its replicas has responded to that leader.
+    pub async fn confirmed_leader(&self) -> Result<(LocalSeq, Option<String>), SinkError> {
+        let info = Box::pin(leader::confirmed_info(&self.destination.stream)).await;
+        let info = info.map_err(|error| self.destination.failed(error))?;
+        Ok((LocalSeq(info.state.last_sequence), info.cluster.and_then(|cluster| cluster.leader)))
     }
 
     /// Probes for the stream's last sequence. When it returns, every earlier record is either stored or dropped. Replies that

@@ -94,7 +94,7 @@ pub enum QueueRequest {
 pub enum Response {
     Info(Info),
     Messages(Vec<Message>, Info),
-    Leaders(Vec<Leadership>),
+    Leaders(Vec<(u64, Leadership)>),
     Stored(u64),
     /// The compare-and-set failed.
     Refused,
@@ -125,6 +125,8 @@ pub struct Client {
     pub(crate) missing: BTreeSet<usize>,
     /// Until when each stream is known to have a sole leader.
     pub(crate) lease_ends: [u64; 2],
+    /// The term of each such leader.
+    pub(crate) lease_terms: [u64; 2],
     /// When the last request that was sent will be carried out.
     pub(crate) busy: u64,
     pub(crate) broken: bool,

@@ -155,16 +155,22 @@ impl Nats {
                 self.check()?;
                 continue;
             };
-            if let [leader] = leaders[..]
+            if let [(term, leader)] = leaders[..]
                 && let Some(lease) = LEASE.checked_sub(leader.silence)
             {
                 self.with(|client| client.lease_ends[which as usize] = sent + lease);
+                self.with(|client| client.lease_terms[which as usize] = term);
                 return Ok(outcome);
             }
             outcome = LeaderWait::Elected;
             self.cx.sleep(RETRY_INTERVAL).await;
         }
         Ok(LeaderWait::TimedOut)
+    }
+
+    /// The term of the users' stream's leader, as [`Self::await_leader`] has last found it.
+    pub fn known_term(&self) -> u64 {
+        self.with(|client| client.lease_terms[Which::Data as usize])
     }
 
     /// The stream's info, from a leader within its lease.

@@ -16,7 +16,10 @@ impl World {
         let which = request.stream();
         let raft = self.sites[site].raft(which);
         if matches!(request, Request::Leaders(_)) {
-            return Some(Response::Leaders(raft.leader(now).into_iter().chain(raft.deposed(now)).collect()));
+            let term = self.sites[site].terms[which as usize];
+            let current = raft.leader(now).map(|leader| (term, leader));
+            let deposed = raft.deposed(now).map(|leader| (term - 1, leader));
+            return Some(Response::Leaders(current.into_iter().chain(deposed).collect()));
         }
         let partition = match raft {
             Raft::Stable => return Some(self.execute_request(site, request)),

@@ -33,7 +33,8 @@ mod bursts;
 mod destination;
 
 pub use destination::{
-    Ack, AckRequest, BurstKind, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict, WriteError,
+    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict,
+    WriteError,
 };
 
 /// How long the destination may take to acknowledge a message.

@@ -9,10 +9,10 @@ use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::intent::{
     Evidence, Intent, Intents, Origin, Resolution, Stored, distrust_unknown,
 };
-use rhio_core::messages::subscriber::writer::{IntentStore, WriteError};
+use rhio_core::messages::subscriber::writer::{Confirmed, IntentStore, WriteError};
 
 use super::error::SessionError;
-use super::session::IntentLog;
+use super::session::{IntentLog, Session};
 use super::sink::Sink;
 use crate::base::{ProcId, SECOND};
 use crate::broken::Broken;
@@ -157,6 +157,14 @@ impl IntentStore for Sink<'_> {
 
     fn is_shared(&self, _turn: &()) -> bool {
         self.intent_log().is_shared
+    }
+
+    async fn confirm(&mut self) -> Result<Confirmed, SessionError> {
+        let Session { cx, nats, .. } = self.session;
+        let last = LocalSeq(nats.confirmed_last().await?);
+        let term = cx.with(|w| w.sites[cx.node].terms[Which::Data as usize]);
+        let has_new_leader = term != self.burst_term && !self.session.breaks(Broken::TrustDeposedRejection);
+        Ok(Confirmed { last, has_new_leader })
     }
 
     async fn begin_intent(

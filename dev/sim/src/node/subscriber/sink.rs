@@ -36,6 +36,8 @@ pub struct Sink<'a> {
     last_acked: u64,
     has_acks: bool,
     declined_at: Option<u64>,
+    /// The known leader's term when the last burst was sent.
+    pub burst_term: u64,
 }
 
 fn nanos(duration: Duration) -> u64 {
@@ -54,6 +56,7 @@ impl<'a> Sink<'a> {
             last_acked: last.0,
             has_acks: false,
             declined_at: None,
+            burst_term: 0,
         }
     }
 
@@ -176,6 +179,7 @@ impl Destination for Sink<'_> {
         let first_mark = self.mark_offset + first_mark;
         let is_batch = records.len() > 1 && self.allows_batches() && !self.session.breaks(Broken::SkipBatch);
         let allows_gaps = self.session.breaks(Broken::AllowBatchGaps);
+        self.burst_term = self.session.nats.known_term();
         self.tally = Tally::new(first_mark, records.len());
         for (index, record) in records.iter().enumerate() {
             let part = BatchPart { id: first_mark, index, is_last: index + 1 == records.len(), allows_gaps };

@@ -125,6 +125,15 @@ pub enum Leadership {
     Unsettled,
 }
 
+/// The stream's state, confirmed by a majority of its replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Confirmed {
+    /// Its last sequence.
+    pub last: LocalSeq,
+    /// Its leader is not the one that was known when the last burst was sent.
+    pub has_new_leader: bool,
+}
+
 /// A destination stream, on one connection that never reconnects. Every request must have a timeout.
 pub trait Destination {
     /// A failure that aborts the write.
@@ -226,6 +235,9 @@ pub trait IntentStore: Destination {
 
     /// Whether another client writes to the stream regularly.
     fn is_shared(&self, turn: &Self::Turn) -> bool;
+
+    /// Waits until a majority has responded to the stream's leader.
+    fn confirm(&mut self) -> impl Future<Output = Result<Confirmed, Self::Error>>;
 
     /// Durably assigns the sequences after `base` to these messages.
     fn begin_intent(

@@ -193,6 +193,15 @@ fn an_exclusive_write_continues_after_a_foreign_write() {
 }
 
 #[test]
+fn an_exclusive_write_ignores_the_rejections_of_a_deposed_leader() {
+    for seq in 1..=4 {
+        let mut driver = Driver::new(QUEUE, EXCLUSIVE, &[(seq, Fault::DeposedLeaderRejects)]);
+        driver.write(&[operation(1..=4)]).unwrap();
+        assert_eq!(driver.stream.stored(), [1, 2, 3, 4]);
+    }
+}
+
+#[test]
 fn a_queue_keeps_the_acks_that_a_rejection_overtakes() {
     let mut driver = Driver::new(QUEUE, PLAIN, &[(4, Fault::Full)]);
     assert_eq!(driver.write(&[operation(1..=6)]), Err(Failure::Full));

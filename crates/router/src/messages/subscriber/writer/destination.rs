@@ -12,7 +12,7 @@ use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
 use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, Ack, AckRequest, BurstKind, Destination, IntentStore, Leadership, Replies, Verdict,
+    ACK_TIMEOUT, Ack, AckRequest, BurstKind, Confirmed, Destination, IntentStore, Leadership, Replies, Verdict,
 };
 use rhio_core::subject::Filter;
 use rhio_nats::sink::{self, LeaderWait, Sink};
@@ -38,6 +38,8 @@ pub struct NatsDestination<'a> {
     /// The local subjects of the log's messages.
     local_filter: Filter,
     clock: Clock,
+    /// The stream's known leader when the last exclusive burst was sent.
+    leader: Option<String>,
 }
 
 impl<'a> NatsDestination<'a> {
@@ -51,7 +53,7 @@ impl<'a> NatsDestination<'a> {
         let incarnation = log.incarnation();
         let stamp = sink.stamp(&incarnation, OpHash::from_bytes([0; 32]));
         let local_filter = subscription.local_filter_of(log);
-        Self { sink, exclusive, stamp, subscription, incarnation, local_filter, clock }
+        Self { sink, exclusive, stamp, subscription, incarnation, local_filter, clock, leader: None }
     }
 
     /// The headers for an operation's records, without rollups.
@@ -141,6 +143,9 @@ impl Destination for NatsDestination<'_> {
             }
             return Ok(());
         }
+        if matches!(kind, BurstKind::Exclusive { .. }) {
+            self.leader = self.sink.known_leader();
+        }
         let sending =
             self.sink.send_burst(&self.stamp, records, first_mark, |index, record| kind.condition(index, record));
         Ok(timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??)
@@ -218,6 +223,11 @@ impl IntentStore for NatsDestination<'_> {
 
     fn is_shared(&self, turn: &ExclusiveTurn) -> bool {
         turn.state.is_shared()
+    }
+
+    async fn confirm(&mut self) -> Result<Confirmed, ApplyError> {
+        let (last, leader) = self.sink.confirmed_leader().await?;
+        Ok(Confirmed { last, has_new_leader: self.leader.is_some() && leader != self.leader })
     }
 
     async fn begin_intent(

@@ -30,9 +30,9 @@ impl<D: IntentStore> Bursts<'_, D> {
             }
             self.writer.last_seq = base;
             let positions: Vec<_> = rest.iter().map(|record| record.position).collect();
-            let is_strict = self.writer.config.options.strict_order || self.destination.is_shared(&turn);
+            let is_shared = self.destination.is_shared(&turn);
             self.destination.begin_intent(&mut turn, base, &positions).await?;
-            let Some(Interrupted { end, evidence }) = self.send_intended(&rest, is_strict).await? else {
+            let Some(Interrupted { end, evidence }) = self.send_intended(&rest, is_shared).await? else {
                 self.destination.complete_intent(&mut turn, self.writer.last_seq);
                 return Ok(Some(self.writer.last_seq));
             };
@@ -50,17 +50,28 @@ impl<D: IntentStore> Bursts<'_, D> {
     }
 
     /// Sends an intent's records, until a burst is not acknowledged completely.
-    async fn send_intended(&mut self, records: &[Outgoing], is_strict: bool) -> Result<Option<Interrupted>, D::Error> {
+    async fn send_intended(&mut self, records: &[Outgoing], is_shared: bool) -> Result<Option<Interrupted>, D::Error> {
+        let is_strict = self.writer.config.options.strict_order || is_shared;
         let mut acked = 0;
         while let Some(rest @ [_, ..]) = records.get(acked..) {
             // After a foreign write, the server rejects the first record. Outside a batch, it would store the second.
             let limit = if (acked == 0 || is_strict) && !self.destination.allows_batches() { SINGLE } else { ORDERED };
             let burst = self.next_burst(rest, limit).await?;
-            if let Some(end) = self.attempt(burst, BurstKind::Exclusive { base: self.writer.last_seq }).await? {
+            if let Some(mut end) = self.attempt(burst, BurstKind::Exclusive { base: self.writer.last_seq }).await? {
+                let mut rejected = Evidence::Foreign;
+                // A deposed leader may have rejected what its successor has stored, or reported an old end. In a shared
+                // stream, a record without an ack counts as not stored anyway.
+                if self.writer.config.capabilities.may_drop && !is_shared {
+                    let confirmed = Box::pin(self.destination.confirm()).await?;
+                    if confirmed.has_new_leader {
+                        rejected = Evidence::Unknown;
+                        end = end.max(confirmed.last);
+                    }
+                }
                 let mut evidence = vec![Evidence::Intended; acked];
                 evidence.extend(self.destination.verdicts().map(|verdict| match verdict {
                     Verdict::Acked => Evidence::Intended,
-                    Verdict::Rejected => Evidence::Foreign,
+                    Verdict::Rejected => rejected,
                     Verdict::Unknown => Evidence::Unknown,
                 }));
                 evidence.resize(records.len(), Evidence::Foreign);

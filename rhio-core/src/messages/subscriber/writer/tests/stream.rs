@@ -10,7 +10,8 @@ use crate::messages::subscriber::applier::Outgoing;
 use crate::messages::subscriber::burst::{BurstLimit, OutOfOrder, StreamEnd};
 use crate::messages::subscriber::intent::{Evidence, Intents, Origin, Resolution};
 use crate::messages::subscriber::writer::{
-    Ack, AckRequest, BurstKind, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict, WriteError,
+    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict,
+    WriteError,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +55,8 @@ pub enum Fault {
     AcksLost,
     /// It is rejected, and the rejection overtakes earlier acks.
     Full,
+    /// It and the rest of its burst are stored without acks, and a deposed leader rejects them.
+    DeposedLeaderRejects,
     /// Another client's message is stored just before it.
     ForeignWrite,
 }
@@ -79,6 +82,7 @@ pub struct Stream {
     has_duplicates: bool,
     is_full: bool,
     has_acked: bool,
+    has_new_leader: bool,
 }
 
 impl Stream {
@@ -178,6 +182,7 @@ impl Destination for Stream {
         self.verdicts = vec![Verdict::Unknown; records.len()];
         self.last_acked = None;
         self.has_duplicates = false;
+        self.has_new_leader = false;
         let is_batch = records.len() > 1 && self.allows_batches;
         let mut loses_acks = false;
         for (index, record) in records.iter().enumerate() {
@@ -192,6 +197,11 @@ impl Destination for Stream {
                     break;
                 }
                 Some(Fault::AcksLost) => loses_acks = true,
+                Some(Fault::DeposedLeaderRejects) => {
+                    loses_acks = true;
+                    self.has_new_leader = true;
+                    self.verdicts[index..].fill(Verdict::Rejected);
+                }
                 Some(Fault::ForeignWrite) | None => {}
             }
             let result = self.append(record, kind.condition(index as u64, record));
@@ -263,6 +273,10 @@ impl IntentStore for Stream {
 
     fn is_shared(&self, (): &()) -> bool {
         false
+    }
+
+    async fn confirm(&mut self) -> Result<Confirmed, Failure> {
+        Ok(Confirmed { last: self.last(), has_new_leader: self.has_new_leader })
     }
 
     async fn begin_intent(&mut self, (): &mut (), base: LocalSeq, positions: &[Position]) -> Result<(), Failure> {
